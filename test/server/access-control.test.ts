@@ -3,7 +3,7 @@ import { describe, test } from "node:test";
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { metaShard, ShardId } from "../../cluster/types.ts";
 import { AccessControl, hashOf, newToken } from "../../server/base/access/access-control.ts";
-import { TokenWait } from "../../server/base/access/token-wait.ts";
+import { RefusalWait } from "../../server/base/access/refusal-wait.ts";
 import { anyone, nodeItself, type Principal } from "../../server/base/api/principal.ts";
 import { ClientRights } from "../../server/routing/client-rights.ts";
 import { encodeForwardedQuery } from "../../server/routing/forwarded-query.ts";
@@ -197,12 +197,11 @@ test("a change has an unknown outcome if its own node has not received it", asyn
 test("an unknown token does not rely on a question that began before it arrived", async () => {
   const answer = Promise.withResolvers<boolean>();
   let questions = 0;
-  const wait = new TokenWait({
-    catchUp: () => {
-      questions += 1;
-      return answer.promise;
-    },
-  });
+  const catchUp = () => {
+    questions += 1;
+    return answer.promise;
+  };
+  const wait = new RefusalWait({ catchUp }, "clients");
   const early = [wait.next(), wait.next()];
   await new Promise(setImmediate);
   const late = wait.next();

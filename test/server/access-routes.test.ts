@@ -1,8 +1,10 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type IncomingMessage, request as send } from "node:http";
-import { after, before, describe, test } from "node:test";
+import { after, before, describe, test, type TestContext } from "node:test";
 import type { InjectOptions } from "fastify";
+import { AuditLog } from "../../server/base/access/audit-log.ts";
+import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { defaultRequest, type Document, operationsOf } from "./examples.ts";
 import { MemoryAccess } from "./memory-access.ts";
 import { startServer, type TestServer } from "./support.ts";
@@ -249,4 +251,123 @@ test("nobody uses a node that does not know yet whether clients need a token", a
   access.start();
   assert.equal((await server.request(drain)).statusCode, 202);
   assert.equal((await server.request(read)).statusCode, 200);
+});
+
+/** Starts a node that runs `state.learn` when it asks for users, and keeps its refusals. */
+async function startLagging(context: TestContext) {
+  const state = { questions: 0, learn: (): boolean => false };
+  const confirm = async (): Promise<boolean> => {
+    state.questions += 1;
+    await new Promise(setImmediate);
+    return state.learn();
+  };
+  const access = new MemoryAccess({ confirm });
+  const denied: string[] = [];
+  const onDenied = (code: string): void => void denied.push(code);
+  const audit = new AuditLog({ output: null, withData: false, onDenied, timers: systemTimers });
+  const server = await startServer({}, { access: access.control, audit });
+  context.after(() => server.close());
+  access.administrator("root");
+  access.grant("ann", [["{a}own", "read", "write"]]);
+  const send = (user: string, request: InjectOptions) => {
+    const headers = { authorization: `Bearer ${access.tokenOf(user)}`, ...request.headers };
+    return server.request({ ...request, headers });
+  };
+  return { state, access, denied, server, send };
+}
+
+describe("a node that cannot learn the newest users and roles", () => {
+  test("answers 503 to unknown tokens, which share its questions", async (context) => {
+    const { state, denied, send } = await startLagging(context);
+    const before = state.questions;
+    const basic = { authorization: `Basic ${btoa("terraform:new")}` };
+    const answers = await Promise.all([
+      ...Array.from({ length: 20 }, (_, at) => send(`new${at}`, { url: "/v1/access" })),
+      send("new", { url: "/v1/terraform/a", headers: basic }),
+    ]);
+    for (const answer of answers) {
+      const { code, retryable, applied } = answer.json<Record<string, unknown>>();
+      assert.deepEqual(
+        [answer.statusCode, code, retryable, applied, answer.headers["retry-after"]],
+        [503, "no_leader", true, "no", "1"],
+      );
+    }
+    assert.ok(state.questions - before <= 2, `${state.questions} questions`);
+    assert.deepEqual(denied, Array(answers.length).fill("no_leader"));
+  });
+
+  test("decides alone about allowed requests, and missing or expired tokens", async (context) => {
+    const { state, access, server, send } = await startLagging(context);
+    const expiresAtMs = Date.now() + 60_000;
+    access.grant("old", [], expiresAtMs);
+    context.mock.method(Date, "now", () => expiresAtMs);
+    const before = state.questions;
+    const put = { method: "PUT", url: "/v1/kv/{a}own", payload: "v" } as const;
+    assert.equal((await send("ann", put)).statusCode, 201);
+    assert.equal((await send("root", { url: "/metrics" })).statusCode, 200);
+    assert.equal((await send("old", put)).statusCode, 401);
+    assert.equal((await server.request(put)).statusCode, 401);
+    assert.equal(state.questions, before);
+  });
+
+  test("answers 503 instead of 403 on every route", async (context) => {
+    const { access, server, send } = await startLagging(context);
+    access.grant("nobody", []);
+    const document = (await server.request({ url: "/openapi.json" })).json<Document>();
+    for (const { path, method, operation } of operationsOf(document)) {
+      const route = `${method} ${path}`;
+      const isChecked = !forEverybody.has(route) && !forUsers.has(route);
+      // The stand-in for namespaces checks the rights to their keys by itself.
+      if (isChecked && path !== "/v1/namespaces/{name}/keys") {
+        const { statusCode, payload } = await send(
+          "nobody",
+          defaultRequest(path, method, operation),
+        );
+        assert.equal(statusCode, /batch|combined/.test(route) ? 200 : 503, route);
+        assert.match(payload, method === "head" ? /^$/ : /"code":"no_leader"/, route);
+      }
+    }
+  });
+
+  test("still runs the allowed operations of a batch", async (context) => {
+    const { send } = await startLagging(context);
+    await send("ann", { method: "PUT", url: "/v1/kv/{a}own", payload: "v" });
+    const answer = await send("ann", mixedBatch);
+    assert.deepEqual(codesOf(answer), [undefined, "no_leader", undefined, "no_leader"]);
+  });
+});
+
+const mixedBatch = {
+  method: "POST",
+  url: "/v1/batch",
+  payload: {
+    operations: [
+      { op: "get", key: "{a}own" },
+      { op: "get", key: "{a}other" },
+      { op: "put", key: "{a}own2", value: "v" },
+      { op: "put", key: "{a}other2", value: "v" },
+    ],
+  },
+} as const;
+
+function codesOf({ payload }: { readonly payload: string }) {
+  return (JSON.parse(payload) as { results: { code?: string }[] }).results.map(({ code }) => code);
+}
+
+test("a right that the node has not received yet counts at once", async (context) => {
+  const { state, access, denied, send } = await startLagging(context);
+  for (const key of ["own", "other"]) {
+    await send("root", { method: "PUT", url: `/v1/kv/{a}${key}`, payload: "v" });
+  }
+  const roles = (...names: string[]) =>
+    access.change({ type: "put_user", name: "ann", roles: names });
+  state.learn = () => (roles("admin"), true);
+  const urls = ["/metrics", "/v1/users", "/v1/kv/{a}other", "/v1/kv", "/v1/watch?timeout=1ms"];
+  for (const url of urls) {
+    roles("ann");
+    assert.equal((await send("ann", { url })).statusCode, 200, url);
+  }
+  roles("ann");
+  assert.deepEqual(codesOf(await send("ann", mixedBatch)), Array(4).fill(undefined));
+  assert.deepEqual(denied, []);
 });

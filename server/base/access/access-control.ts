@@ -13,7 +13,7 @@ import {
 import { grantsOf, hasAdministrator, isValidAt } from "../../../storage/meta/access-rules.ts";
 import { ServiceError } from "../api/errors.ts";
 import { allRights, anyone, type Principal, type Rights, rightsOf } from "../api/principal.ts";
-import { noLongerValid } from "./authorize.ts";
+import { noLongerValid, notConfirmed } from "./authorize.ts";
 
 /** The dependencies of `AccessControl`. */
 export interface AccessControlOptions {
@@ -142,6 +142,11 @@ export class AccessControl {
     return this.#isValid(principal) ? principal : null;
   }
 
+  /** Returns whether newer users could make a refused token valid. An expired one stays invalid. */
+  mayLearn(token: string | null): boolean {
+    return token !== null && !this.#owners.has(hashOf(token));
+  }
+
   /** Returns the user that a verified client certificate names, or null if there is none. */
   certified(name: string): Principal | null {
     const user = this.state.users.get(name);
@@ -234,10 +239,7 @@ export class AccessControl {
   /** Like `catchUp`, but rejects if the meta shard does not answer in time. */
   async confirm(): Promise<void> {
     if (!(await this.catchUp())) {
-      throw new ServiceError(
-        "no_leader",
-        "the meta shard does not confirm that the token is valid",
-      );
+      throw notConfirmed();
     }
   }
 

@@ -106,6 +106,13 @@ export function notSureYet(): ServiceError {
   return new ServiceError("starting", "this node does not know yet who may use it");
 }
 
+/** Returns the error of a node that needs the newest users and roles, and cannot get them. */
+export function notConfirmed(): ServiceError {
+  const detail =
+    "this node cannot check the client's token or rights, because shard 0 does not confirm that the node has the newest users and roles; nothing was done";
+  return new ServiceError("no_leader", detail, { retryAfterMs: 1000 });
+}
+
 /**
  * Returns the error for a client that has lost the right to a request since the request began, or
  * null if the client still has the right. `present` is the client with its present rights, or null

@@ -1,6 +1,7 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { LiveRecord } from "../../../storage/commands/queries.ts";
+import { authorize } from "../../base/access/authorize.ts";
 import { noSuchKey, ServiceError, errorForClient } from "../../base/api/errors.ts";
 import type { Consistency } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
@@ -161,10 +162,12 @@ export class Batch {
   }
 
   async #read(shard: ShardId, asked: readonly Asked[]): Promise<readonly Found[]> {
+    const keys = asked.map(({ key }) => key);
+    const query = { type: "get_many", keys, bytesMax: this.#room } as const;
     try {
       const { records } = await this.#guard.queryShard(
         shard,
-        { type: "get_many", keys: asked.map(({ key }) => key), bytesMax: this.#room },
+        query,
         this.#request.consistency,
         this.#call.context(),
       );
@@ -181,7 +184,9 @@ export class Batch {
       ) {
         return this.#readAll(asked);
       }
-      if (error.code === "forbidden" && asked.length > 1) {
+      const isDenied =
+        error.code === "forbidden" || authorize(this.#call.principal, query) !== null;
+      if (isDenied && asked.length > 1) {
         // The client has no right to read at least one of these keys. Read each key in a query of
         // its own, so that one forbidden key does not affect other keys of its shard.
         return (await Promise.all(asked.map((each) => this.#read(shard, [each])))).flat();

@@ -16,6 +16,7 @@ import {
   type Denial,
   forbidden,
   noLongerValid,
+  notConfirmed,
   notSureYet,
 } from "../../base/access/authorize.ts";
 import { concealed } from "../../base/access/concealment.ts";
@@ -25,6 +26,7 @@ import {
   targetsOf,
   targetsOfWatch,
 } from "../../base/access/operation-keys.ts";
+import { RefusalWait } from "../../base/access/refusal-wait.ts";
 import { notStarted, ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import { restoreIncomplete } from "../../base/api/restores.ts";
@@ -94,6 +96,7 @@ type Operation<T> = (present: RequestContext) => Promise<T>;
  *
  * - Each operation is checked with the client's present rights. So a long request, such as a stream
  *   of keys, fails when the client loses its rights in the meantime.
+ * - An operation is refused at its start only if the meta shard confirms the users and roles.
  * - Waits and watches end when the client loses its rights.
  * - An operation that arrives while the node starts is checked when the node knows whether clients
  *   need a token.
@@ -107,10 +110,12 @@ export class Guard {
   /** Finds shards. Valid after `started`. */
   readonly map: ShardMap;
   readonly #options: GuardOptions;
+  readonly #rightsWait: RefusalWait;
 
   constructor(options: GuardOptions) {
     this.#options = options;
     this.map = options.router;
+    this.#rightsWait = new RefusalWait(options.access, "rights");
   }
 
   /**
@@ -220,17 +225,17 @@ export class Guard {
     return value as QueryResultOf<Type>;
   }
 
-  /** Throws if `execute` would refuse a command without asking a shard. Call after `started`. */
-  check(command: Command, context: RequestContext): void {
+  /** Rejects if `execute` would refuse a command without asking a shard. Call after `started`. */
+  async check(command: Command, context: RequestContext): Promise<void> {
     if (this.#options.coordinate(command, false) === null) {
       routingKeyOf(this.map, command);
     }
-    this.admit(ruleOf(command), context);
+    await this.confirm(ruleOf(command), context);
   }
 
-  /** Throws if the client may not run a query. Call after `started`. */
-  checkQuery(query: Query, context: RequestContext): void {
-    this.admit(ruleOf(query), context);
+  /** Rejects if the client may not run a query. Call after `started`. */
+  async checkQuery(query: Query, context: RequestContext): Promise<void> {
+    await this.confirm(ruleOf(query), context);
   }
 
   /** Runs a step of an upload. The audit log has only denied steps, and the put at the end. */
@@ -238,7 +243,7 @@ export class Guard {
     command: LargeCommand,
     context: RequestContext,
   ): Promise<Served<CommandOutcome>> {
-    const present = this.admit(ruleOf(command), context);
+    const present = await this.confirm(ruleOf(command), context);
     return this.#options.router.execute(routingKeyOfLarge(command), command, present, null);
   }
 
@@ -248,7 +253,7 @@ export class Guard {
     consistency: Consistency,
     context: RequestContext,
   ): Promise<Served<QueryResultOf<Type>>> {
-    const present = this.admit(ruleOf(query), context);
+    const present = await this.confirm(ruleOf(query), context);
     const key = "index" in query ? routingKeyOfLarge(query) : query.key;
     const served = await this.#options.router.query(key, query, consistency, present);
     return served as Served<QueryResultOf<Type>>;
@@ -278,7 +283,7 @@ export class Guard {
     );
   }
 
-  watch(request: WatchRequest, context: RequestContext): WatchStream {
+  async watch(request: WatchRequest, context: RequestContext): Promise<WatchStream> {
     return this.#options.access.isUnsure || isRestoring(this.#options.restore())
       ? this.#watchLater(request, context)
       : this.#watch(request, context);
@@ -286,17 +291,17 @@ export class Guard {
 
   async *#watchLater(request: WatchRequest, context: RequestContext): WatchStream {
     await this.started(context);
-    yield* this.#watch(request, context);
+    yield* await this.#watch(request, context);
   }
 
-  #watch(request: WatchRequest, context: RequestContext): WatchStream {
+  async #watch(request: WatchRequest, context: RequestContext): Promise<WatchStream> {
     const { filter } = request;
     const rule: Guarded = {
       name: "watch",
       targets: () => targetsOfWatch(filter),
       check: (principal) => authorizeWatch(principal, filter),
     };
-    const present = this.admit(rule, context);
+    const present = await this.confirm(rule, context);
     const grant = this.#options.openGrants.begin(present.principal, rule.check);
     const signal = AbortSignal.any([request.signal, grant.lost]);
     try {
@@ -316,7 +321,8 @@ export class Guard {
     }
     // Most requests have nothing to wait for or to record, so they need no promise of their own.
     try {
-      return run(this.admit(rule, context));
+      const present = this.#allowed(rule, context);
+      return present === null ? this.#runAndRecord(rule, context, run) : run(present);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -326,7 +332,7 @@ export class Guard {
     if (!this.hasStarted) {
       await this.started(context);
     }
-    const present = this.admit(rule, context);
+    const present = this.#allowed(rule, context) ?? (await this.confirm(rule, context));
     try {
       const result = await run(present);
       this.#record(rule, present, null);
@@ -337,19 +343,34 @@ export class Guard {
     }
   }
 
+  /** Like `admit`, but asks for newer roles before it refuses. For the first check of a rule. */
+  async confirm(rule: Guarded, context: RequestContext): Promise<RequestContext> {
+    return this.#allowed(rule, context) ?? this.admit(rule, context, await this.#rightsWait.next());
+  }
+
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
-  admit(rule: Guarded, context: RequestContext): RequestContext {
+  admit(rule: Guarded, context: RequestContext, isCurrent = true): RequestContext {
     const principal = this.#options.access.renewed(context.principal);
     const denial = principal === null ? null : rule.check(principal);
     if (principal !== null && denial === null) {
       return principal === context.principal ? context : { ...context, principal };
     }
-    const error =
+    const refusal =
       principal === null || denial === null ? noLongerValid() : forbidden(principal, denial);
+    const error = isCurrent || principal === null ? refusal : notConfirmed();
     const entry = entryOf(rule, context);
     const targets = denial === null ? entry.targets : deniedFirst(entry.targets, denial.on);
     this.#options.audit.denied({ ...entry, targets, outcome: error.code });
     throw error;
+  }
+
+  /** Like `admit`, but returns null if the client only lacks a right. */
+  #allowed(rule: Guarded, context: RequestContext): RequestContext | null {
+    const principal = this.#options.access.renewed(context.principal);
+    if (principal !== null && rule.check(principal) !== null) {
+      return null;
+    }
+    return principal === context.principal ? context : this.admit(rule, context);
   }
 
   #record(rule: Guarded, context: RequestContext, error: unknown): void {

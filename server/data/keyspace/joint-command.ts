@@ -30,13 +30,17 @@ interface Gathered extends BatchedWrite {
 export class JointCommand {
   readonly #router: Pick<Router, "execute">;
   readonly #writes: Gathered[] = [];
+  #isSent = false;
 
   constructor(router: Pick<Router, "execute">) {
     this.#router = router;
   }
 
-  /** Adds a write. The promise settles after `send`. */
-  readonly execute: Router["execute"] = (_routingKey, command, context, idempotency) => {
+  /** Adds a write. The promise settles after `send`. A later write is sent by itself. */
+  readonly execute: Router["execute"] = (routingKey, command, context, idempotency) => {
+    if (this.#isSent) {
+      return this.#router.execute(routingKey, command, context, idempotency);
+    }
     assert(isBatched(command), "only writes of one key can share a command");
     return new Promise((resolve, reject) => {
       this.#writes.push({ command, idempotency, context, resolve, reject });
@@ -48,6 +52,7 @@ export class JointCommand {
    * itself. So no write fails for a limit that only another write has reached.
    */
   send(): void {
+    this.#isSent = true;
     const [writes, router] = [this.#writes, this.#router];
     const [first] = writes;
     if (first === undefined) {

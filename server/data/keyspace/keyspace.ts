@@ -83,7 +83,7 @@ export class Keyspace {
   /** Uploads and downloads values that are too large for one command. */
   readonly large: LargeValues;
   /** Checks and records the operations of namespaces. */
-  readonly checks: Pick<Guard, "run" | "admit">;
+  readonly checks: Pick<Guard, "run" | "admit" | "confirm">;
   readonly #guard: Guard;
   readonly #moments: Moments;
   readonly #clock: () => number;
@@ -185,7 +185,7 @@ export class Keyspace {
     const context = call.context();
     await this.#guard.started(context);
     requireFeature(this.#guard.map, "closed_revisions", "a list of one moment");
-    this.#guard.checkQuery({ ...request, type: "scan" }, context);
+    await this.#guard.checkQuery({ ...request, type: "scan" }, context);
     const moment = request.moment ?? (await this.#moments.now(request.prefix, context));
     return this.scan({ ...request, moment }, call);
   }
@@ -221,8 +221,8 @@ export class Keyspace {
     return deleted;
   }
 
-  /** Starts a watch and returns its stream of changes. Throws at once if it cannot start. */
-  watch({ selectors, ...request }: KeysWatch, call: Call): WatchStream {
+  /** Starts a watch and resolves to its changes. Throws at once if the request is not valid. */
+  watch({ selectors, ...request }: KeysWatch, call: Call): Promise<WatchStream> {
     if (selectors.length > selectorsMax) {
       const detail = `a watch takes up to ${selectorsMax} keys and prefixes together`;
       throw new ServiceError("bad_request", detail);

@@ -36,7 +36,7 @@ export async function waitForKey(
   call.becomeWatcher();
   const filter = { type: "key", key } as const;
   const nextSlice = (): Promise<void> | null => call.nextSlice();
-  const stream = guard.watch(
+  const stream = await guard.watch(
     { filter, after: null, initial: true, wantPrevious: false, signal, nextSlice },
     call.step(),
   );

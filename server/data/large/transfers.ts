@@ -91,7 +91,7 @@ export class Transfers implements LargeValues {
     const put = { ...head, value: new Uint8Array(0) };
     checkSizes(put, this.#options.sizes);
     await guard.started(call.step());
-    guard.check(put, call.step());
+    await guard.check(put, call.step());
     // A retry must get its first answer, and a lost lock is reported before a condition.
     if (put.condition !== null && put.fence === null && idempotency === null) {
       const query = { type: "get", key: put.key } as const;

@@ -49,7 +49,7 @@ import { Watches } from "./watches.ts";
 
 /** The parts of a node that every namespace uses. */
 export interface OpenNamespaceOptions extends NamespaceShardOptions {
-  readonly guard: Pick<Guard, "run" | "admit">;
+  readonly guard: Pick<Guard, "run" | "admit" | "confirm">;
   readonly openGrants: OpenGrants;
   readonly featureLevel: () => FeatureLevel;
   readonly isDiskLow: (shard: ShardId) => boolean;
@@ -223,7 +223,7 @@ export class OpenNamespace implements Namespace {
       const rule = this.#rights.rule("lease", () =>
         lease.keys.map((key) => ["read", rangeOfKey(key)]),
       );
-      this.#options.guard.admit(rule, context);
+      await this.#options.guard.confirm(rule, context);
       return lease;
     });
   }

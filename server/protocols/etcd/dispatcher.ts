@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 import type { ServerHttp2Stream } from "node:http2";
+import { ServiceError } from "../../base/api/errors.ts";
 import { schemeOf } from "../../base/config/access.ts";
 import { isAddress } from "../../base/config/addresses.ts";
 import { BrowserGuard } from "../shared/browsers.ts";
@@ -10,7 +11,15 @@ import { TrustedProxies } from "../shared/proxies.ts";
 import type { Call } from "../../data/keyspace/call.ts";
 import type { Namespace } from "../../data/keyspace/namespace-service.ts";
 import { type PortConnection, type OpenCall, retire } from "./connection.ts";
-import { etcdErrorOf, etcdErrors, noRoom, own, resumable, unimplemented } from "./errors.ts";
+import {
+  type EtcdError,
+  etcdErrorOf,
+  etcdErrors,
+  noRoom,
+  own,
+  resumable,
+  unimplemented,
+} from "./errors.ts";
 import { GrpcWire, timeoutOf } from "./grpc-wire.ts";
 import { type Credentials, Identities, tokenOf } from "./identities.ts";
 import { answerPlainly, type HttpExchange, JsonWire } from "./json-wire.ts";
@@ -43,6 +52,12 @@ function credentialsOf({ headers, connection }: RequestHead): Credentials {
   return { token: tokenOf(headers), certified: connection.certificate?.name ?? null };
 }
 
+/** Returns the error with which etcd refuses such credentials. */
+function errorFor({ token, certified }: Credentials): EtcdError {
+  const withoutToken = certified === null ? etcdErrors.noUser : etcdErrors.denied;
+  return token === null ? withoutToken : etcdErrors.invalidToken;
+}
+
 /** Takes each request to one port through its checks to its method. */
 export class Dispatcher {
   readonly guard: BrowserGuard;
@@ -70,7 +85,7 @@ export class Dispatcher {
       lobby: parts.lobby,
       scheduler: schedulerOf(parts.budget),
     };
-    this.#identities = new Identities(parts.access, parts.audit);
+    this.#identities = new Identities(parts.access, parts.audit, name);
     this.#probes = parts.probesOf(parts, name, this.#identities);
     this.#members = new Members(parts.view, schemeOf(config));
     this.#idPrefix = `${config.nodeId}-${randomBytes(3).toString("hex")}-`;
@@ -228,18 +243,18 @@ export class Dispatcher {
       const credentials = credentialsOf(head);
       const principal =
         this.#identities.known(credentials) ?? (await this.#identities.confirmed(credentials));
-      if (principal === null && method === memberList && credentials.token === null) {
-        const used = String(headers.host ?? headers[":authority"]);
-        const members = this.#members.alone(isAddress(used) ? used : this.#address());
-        return rpc.answer(method.responseType, { header: { revision: 0 }, members });
-      }
-      if (principal === null) {
+      if (principal instanceof ServiceError) {
+        if (method === memberList && credentials.token === null) {
+          const used = String(headers.host ?? headers[":authority"]);
+          const members = this.#members.alone(isAddress(used) ? used : this.#address());
+          return rpc.answer(method.responseType, { header: { revision: 0 }, members });
+        }
         if (certificate?.name === null && credentials.token === null) {
           // The client may have a better certificate by the time of its next call.
           rpc.fail(etcdErrors.noUser);
           retire(connection, own("Unavailable", "the client certificate was not accepted"));
         }
-        throw this.#identities.refuse(credentials, method.name, call, this.#name);
+        throw this.#identities.refuse(principal, method.name, call, errorFor(credentials));
       }
       call.principal = principal;
     }
@@ -250,7 +265,7 @@ export class Dispatcher {
     }
     if (method === authenticate) {
       const { password } = message as { readonly password: string };
-      call.principal = await this.#identities.login(password, call, this.#name);
+      call.principal = await this.#identities.login(password, call);
     }
     const namespace = await this.#parts.namespaces.open(this.#name, call);
     const needsLeader = (headers["hasleader"] ?? headers["grpc-metadata-hasleader"]) === "true";

@@ -1,8 +1,14 @@
 import type { IncomingHttpHeaders } from "node:http";
 import type { AccessControl } from "../../base/access/access-control.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
-import { notSureYet } from "../../base/access/authorize.ts";
-import { TokenWait } from "../../base/access/token-wait.ts";
+import {
+  authorizeCluster,
+  noLongerValid,
+  notConfirmed,
+  notSureYet,
+} from "../../base/access/authorize.ts";
+import { RefusalWait } from "../../base/access/refusal-wait.ts";
+import { ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import type { Call } from "../../data/keyspace/call.ts";
 import { type EtcdError, etcdErrors } from "./errors.ts";
@@ -24,12 +30,14 @@ export function tokenOf(headers: IncomingHttpHeaders): string | null {
 export class Identities {
   readonly #access: AccessControl;
   readonly #audit: AuditLog;
-  readonly #wait: TokenWait;
+  readonly #namespace: string;
+  readonly #wait: RefusalWait;
 
-  constructor(access: AccessControl, audit: AuditLog) {
+  constructor(access: AccessControl, audit: AuditLog, namespace: string) {
+    this.#namespace = namespace;
     this.#access = access;
     this.#audit = audit;
-    this.#wait = new TokenWait(access);
+    this.#wait = new RefusalWait(access, "clients");
   }
 
   /** Returns the client, or null if this node does not accept it at the moment. */
@@ -39,26 +47,46 @@ export class Identities {
       : this.#access.principalOf(token);
   }
 
-  /** Like `known`, after this node has asked for users that are new. Rejects while it starts. */
-  async confirmed(credentials: Credentials): Promise<Principal | null> {
-    if (credentials.token !== null || credentials.certified !== null || this.#access.isUnsure) {
-      await this.#wait.next();
-    }
+  /**
+   * Like `known`, after this node has asked for users that are new. Resolves to the reason for
+   * `refuse` if it does not accept the client. Rejects while it starts.
+   */
+  async confirmed(credentials: Credentials): Promise<Principal | ServiceError> {
+    const { token, certified } = credentials;
+    const isDoubtful = token === null ? certified !== null : this.#access.mayLearn(token);
+    const isCurrent = !(isDoubtful || this.#access.isUnsure) || (await this.#wait.next());
     const principal = this.known(credentials);
     if (principal === null && (this.#access.isUnsure || !this.#access.knowsUsers)) {
       throw notSureYet();
     }
-    return principal;
+    return principal ?? (isCurrent || !isDoubtful ? noLongerValid() : notConfirmed());
+  }
+
+  /** Rejects unless the client may read the metrics. */
+  async checkScraper(credentials: Credentials, call: Call): Promise<void> {
+    const operation = "GET /metrics";
+    const isDenied = (it: Principal): boolean => authorizeCluster(it, "metrics") !== null;
+    const found = this.known(credentials) ?? (await this.confirmed(credentials));
+    if (found instanceof ServiceError) {
+      throw this.refuse(found, operation, call, etcdErrors.invalidToken);
+    }
+    const isCurrent = !isDenied(found) || (await this.#wait.next());
+    const principal = this.#access.renewed(found);
+    if (principal === null || isDenied(principal)) {
+      const origin = { principal: found, client: call.client, requestId: call.id };
+      const entry = { ...origin, operation: `etcd ${operation}`, targets: [] };
+      this.#audit.denied({ ...entry, outcome: isCurrent ? "forbidden" : "no_leader" });
+      throw isCurrent ? etcdErrors.denied : notConfirmed();
+    }
   }
 
   /** Resolves to the owner of the token that a client gives as its password. */
-  async login(password: string, call: Call, namespace: string): Promise<Principal> {
+  async login(password: string, call: Call): Promise<Principal> {
     const credentials = { token: password, certified: null };
     const known = this.#access.isUnsure ? null : this.known(credentials);
     const principal = known ?? (await this.confirmed(credentials));
-    if (principal === null) {
-      this.refuse(credentials, "Authenticate", call, namespace);
-      throw etcdErrors.wrongPassword;
+    if (principal instanceof ServiceError) {
+      throw this.refuse(principal, "Authenticate", call, etcdErrors.wrongPassword);
     }
     if (principal.kind === "open") {
       // Clients continue without a token after this error.
@@ -67,19 +95,16 @@ export class Identities {
     return principal;
   }
 
-  /** Records that a client was not accepted, and returns its error. */
-  refuse(credentials: Credentials, method: string, call: Call, namespace: string): EtcdError {
+  /** Records that a client was not accepted. Returns `final`, unless the client may be valid. */
+  refuse(reason: ServiceError, method: string, call: Call, final: EtcdError): Error {
     this.#audit.denied({
       principal: null,
       operation: `etcd ${method}`,
-      targets: [{ type: "prefix", name: Buffer.from(`namespaces/${namespace}/`) }],
-      outcome: "unauthenticated",
+      targets: [{ type: "prefix", name: Buffer.from(`namespaces/${this.#namespace}/`) }],
+      outcome: reason.code,
       client: call.client,
       requestId: call.id,
     });
-    if (credentials.token !== null) {
-      return etcdErrors.invalidToken;
-    }
-    return credentials.certified === null ? etcdErrors.noUser : etcdErrors.denied;
+    return reason.code === "unauthenticated" ? final : reason;
   }
 }

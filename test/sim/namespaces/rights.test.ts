@@ -2,14 +2,21 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
+import { NodeId } from "../../../cluster/types.ts";
 import { hashOf } from "../../../server/base/access/access-control.ts";
+import { AuditLog } from "../../../server/base/access/audit-log.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { anyone, nodeItself } from "../../../server/base/api/principal.ts";
+import { systemTimers } from "../../../server/base/runtime/timers.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Namespace } from "../../../server/data/keyspace/namespace-service.ts";
+import type { ClusterNode } from "../../../server/node/cluster-node.ts";
+import { etcdErrorOf, etcdErrors } from "../../../server/protocols/etcd/errors.ts";
+import { Identities } from "../../../server/protocols/etcd/identities.ts";
 import { type AccessChange, adminRole, type Permission } from "../../../storage/access/access.ts";
 import type { KeyRequest } from "../../../storage/namespace/requests.ts";
 import { withCall } from "../node/calls.ts";
+import { r1, withReader } from "../node/readers.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { readAll } from "./requests.ts";
 
@@ -140,3 +147,75 @@ test("a replica decides at once about the requests of a node that cannot learn t
   await grant("n/k", "write");
   assert.equal(await outcomeOf(revoke), "ok");
 });
+
+for (const at of [NodeId("n3"), r1]) {
+  test(`${at} refuses new users and rights for good only if it knows the newest ones`, async () => {
+    const { cluster } = await withReader(3, {}, 100);
+    const change = (what: AccessChange) =>
+      cluster.run("n1", ({ access }) => access.change(nodeItself, what), 10_000);
+    const add = async (name: string, ...roles: string[]) => {
+      const hash = Buffer.from(hashOf(name), "base64");
+      await change({ type: "put_user", name, roles });
+      await change({ type: "create_token", user: name, hash, expiresAtMs: null });
+    };
+    await add("root", adminRole);
+    await add("promoted");
+    await add("nobody");
+    await cluster.pass(1000);
+
+    const audit = new AuditLog({
+      output: null,
+      withData: false,
+      onDenied() {},
+      timers: systemTimers,
+    });
+    type Request = (node: ClusterNode, call: Call, identities: Identities) => Promise<unknown>;
+    const outcomeOf = (request: Request) =>
+      cluster.run(
+        at,
+        (node) =>
+          withCall(node, cluster.context(at), never, (call) =>
+            request(node, call, new Identities(node.access, audit, "n")),
+          ).then(
+            () => "OK",
+            (error: unknown) => etcdErrorOf(error)?.code ?? String(error),
+          ),
+        10_000,
+      );
+    const outcomesOf = async (stranger: string, user: string) => [
+      await outcomeOf(async ({ access, keyspace }, call) => {
+        call.principal = access.principalOf(user) ?? assert.fail();
+        await keyspace.query({ type: "get", key }, { type: "stale" }, call);
+      }),
+      await outcomeOf((_, call, it) => it.checkScraper({ token: user, certified: null }, call)),
+      await outcomeOf((_, call, it) => it.login(stranger, call)),
+      await outcomeOf(async (_, call, it) => {
+        const found = await it.confirmed({ token: null, certified: stranger });
+        if (found instanceof ServiceError) {
+          throw it.refuse(found, "Range", call, etcdErrors.denied);
+        }
+      }),
+    ];
+    const all = (code: string) => Array(4).fill(code);
+
+    for (const { id } of cluster.machines.filter((it) => it.id !== at)) {
+      cluster.network.cut(at, id);
+      cluster.network.cut(id, at);
+    }
+    await cluster.pass(5000);
+    await add("new");
+    await change({ type: "put_user", name: "promoted", roles: [adminRole] });
+    assert.deepEqual(await outcomesOf("new", "promoted"), all("Unavailable"));
+    assert.deepEqual(await outcomesOf("root", "root"), all("OK"));
+
+    cluster.network.heal();
+    await cluster.pass(10_000);
+    assert.deepEqual(await outcomesOf("new", "promoted"), all("OK"));
+    const [denied, wrong] = [etcdErrors.denied.code, etcdErrors.wrongPassword.code];
+    assert.deepEqual(await outcomesOf("wrong", "nobody"), [denied, denied, wrong, denied]);
+
+    // The reader is 100 ms away, so it has not received this change yet.
+    await change({ type: "put_user", name: "nobody", roles: [adminRole] });
+    assert.deepEqual(await outcomesOf("new", "nobody"), all("OK"));
+  });
+}

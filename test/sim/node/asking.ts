@@ -1,4 +1,5 @@
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
+import { noLongerValid, notConfirmed } from "../../../server/base/access/authorize.ts";
 import { errorDefinitions, ServiceError } from "../../../server/base/api/errors.ts";
 import { anyone, type Principal } from "../../../server/base/api/principal.ts";
 import { holdFreely, type RequestContext } from "../../../server/base/api/service.ts";
@@ -146,10 +147,10 @@ async function signIn({ access }: ClusterNode, token: string): Promise<Principal
   if (known !== null) {
     return known;
   }
-  await access.catchUp();
+  const isCurrent = await access.catchUp();
   const principal = access.principalOf(token);
   if (principal === null) {
-    throw new ServiceError("unauthenticated", "the token is not valid");
+    throw isCurrent ? noLongerValid() : notConfirmed();
   }
   return principal;
 }

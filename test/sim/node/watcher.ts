@@ -130,7 +130,7 @@ export class Watcher {
 
   async #read(process: Process, request: KeysWatch, call: Call): Promise<void> {
     const { time, random, machines } = this.#options;
-    for await (const item of process.node.keyspace.watch(request, call)) {
+    for await (const item of await process.node.keyspace.watch(request, call)) {
       const isReachable = machines.some((machine) => machine.process === process);
       if (this.#current !== request || !isReachable || this.#isStopped) {
         return;

@@ -1,8 +1,7 @@
-import { authorizeCluster } from "../../../base/access/authorize.ts";
 import { ownContext } from "../../../base/api/service.ts";
 import type { StepCall } from "../../../data/keyspace/namespace-service.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
-import { etcdErrorOf, etcdErrors, noRoomForAnswer } from "../errors.ts";
+import { etcdErrorOf, noRoomForAnswer } from "../errors.ts";
 import type { Credentials, Identities } from "../identities.ts";
 import { etcdVersion } from "../messages.ts";
 import type { EtcdParts, PlainAnswer, Probes, PublicMethod } from "../parts.ts";
@@ -63,18 +62,7 @@ export class PortProbes implements Probes {
   }
 
   async #metrics(credentials: Credentials, { call }: Rpc): Promise<PlainAnswer> {
-    const operation = "GET /metrics";
-    const principal = await this.#identities.confirmed(credentials);
-    if (principal === null) {
-      this.#identities.refuse(credentials, operation, call, this.#name);
-      throw etcdErrors.invalidToken;
-    }
-    if (authorizeCluster(principal, "metrics") !== null) {
-      const origin = { principal, client: call.client, requestId: call.id };
-      const entry = { ...origin, operation: `etcd ${operation}`, targets: [] };
-      this.#parts.audit.denied({ ...entry, outcome: "forbidden" });
-      throw etcdErrors.denied;
-    }
+    await this.#identities.checkScraper(credentials, call);
     const text = await this.#source.metrics();
     if (call.countAnswer(text.length) !== null) {
       throw noRoomForAnswer;

@@ -6,11 +6,12 @@ import {
   authorizeCluster,
   type Denial,
   forbidden,
+  notConfirmed,
   notSureYet,
   refusalOf,
 } from "../../../base/access/authorize.ts";
 import type { NodeToken } from "../../../base/access/node-token.ts";
-import { TokenWait } from "../../../base/access/token-wait.ts";
+import { RefusalWait } from "../../../base/access/refusal-wait.ts";
 import type { OpenGrant, OpenGrants } from "../../../data/keyspace/open-grants.ts";
 import { nodeTokenHolder, type Principal } from "../../../base/api/principal.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -30,7 +31,8 @@ export class Gate {
   readonly #openGrants: OpenGrants;
   readonly #audit: AuditLog;
   readonly #changes = new WeakMap<FastifyRequest, object>();
-  readonly #tokenWait: TokenWait;
+  readonly #tokenWait: RefusalWait;
+  readonly #rightsWait: RefusalWait;
   readonly #nodeToken: NodeToken | null;
 
   constructor(
@@ -43,16 +45,17 @@ export class Gate {
     this.#access = access;
     this.#openGrants = openGrants;
     this.#audit = audit;
-    this.#tokenWait = new TokenWait(access);
+    this.#tokenWait = new RefusalWait(access, "clients");
+    this.#rightsWait = new RefusalWait(access, "rights");
   }
 
   /**
    * Sets the principal of a request. Returns an error if `rule`, the rule of the route, refuses the
    * client.
    *
-   * A token can be so new that this node has not received it yet. So the node asks the meta shard
-   * before it refuses a token, and the result is then a promise. After a start, it also asks before
-   * it accepts a client without a token.
+   * A token or a right can be so new that this node has not received it yet. So the node asks the
+   * meta shard before it refuses one, and the result is then a promise. After a start, it also asks
+   * before it accepts a client without a token.
    */
   refusal(
     request: FastifyRequest,
@@ -63,16 +66,20 @@ export class Gate {
     }
     const token = tokenOf(request);
     const principal = this.#access.principalOf(token);
-    if (principal !== null || (token === null && !this.#access.isUnsure)) {
+    const isDecided =
+      principal === null
+        ? !this.#access.isUnsure && !this.#access.mayLearn(token)
+        : objection(rule, principal) === null;
+    if (isDecided) {
       return this.#check(request, rule, principal);
     }
     const { path } = splitTarget(request.raw.url ?? "");
     if (token !== null && this.#nodeToken?.allows(token, request.method, path) === true) {
       return this.#check(request, rule, nodeTokenHolder);
     }
-    return this.#tokenWait
+    return (principal === null ? this.#tokenWait : this.#rightsWait)
       .next()
-      .then(() => this.#check(request, rule, this.#access.principalOf(token)));
+      .then((isCurrent) => this.#check(request, rule, this.#access.principalOf(token), isCurrent));
   }
 
   /**
@@ -132,6 +139,7 @@ export class Gate {
     request: FastifyRequest,
     rule: RouteAccess,
     principal: Principal | null,
+    isCurrent = true,
   ): ServiceError | null {
     const denial = principal === null ? null : objection(rule, principal);
     if (principal !== null && denial === null) {
@@ -146,8 +154,9 @@ export class Gate {
       // The token may be valid, so the client should try again.
       return new ServiceError("starting", "this node does not know the users of its cluster yet");
     }
-    const error =
+    const refusal =
       principal === null || denial === null ? unauthenticated(token) : forbidden(principal, denial);
+    const error = isCurrent || token === null ? refusal : notConfirmed();
     this.#audit.denied({ ...entryOf(request, principal), outcome: error.code });
     return error;
   }

@@ -44,7 +44,7 @@ export const watchRoutes: Routes = (app, kit) => {
       const watch = { ...watchRequestOf(form, request, lineage), lineage };
       // Start the watch before the status is sent, so that an immediate error still gets its own
       // status.
-      const stream = kit.keyspace.watch(watch, callOf(request, null));
+      const stream = await kit.keyspace.watch(watch, callOf(request, null));
       await sendEvents(stream, watch, request, reply, kit.heartbeats);
     },
   );
