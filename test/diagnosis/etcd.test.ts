@@ -1,6 +1,9 @@
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Input } from "../../client/cli/input.ts";
@@ -9,6 +12,7 @@ import { startShell } from "../client/input/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { certificate } from "./certificates.ts";
 
 const skip = spawnSync("etcd", ["--version"]).error !== undefined && "needs `etcd`";
@@ -25,13 +29,93 @@ const certificates = {
   stranger: await certificate("stranger", { issuer: other }),
 };
 
-test("With a real etcd,", { skip }, async (context) => {
-  const [url = ""] = (await startCluster(context, { nodes: 1 })).urls;
-  const { folder, run } = await startShell(context, url);
+const onlyForServers = /certificate of etcd itself.*lacks the usage clientAuth/;
+
+/** Writes all certificates to a folder. Returns a function that connects to an etcd with them. */
+async function storeCertificates(folder: string) {
   for (const [name, { cert, key }] of Object.entries(certificates)) {
     await writeFile(join(folder, `${name}.crt`), cert);
     await writeFile(join(folder, `${name}.key`), key);
   }
+  return (fromEtcd: string, ca?: string, cert?: string, key = cert) => {
+    const file = (name?: string, end = "crt") => name && join(folder, `${name}.${end}`);
+    const options = { fromEtcd, etcdCa: file(ca), etcdCert: file(cert), etcdKey: file(key, "key") };
+    return new Gateway(new Input([], options), new AbortController().signal);
+  };
+}
+
+test("import blames etcd's own certificate only if it is the cause", async (context) => {
+  const connect = await storeCertificates(await temporaryDirectory(context));
+  /** Returns whether the certificate is blamed for the last answer. Null stands for a success. */
+  const blames = async (own: "good" | "server", cert: string | undefined, ...said: unknown[]) => {
+    const answers = [...said];
+    const server = createServer(certificates[own], (_, response) => {
+      const message = answers.shift();
+      response.statusCode = message === null ? 200 : 503;
+      response.end(JSON.stringify(message === null ? { header: {} } : { code: 14, message }));
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    const gateway = connect(`127.0.0.1:${(server.address() as AddressInfo).port}`, "issuer", cert);
+    let outcome = "";
+    while (answers.length > 0 && outcome === "") {
+      outcome = await gateway.call("kv/range", {}).then(() => "", String);
+    }
+    gateway.close();
+    server.close();
+    assert.match(outcome, /has answered 503/);
+    return onlyForServers.test(outcome);
+  };
+  const broken = "write tcp 127.0.0.1:1->127.0.0.1:2: write: broken pipe";
+  const failed = (text: string): string => `connection error: desc = "${text}"`;
+  for (const said of [
+    failed(`transport: failed to write client preface: ${broken}`),
+    failed(`transport: failed to write initial settings frame: ${broken}`),
+    failed("transport: authentication handshake failed: remote error: tls: bad certificate"),
+    failed("error reading server preface: remote error: tls: bad certificate"),
+    broken,
+    "connection closed",
+    "transport is closing",
+  ]) {
+    assert.equal(await blames("server", "good", said), true, said);
+    assert.equal(await blames("good", "good", said), false, said);
+  }
+  assert.equal(await blames("server", undefined, broken), false);
+  assert.equal(await blames("server", "good", null, broken), false);
+  assert.equal(await blames("server", "good", "etcdserver: no leader"), false);
+  const refused = failed("transport: Error while dialing dial tcp: connection refused");
+  assert.equal(await blames("server", "good", refused), false);
+});
+
+test("import names the cause if a real etcd refuses its own gateway", { skip }, async (context) => {
+  const folder = await temporaryDirectory(context);
+  const connect = await storeCertificates(folder);
+  const port = await freePorts(2);
+  const flags = [
+    `--listen-client-urls=https://127.0.0.1:${port}`,
+    `--advertise-client-urls=https://127.0.0.1:${port}`,
+    `--listen-peer-urls=http://127.0.0.1:${port + 1}`,
+    ..."--cert-file=server.crt --key-file=server.key --trusted-ca-file=issuer.crt".split(" "),
+    "--client-cert-auth",
+  ];
+  const child = spawn("etcd", flags, { cwd: folder, stdio: "ignore" });
+  const gateway = connect(`127.0.0.1:${port}`, "issuer", "good");
+  try {
+    const answer = await eventually("etcd answers", limits.settleMs, async () => {
+      const outcome = await gateway.call("kv/range", { key: btoa("a") }).then(() => "ok", String);
+      return outcome.includes("cannot be reached") ? null : outcome;
+    });
+    assert.match(answer, onlyForServers);
+  } finally {
+    gateway.close();
+    child.kill("SIGKILL");
+    await once(child, "exit");
+  }
+});
+
+test("With a real etcd,", { skip }, async (context) => {
+  const [url = ""] = (await startCluster(context, { nodes: 1 })).urls;
+  const { folder, run } = await startShell(context, url);
+  const connect = await storeCertificates(folder);
   const port = await freePorts(5);
   const [secure, plain, peer] = [0, 1, 2].map((at) => `127.0.0.1:${port + at}`);
   const flags = [
@@ -43,10 +127,8 @@ test("With a real etcd,", { skip }, async (context) => {
   ];
   const child = spawn("etcd", flags, { cwd: folder, stdio: "ignore" });
   context.after(() => child.kill("SIGKILL"));
-  const call = async (fromEtcd: string, ca?: string, cert?: string, key = cert) => {
-    const file = (name?: string, end = "crt") => name && join(folder, `${name}.${end}`);
-    const options = { fromEtcd, etcdCa: file(ca), etcdCert: file(cert), etcdKey: file(key, "key") };
-    const gateway = new Gateway(new Input([], options), new AbortController().signal);
+  const call = async (...settings: Parameters<typeof connect>) => {
+    const gateway = connect(...settings);
     await gateway
       .call("kv/put", { key: btoa("a"), value: btoa("1") })
       .finally(() => gateway.close());

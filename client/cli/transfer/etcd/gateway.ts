@@ -1,4 +1,5 @@
 import { X509Certificate } from "node:crypto";
+import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { connectionFault } from "../../../../cluster/diagnosis/connection.ts";
 import { reasonOf } from "../../../calls/miss.ts";
 import { NodeTransport } from "../../../node-transport.ts";
@@ -20,6 +21,8 @@ const defaultTimeoutMs = 60_000;
 const tlsSettings = { caSetting: "--etcd-ca", certificateSetting: "--etcd-cert and --etcd-key" };
 
 const useAccount = "Give a user that may read all keys, with --etcd-user and --etcd-password.";
+const onlyForServers =
+  "The certificate of etcd itself (--cert-file) lacks the usage clientAuth, which its gateway needs to call etcd. Give etcd a certificate with both usages, or import a snapshot.";
 /** Advice for the errors of etcd, by a part of their text. */
 const advice: readonly (readonly [RegExp, string])[] = [
   [
@@ -45,6 +48,8 @@ export class Gateway {
   readonly #timeoutMs: number;
   readonly #signal: AbortSignal;
   #token: Promise<string> | null = null;
+  #isOnlyForServers = false;
+  #hasWorked = false;
 
   /** Takes the address and the credentials from the options of `import`. */
   constructor(input: Input, signal: AbortSignal) {
@@ -60,7 +65,14 @@ export class Gateway {
       cert: readPem(cert, "certificate"),
       key: readPem(key, "private key"),
     };
-    this.#transport = new NodeTransport(this.#tls, tlsSettings);
+    const observed = {
+      ...this.#tls,
+      checkServerIdentity: (host: string, peer: PeerCertificate): Error | undefined => {
+        this.#isOnlyForServers = peer.ext_key_usage?.includes(clientAuth) === false;
+        return checkServerIdentity(host, peer);
+      },
+    };
+    this.#transport = new NodeTransport(observed, tlsSettings);
     this.#timeoutMs = input.duration("timeout") ?? defaultTimeoutMs;
     this.#signal = signal;
   }
@@ -134,9 +146,19 @@ export class Gateway {
     return isDoubted ? [whole, ...flawsOf(cert)].join("\n") : whole;
   }
 
+  /**
+   * Returns whether the gateway is unavailable because etcd refuses it as a client. The words of
+   * that failure depend on a race, and other failures have them too. So the certificate decides.
+   */
+  #refusesItself(said: string): boolean {
+    const isPossible = this.#isOnlyForServers && this.#tls.cert !== undefined && !this.#hasWorked;
+    return isPossible && !/^etcdserver:|dialing/.test(said);
+  }
+
   #documentOf({ status, text }: Answer): Document {
     const document = parse(text);
     if (status === 200 && document?.["header"] !== undefined) {
+      this.#hasWorked = true;
       return document;
     }
     const said = String(document?.["message"] ?? document?.["error"] ?? text)
@@ -146,7 +168,9 @@ export class Gateway {
     const isOther = status === 200 || status === 404 || status === 405;
     const next = isOther
       ? "Give the client address of etcd 3.4 or later, with its JSON gateway on (--enable-grpc-gateway)."
-      : (advice.find(([pattern]) => pattern.test(said))?.[1] ?? this.#explain(text));
+      : document?.["code"] === 14 && this.#refusesItself(said)
+        ? onlyForServers
+        : (advice.find(([pattern]) => pattern.test(said))?.[1] ?? this.#explain(text));
     const lines = [`${this.name} has answered ${status}: ${said}`, ...(next ? [next] : [])];
     throw new Exit(status >= 503 ? exitCodes.unavailable : exitCodes.error, lines.join("\n"));
   }
