@@ -70,7 +70,7 @@ export class FailureDetector {
 
   /** Forgets the peers that have left the cluster. */
   keepOnly(isMember: (peer: NodeId) => boolean): void {
-    for (const peer of this.#peers.keys().filter((each) => !isMember(each))) {
+    for (const peer of [...this.#peers.keys()].filter((each) => !isMember(each))) {
       this.#peers.delete(peer);
     }
   }

@@ -20,7 +20,7 @@ export class ShardObserver {
 
   /** Forgets the shards whose replicas have left this node, so that their absence is no outage. */
   keepOnly(isOpen: (shard: ShardId) => boolean): void {
-    for (const shard of this.#shards.keys().filter((each) => !isOpen(each))) {
+    for (const shard of [...this.#shards.keys()].filter((each) => !isOpen(each))) {
       this.#shards.delete(shard);
     }
   }
