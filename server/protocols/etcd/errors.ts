@@ -85,7 +85,7 @@ const ofRefusal: Readonly<Record<NamespaceRefusal, EtcdError>> = {
   key_too_long: own("InvalidArgument", `a key may have ${keyBytes} bytes`),
   too_many_keys: own(
     "ResourceExhausted",
-    `a request may compare and delete ${touchedKeys} keys, and a lease may have as many`,
+    `a request may compare and delete ${touchedKeys} keys, and a lease may have as many; the values that a request compares may have 32 MiB`,
   ),
   too_many_leases: own("ResourceExhausted", `a namespace may have ${leases} leases`),
   loading: own("Unavailable", "a restore or an import of this namespace is not complete"),

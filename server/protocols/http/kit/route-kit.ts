@@ -231,6 +231,7 @@ export const problemSchema = Type.Object(
     request_id: Type.Optional(Type.String()),
     shard: Type.Optional(Type.Integer()),
     leader: Type.Optional(Type.String()),
+    home_shard: Type.Optional(Type.Integer("The shard that decides a transaction in the way.")),
     missing_voters: Type.Optional(
       Type.Array(Type.String(), "Nodes without which the shard has no majority."),
     ),
