@@ -61,6 +61,22 @@ describe("DELETE /v1/kv?prefix=", () => {
     assert.deepEqual(last.json(), { deleted_keys: 1, more: false });
   });
 
+  test("does not answer that nothing was done if the search for further keys fails", async () => {
+    await Promise.all(Array.from({ length: 600 }, (_, at) => put(`g/{one shard}${100 + at}`)));
+    let hasDeleted = false;
+    server.service.intercept = (_, { type }) => {
+      hasDeleted ||= type === "delete";
+      if (type === "scan" && hasDeleted) {
+        throw new ServiceError("no_leader", "there is no leader");
+      }
+    };
+    const cut = (await remove("prefix=g/&limit=1000")).json<Page>();
+    server.service.intercept = () => {};
+    assert.deepEqual([cut.deleted_keys, cut.more], [600 - (await countOf("g/")), true]);
+    const last = await remove(`prefix=g/&limit=1000&cursor=${cut.next_cursor}`);
+    assert.deepEqual(last.json(), { deleted_keys: 600 - cut.deleted_keys, more: false });
+  });
+
   test("refuses an empty prefix, conditions, and cursors of other prefixes", async () => {
     await put("stays");
     for (const query of ["", "prefix="]) {

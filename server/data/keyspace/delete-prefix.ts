@@ -36,9 +36,9 @@ const deletionsMax = 50;
 /**
  * Deletes the first keys with a prefix, in byte order.
  *
- * Each key is deleted by a command of its own, so the request is not atomic. If a deletion fails
- * after others have succeeded, `next` is the key whose deletion failed. If none has succeeded, the
- * function throws the error.
+ * Each key is deleted by a command of its own, so the request is not atomic. If a deletion or the
+ * scan fails after deletions have succeeded, `next` is the first key that may be left. If none has
+ * succeeded, the function throws the error.
  */
 export async function deletePrefix(
   guard: Guard,
@@ -69,10 +69,19 @@ export async function deletePrefix(
   let next = await scan.peek();
   for (let left = limit; left > 0 && next !== null;) {
     const keys: Uint8Array[] = [];
-    for (; next !== null && keys.length < Math.min(left, deletionsMax); next = await scan.peek()) {
-      keys.push(next.key);
-      position = keyAfter(next.key);
-      await scan.take();
+    const first = next.key;
+    try {
+      while (next !== null && keys.length < Math.min(left, deletionsMax)) {
+        keys.push(next.key);
+        position = keyAfter(next.key);
+        await scan.take();
+        next = await scan.peek();
+      }
+    } catch (error) {
+      if (count === 0) {
+        throw error;
+      }
+      return { count, next: first };
     }
     left -= keys.length;
     const results = await deleteKeys(guard, call, keys, fence);
