@@ -35,7 +35,7 @@ export function declareJobs(declare: Declarations<NodeSnapshot>) {
     ),
     clusterMachines: declare.plainComputed(
       "cluster_machines",
-      "Machines with nodes that can vote.",
+      "Machines with nodes that are not readers, including dead and drained nodes.",
       ({ map }) => new Set(map?.nodes.filter((node) => !isReader(node)).map(machineOf)).size,
     ),
     replicationFactor: declare.plainComputed(
@@ -162,7 +162,7 @@ export function declareRing(declare: Declarations<NodeSnapshot>) {
     ),
     ringOwnership: declare.computed(
       "ring_ownership_ratio",
-      "Fraction of the key space that the node leads.",
+      "Fraction of the shards with keys that the node leads, whatever their shares of the ring.",
       ["node"],
       ownership,
     ),

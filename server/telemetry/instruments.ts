@@ -124,7 +124,7 @@ function declareHttp(declare: Declarations<Scraped>) {
     httpRequestsInFlight: declare.plainGauge("http_requests_in_flight", "Requests in progress."),
     httpRejected: declare.counter(
       "http_rejected_total",
-      "Requests refused before processing, by error code: the node has reached a limit, the client lacks the right, or the request is not valid HTTP.",
+      "Requests refused before processing, by error code: the node has reached a limit, the client lacks the right or the node cannot confirm it, or the request is not valid HTTP.",
       ["code"],
     ),
     httpConnectionsCut: declare.counter(
@@ -452,7 +452,7 @@ function declareConsensus(declare: Declarations<Scraped>) {
     ),
     readIndexFailures: declare.counter(
       "raft_read_index_failures_total",
-      "Linearizable reads that no leader confirmed in time.",
+      "Attempts to confirm a read with the leader that failed or timed out. The read may still succeed.",
       ["reason"],
     ),
   };
@@ -568,7 +568,7 @@ function declareSnapshots(declare: Declarations<Scraped>) {
     ),
     restoreIncomplete: declare.plainComputed(
       "restore_incomplete",
-      "1 while clients are refused because the restore of a backup is not complete, otherwise 0.",
+      "1 while clients are refused because the restore of a backup is not complete, as in a standby, otherwise 0.",
       ({ parts }) => isRestoring(parts.meta.restore),
     ),
     backupPauseSeconds: declare.plainHistogram(
@@ -629,7 +629,7 @@ function declareDisk(declare: Declarations<Scraped>) {
   return {
     storageBytes: declare.plainComputed(
       "storage_size_bytes",
-      "Size of the data directory.",
+      "Size of the data directory, without those of further processes.",
       ({ disk }) => disk?.usedBytes,
     ),
     payloadBytes: declare.computed(

@@ -42,7 +42,7 @@ export const accessSettings = {
   }),
   insecure: toggle({
     section,
-    help: "Accept clients from other machines even without access control. Use this only on a private network",
+    help: "Accept clients from other machines even without TLS or access control. Use this only on a private network",
     default: false,
   }),
   httpAllowedHosts: parsed({

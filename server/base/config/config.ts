@@ -90,7 +90,7 @@ const table = {
   }),
   httpHost: text({
     section: node,
-    help: "IP address to listen on for clients; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
+    help: "Address or host name to listen on for clients; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
     default: "127.0.0.1",
     allowed: "an IP address or a host name",
     check: isHost,
@@ -119,7 +119,7 @@ const table = {
   ...etcdSettings,
   peerHost: text({
     section: node,
-    help: "IP address to listen on for other nodes; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
+    help: "Address or host name to listen on for other nodes; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",
     default: "127.0.0.1",
     allowed: "an IP address or a host name",
     check: isHost,
