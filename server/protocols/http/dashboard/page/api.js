@@ -1,42 +1,36 @@
 /**
  * The answers of the node that the page reads. docs/api.md and /docs describe all routes.
  *
- * @typedef {"read" | "write" | "lock" | "watch" | "metrics" | "admin"} Permission
- * @typedef {{ is_on: boolean, user: string | null, roles: string[],
- *   grants: { prefix: string, permissions: Permission[] }[] }} Access
- * @typedef {import("../../../../../cluster/health/cluster-body.ts").ClusterBody} Cluster
+ * @import * as resources from "../../../../../cluster/documents/resources.ts"
+ * @import * as operations from "../../../../../cluster/documents/operations.ts"
+ * @import * as backups from "../../../../../cluster/documents/backups.ts"
+ * @import * as cluster from "../../../../../cluster/documents/cluster.ts"
+ * @import { Static } from "../../../../../cluster/documents/schema.ts"
+ *
+ * @typedef {Access["grants"][number]["permissions"][number]} Permission
+ * @typedef {Static<typeof resources.accessSchema>} Access
+ * @typedef {Static<typeof resources.userSchema>} User
+ * @typedef {Static<typeof resources.roleSchema>} Role
+ * @typedef {Static<typeof cluster.clusterSchema>} Cluster
  * @typedef {Cluster["nodes"][number]} ClusterNode
  * @typedef {Cluster["shards"][number]} Shard
- * @typedef {{ name: string, shard: number, state: string, quota_bytes: number,
- *   revision: string | null, key_count: number | null, lease_count: number | null,
- *   used_bytes: number | null }} Namespace
- * @typedef {{ epoch: string, shards: { shard: number, tokens: number[] }[] }} Tokens
- * @typedef {{ latency_buckets: number[] }} Work
- * @typedef {{ uptime_ms: number, event_loop_busy_ms: number, processor_ms: number,
- *   majority_ms?: number | null, flotilla_version?: string,
- *   memory_bytes: number, disk: { size_bytes: number, free_bytes: number } | null,
- *   reads: Work, writes: Work }} Load
- * @typedef {{ latency_bounds: number[], nodes: { node_id: string, load: Load | null }[] }} Loads
+ * @typedef {Static<typeof resources.namespaceSchema>} Namespace
+ * @typedef {Static<typeof cluster.tokensSchema>} Tokens
+ * @typedef {Load["reads"]} Work
+ * @typedef {NonNullable<Loads["nodes"][number]["load"]>} Load
+ * @typedef {Static<typeof cluster.loadsSchema>} Loads
+ * @typedef {Static<typeof cluster.loadHistorySchema>} LoadHistory
+ * @typedef {Static<typeof cluster.slowRequestsSchema>} SlowRequests
+ * @typedef {Static<typeof cluster.hotKeysSchema>["keys"][number]} HotKey
  * @typedef {{ kind: string, at: string, detail: string, node_id?: string, shard?: number,
  *   duration_ms?: number }} ClusterEvent
- * @typedef {{ shard: number, from: string[], to: string[], state: string,
- *   waiting: string | null }} Move
- * @typedef {{ from_shard: number, to_shard: number, stage: string,
- *   arcs: { first: number, last: number }[] }} ArcMove
- * @typedef {{ job_id: number, kind: string, node_id: string | null, state: string,
- *   waiting: string | null, moves: Move[], add?: number, shards?: number[],
- *   moving?: ArcMove | null, progress?: number, arc_moves_done?: number, arc_moves_total?: number,
- *   moved_key_count?: number, moved_bytes?: number, replication_factor?: number,
- *   previous_replication_factor?: number }} Job
- * @typedef {{ schedule: { interval_ms: number } | null, failures_in_row: number,
- *   last_backup: { age_ms: number, target: string, size_bytes: number } | null,
- *   last_verified: { age_ms: number } | null,
- *   continuous?: { point_at: string | null, age_ms: number, waiting: string | null },
- *   last_failure: { reason: string } | null }} Backups
- * @typedef {{ shard: number, key_count: number | null, size_bytes: number | null,
- *   is_estimate: boolean }} ShardSize
- * @typedef {{ health: string, is_healthy: boolean, summary: string,
- *   findings: { code: string, severity: string, detail: string, next: string }[] }} Health
+ * @typedef {NonNullable<Job["moving"]>} ArcMove
+ * @typedef {Static<typeof operations.jobSchema>} Job
+ * @typedef {Static<typeof backups.backupStatusSchema>} Backups
+ * @typedef {Static<typeof backups.storedBackupsSchema>} Inventory
+ * @typedef {Inventory["backups"][number]} Stored
+ * @typedef {Static<typeof cluster.sizesSchema>["shards"][number]} ShardSize
+ * @typedef {Static<typeof operations.healthSchema>} Health
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */
 
