@@ -28,6 +28,13 @@ test(
     await page.goto(`${cluster.running.urls[0]}/#/keys`);
     await signIn("wrong");
     await page.getByText("the token is unknown").waitFor();
+    const unsure = { status: 503, json: { code: "no_leader", detail: "cannot check" } };
+    await page.route("**/v1/access", (route) => route.fulfill(unsure));
+    await signIn("mistyped");
+    await page.getByRole("alert").filter({ hasText: "lost its node" }).waitFor();
+    assert.equal(await page.getByLabel("Token").count(), 1);
+    await page.unroute("**/v1/access");
+    await page.getByText("the token is unknown").waitFor();
     await signIn(cluster.tokenOf("app"));
     await page.getByRole("link", { name: "greeting" }).click();
     await page.getByRole("button", { name: "Edit" }).click();

@@ -1,5 +1,5 @@
 import { html, nothing, render } from "lit-html";
-import { may, useToken } from "./api.js";
+import { identity, may, useToken } from "./api.js";
 import { signIn } from "./dialogs.js";
 import { follow, state } from "./state.js";
 import { formatTime, plural } from "./format.js";
@@ -104,7 +104,9 @@ function signedIn(user) {
 
 /** @param {string | null} failure */
 function waiting(failure) {
-  return failure === null ? html`<p class="hint">Asking the node …</p>` : nothing;
+  // A node that cannot check a token does not refuse it, so the user may have to try another.
+  const failed = state.access === null && identity() !== null ? signIn("") : nothing;
+  return failure === null ? html`<p class="hint">Asking the node …</p>` : failed;
 }
 
 /**
