@@ -325,7 +325,7 @@ groups:
       # `unless` makes both alerts fire without any age, too: then no backup has ever succeeded.
       - alert: FlotillaBackupOverdue
         expr: >-
-          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) > 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds{kind="scheduled"}) < 1.5 * max by (job, namespace, cluster) (flotilla_backup_interval_seconds)
+          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) > 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds{kind="scheduled"}) < 1.5 * max by (job, namespace, cluster) (flotilla_backup_interval_seconds) unless max by (job, namespace, cluster) (flotilla_health_findings{code="standby"}) > 0
         for: 30m
         labels:
           severity: warning
@@ -335,7 +335,7 @@ groups:
           runbook: docs/runbook.md#flotillabackupoverdue
       - alert: FlotillaBackupMissing
         expr: >-
-          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) == 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds) < 2 * 86400 unless max by (job, namespace, cluster) (flotilla_standby_lag_seconds) > 0
+          max by (job, namespace, cluster) (flotilla_backup_interval_seconds) == 0 unless min by (job, namespace, cluster) (flotilla_backup_age_seconds) < 2 * 86400 unless max by (job, namespace, cluster) (flotilla_health_findings{code="standby"}) > 0
         for: 1h
         labels:
           severity: warning

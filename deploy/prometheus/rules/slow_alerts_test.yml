@@ -123,6 +123,8 @@ tests:
           series: 'flotilla_backup_age_seconds{job="good",instance="n1",kind="scheduled"}',
           values: "1800x180",
         }
+      - { series: 'flotilla_backup_interval_seconds{job="standby"}', values: "3600x180" }
+      - { series: 'flotilla_health_findings{job="standby",code="standby"}', values: "1x180" }
       # This node is cut off, and has missed the last backups.
       - {
           series: 'flotilla_backup_age_seconds{job="good",instance="n2",kind="scheduled"}',
@@ -148,9 +150,8 @@ tests:
     interval: 1m
     input_series:
       - { series: 'flotilla_backup_interval_seconds{job="never",instance="n1"}', values: "0x70" }
-      - { series: 'flotilla_standby_lag_seconds{job="never",instance="n1"}', values: "0x70" }
       - { series: 'flotilla_backup_interval_seconds{job="standby",instance="n1"}', values: "0x70" }
-      - { series: 'flotilla_standby_lag_seconds{job="standby",instance="n1"}', values: "12x70" }
+      - { series: 'flotilla_health_findings{job="standby",code="standby"}', values: "1x70" }
       - { series: 'flotilla_backup_interval_seconds{job="cron",instance="n1"}', values: "0x70" }
       - { series: 'flotilla_backup_age_seconds{job="cron",instance="n1"}', values: "86400+60x70" }
     alert_rule_test:
