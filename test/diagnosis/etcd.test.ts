@@ -63,6 +63,10 @@ test("import blames etcd's own certificate only if it is the cause", async (cont
     gateway.close();
     server.close();
     assert.match(outcome, /has answered 503/);
+    assert.doesNotMatch(outcome, /--etcd-user/);
+    if (own === "good") {
+      assert.match(outcome, /may refuse its own gateway/);
+    }
     return onlyForServers.test(outcome);
   };
   const broken = "write tcp 127.0.0.1:1->127.0.0.1:2: write: broken pipe";
@@ -72,6 +76,7 @@ test("import blames etcd's own certificate only if it is the cause", async (cont
     failed(`transport: failed to write initial settings frame: ${broken}`),
     failed("transport: authentication handshake failed: remote error: tls: bad certificate"),
     failed("error reading server preface: remote error: tls: bad certificate"),
+    failed("transport: authentication handshake failed: client certificate authentication failed"),
     broken,
     "connection closed",
     "transport is closing",

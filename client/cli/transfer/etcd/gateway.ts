@@ -22,14 +22,16 @@ const tlsSettings = { caSetting: "--etcd-ca", certificateSetting: "--etcd-cert a
 
 const useAccount = "Give a user that may read all keys, with --etcd-user and --etcd-password.";
 const onlyForServers =
-  "The certificate of etcd itself (--cert-file) lacks the usage clientAuth, which its gateway needs to call etcd. Give etcd a certificate with both usages, or import a snapshot.";
+  "The certificate of etcd itself (--cert-file) lacks the usage clientAuth, which its gateway needs to call etcd. Give etcd a certificate with both usages, or --client-cert-file, or import a snapshot.";
+const refusedGateway =
+  "etcd has accepted your certificate, but may refuse its own gateway. That calls etcd with --client-cert-file or --cert-file, which must pass --trusted-ca-file and --client-cert-allowed-hostname. See the log of etcd, or import a snapshot.";
 /** Advice for the errors of etcd, by a part of their text. */
 const advice: readonly (readonly [RegExp, string])[] = [
   [
     /has been compacted/,
     "etcd has compacted the revision that was being copied. Stop the programs that compact it, or let it keep more history.",
   ],
-  [/user name is empty|permission denied|authentication failed/, useAccount],
+  [/user name is empty|permission denied|etcdserver: authentication failed/, useAccount],
   [/authentication is not enabled/, "Leave out --etcd-user."],
   [
     /CommonName/,
@@ -147,11 +149,11 @@ export class Gateway {
   }
 
   /**
-   * Returns whether the gateway is unavailable because etcd refuses it as a client. The words of
-   * that failure depend on a race, and other failures have them too. So the certificate decides.
+   * Returns whether the gateway may be unavailable because etcd refuses it as a client. The words
+   * of that failure depend on a race, and other failures have them too.
    */
   #refusesItself(said: string): boolean {
-    const isPossible = this.#isOnlyForServers && this.#tls.cert !== undefined && !this.#hasWorked;
+    const isPossible = this.#tls.cert !== undefined && !this.#hasWorked;
     return isPossible && !/^etcdserver:|dialing/.test(said);
   }
 
@@ -169,7 +171,9 @@ export class Gateway {
     const next = isOther
       ? "Give the client address of etcd 3.4 or later, with its JSON gateway on (--enable-grpc-gateway)."
       : document?.["code"] === 14 && this.#refusesItself(said)
-        ? onlyForServers
+        ? this.#isOnlyForServers
+          ? onlyForServers
+          : refusedGateway
         : (advice.find(([pattern]) => pattern.test(said))?.[1] ?? this.#explain(text));
     const lines = [`${this.name} has answered ${status}: ${said}`, ...(next ? [next] : [])];
     throw new Exit(status >= 503 ? exitCodes.unavailable : exitCodes.error, lines.join("\n"));
