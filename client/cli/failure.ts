@@ -73,7 +73,8 @@ export function describeFailure(error: unknown): { readonly code: number; readon
       error.applied === "unknown"
         ? "The change may have been made: check before you repeat it."
         : "";
-    const advice = error.cause instanceof TlsError ? undefined : adviceByError[error.code];
+    const cause = String(error.problem["unconfirmed"] ?? error.code);
+    const advice = error.cause instanceof TlsError ? undefined : adviceByError[cause];
     const lines = [error.message, unknown, advice ?? ""];
     return {
       code: codesByError[error.code] ?? exitCodes.error,

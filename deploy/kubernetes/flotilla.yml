@@ -317,15 +317,22 @@ data:
       return answer.status === 404 ? null : successOf<Body>(answer);
     }
 
+    /** Returns whether a token is refused. Without a majority, a node says so with the status 503. */
+    export function refusesToken({ status, body }: Answer): boolean {
+      return status === 401 || (status === 503 && body.includes('"unconfirmed":"unauthenticated"'));
+    }
+
     /** Returns the JSON of an answer. Throws for every failure. */
     export function successOf<Body>({ status, body }: Answer): Body {
       if (status >= 300) {
-        throw new (status === 401 || status === 403 ? Denial : Error)(`status ${status}: ${body}`);
+        throw new (status === 403 || refusesToken({ status, body }) ? Denial : Error)(
+          `status ${status}: ${body}`,
+        );
       }
       return JSON.parse(body) as Body;
     }
   guard.ts: |
-    import { bodyOf, Denial, successOf } from "./api.ts";
+    import { bodyOf, Denial, refusesToken, successOf } from "./api.ts";
     import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
     import { replaceBroken, undrain } from "./repair.ts";
     import { failuresOf, pauses, type World } from "./world.ts";
@@ -586,7 +593,7 @@ data:
 
       async #byClock(): Promise<Verdict> {
         const answer = await this.#world.node("GET", "/v1/cluster");
-        if (answer.status === 401) {
+        if (refusesToken(answer)) {
           return { stopsAs: "neither Kubernetes nor the node accepts a token" };
         }
         const voters = successOf<Cluster>(answer).nodes.filter(({ role }) => role !== "reader");

@@ -46,7 +46,8 @@ class Model {
   outage = 0;
   deleted: "set" | "namespace" | "everything" | null = null;
   isKubernetesDown = false;
-  refusesToken = false;
+  /** "unconfirmed" is the refusal of a node that cannot reach shard 0. */
+  refusesToken: boolean | "unconfirmed" = false;
   movesReplicas = true;
   hasMap = true;
   failsUndrain = false;
@@ -269,6 +270,9 @@ class Model {
       const checks = Object.entries({ map: this.hasMap, shards: this.#hasMajority([]) });
       return json({ checks: checks.map(([name, ok]) => ({ name, ok, required: true })) });
     }
+    if (this.refusesToken === "unconfirmed") {
+      return json({ code: "no_leader", unconfirmed: "unauthenticated" }, 503);
+    }
     if (this.refusesToken) {
       return json({}, 401);
     }
@@ -302,7 +306,8 @@ test("a roll replaces all pods without an outage", async () => {
 });
 
 test("pods that are deleted together stop one after another", async () => {
-  for (const fault of [{}, { isKubernetesDown: true }, { refusesToken: true }]) {
+  const refusals = [{ refusesToken: true }, { refusesToken: "unconfirmed" }];
+  for (const fault of [{}, { isKubernetesDown: true }, ...refusals]) {
     for (const apart of [0, 1, 3, 6]) {
       const model: Model = Object.assign(new Model(), fault);
       for (const id of ["f-1", "f-0", "f-2"]) {

@@ -3,6 +3,11 @@ import { once } from "node:events";
 import { type IncomingMessage, request as send } from "node:http";
 import { after, before, describe, test, type TestContext } from "node:test";
 import type { InjectOptions } from "fastify";
+import { describeFailure } from "../../client/cli/failure.ts";
+import { NotDoneError } from "../../client/errors.ts";
+import { noLongerValid, notConfirmed } from "../../server/base/access/authorize.ts";
+import { RefusalWait } from "../../server/base/access/refusal-wait.ts";
+import { etcdErrorOf } from "../../server/protocols/etcd/errors.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { defaultRequest, type Document, operationsOf } from "./examples.ts";
@@ -255,7 +260,7 @@ test("nobody uses a node that does not know yet whether clients need a token", a
 
 /** Starts a node that runs `state.learn` when it asks for users, and keeps its refusals. */
 async function startLagging(context: TestContext) {
-  const state = { questions: 0, learn: (): boolean => false };
+  const state = { questions: 0, learn: (): boolean | Promise<boolean> => false };
   const confirm = async (): Promise<boolean> => {
     state.questions += 1;
     await new Promise(setImmediate);
@@ -327,6 +332,31 @@ describe("a node that cannot learn the newest users and roles", () => {
         assert.match(payload, method === "head" ? /^$/ : /"code":"no_leader"/, route);
       }
     }
+  });
+
+  test("names the refusal that it cannot confirm, by the request's deadline", async (context) => {
+    const { state, send } = await startLagging(context);
+    const unknown = (await send("new", { url: "/v1/access" })).json<Record<string, string>>();
+    assert.equal(unknown["unconfirmed"], "unauthenticated");
+    const silence = Promise.withResolvers<boolean>();
+    state.learn = () => silence.promise;
+    const denied = await send("ann", { url: "/v1/kv/other?timeout=50ms" });
+    silence.resolve(false);
+    const problem = denied.json<Record<string, string>>();
+    assert.deepEqual([denied.statusCode, problem["unconfirmed"]], [503, "forbidden"]);
+    const failure = { code: "no_leader", message: problem["detail"] ?? "", problem };
+    const { text } = describeFailure(new NotDoneError(failure));
+    assert.match(text, /as far as this node knows, user ann /);
+    assert.doesNotMatch(text, /flotilla status/);
+    assert.match(etcdErrorOf(notConfirmed(noLongerValid()))?.message ?? "", /^flotilla: as far as/);
+  });
+
+  test("asks again after a question has failed", async () => {
+    let questions = 0;
+    const catchUp = async () => ++questions > 1 || Promise.reject(new Error("unexpected"));
+    const wait = new RefusalWait({ catchUp }, "rights");
+    await assert.rejects(wait.next(), /unexpected/);
+    assert.equal(await wait.next(), true);
   });
 
   test("still runs the allowed operations of a batch", async (context) => {

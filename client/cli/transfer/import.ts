@@ -190,7 +190,10 @@ class Import {
     for (const item of new Set(Object.values(largest))) {
       const error = await this.#target.probe(item);
       // The condition of a probe needs the permission to read, which the import may not need.
-      if (error !== null && (reads || error.code !== "forbidden")) {
+      if (
+        error !== null &&
+        (reads || (error.problem["unconfirmed"] ?? error.code) !== "forbidden")
+      ) {
         throw refusal(this.#source.name, item, error);
       }
     }

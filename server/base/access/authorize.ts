@@ -106,11 +106,15 @@ export function notSureYet(): ServiceError {
   return new ServiceError("starting", "this node does not know yet who may use it");
 }
 
-/** Returns the error of a node that needs the newest users and roles, and cannot get them. */
-export function notConfirmed(): ServiceError {
-  const detail =
-    "this node cannot check the client's token or rights, because shard 0 does not confirm that the node has the newest users and roles; nothing was done";
-  return new ServiceError("no_leader", detail, { retryAfterMs: 1000 });
+/**
+ * Returns the error of a node that needs the newest users and roles, and cannot get them. It names
+ * the `refusal` that the known ones give, because another token may be all that the client needs.
+ */
+export function notConfirmed(refusal?: ServiceError): ServiceError {
+  const known = refusal === undefined ? "" : `as far as this node knows, ${refusal.message}; but `;
+  const detail = `${known}shard 0 does not confirm that this node has the newest users and roles; nothing was done`;
+  const extra = refusal === undefined ? {} : { unconfirmed: refusal.code };
+  return new ServiceError("no_leader", detail, { retryAfterMs: 1000, extra });
 }
 
 /**

@@ -33,7 +33,8 @@ export class RefusalWait {
     // Later requests must ask again, because this answer may not include their tokens yet.
     this.#question = null;
     const answer = this.#access.catchUp();
-    this.#mayAsk = this.#isPaced ? answer.then(() => pause(systemTimers, askAgainMs)) : answer;
+    const ended = Promise.allSettled([answer]);
+    this.#mayAsk = this.#isPaced ? ended.then(() => pause(systemTimers, askAgainMs)) : ended;
     return answer;
   }
 }

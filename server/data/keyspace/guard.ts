@@ -345,7 +345,10 @@ export class Guard {
 
   /** Like `admit`, but asks for newer roles before it refuses. For the first check of a rule. */
   async confirm(rule: Guarded, context: RequestContext): Promise<RequestContext> {
-    return this.#allowed(rule, context) ?? this.admit(rule, context, await this.#rightsWait.next());
+    return (
+      this.#allowed(rule, context) ??
+      this.admit(rule, context, (await this.#inTime(this.#rightsWait.next(), context)) === true)
+    );
   }
 
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
@@ -357,7 +360,7 @@ export class Guard {
     }
     const refusal =
       principal === null || denial === null ? noLongerValid() : forbidden(principal, denial);
-    const error = isCurrent || principal === null ? refusal : notConfirmed();
+    const error = isCurrent || principal === null ? refusal : notConfirmed(refusal);
     const entry = entryOf(rule, context);
     const targets = denial === null ? entry.targets : deniedFirst(entry.targets, denial.on);
     this.#options.audit.denied({ ...entry, targets, outcome: error.code });
@@ -413,13 +416,10 @@ export class Guard {
    * both soon after its start, so a short wait saves clients an error. Throws `starting` at the
    * deadline, and `restoring` while a restore is incomplete.
    */
-  async started({ deadlineMs }: RequestContext): Promise<void> {
-    const { router, known, access, restore, clock, timers } = this.#options;
+  async started(context: RequestContext): Promise<void> {
+    const { router, known, access, restore } = this.#options;
     if (!router.hasTable) {
-      const tooLate = Promise.withResolvers<void>();
-      const timer = timers.after(Math.max(1, deadlineMs - clock()), tooLate.resolve);
-      await Promise.race([known, tooLate.promise]);
-      timer.cancel();
+      await this.#inTime(known, context);
     }
     if (!router.hasTable) {
       throw notStarted();
@@ -434,6 +434,14 @@ export class Guard {
     if (isRestoring(restore())) {
       throw restoreIncomplete(restore());
     }
+  }
+
+  /** Resolves to the result of `work`, or to null at the deadline. */
+  #inTime<T>(work: Promise<T>, { deadlineMs }: RequestContext): Promise<T | null> {
+    const { clock, timers } = this.#options;
+    const tooLate = Promise.withResolvers<null>();
+    const timer = timers.after(Math.max(1, deadlineMs - clock()), () => tooLate.resolve(null));
+    return Promise.race([work, tooLate.promise]).finally(() => timer.cancel());
   }
 }
 

@@ -131,7 +131,9 @@ export function etcdErrorOf(thrown: unknown): EtcdError | null {
     return null;
   }
   const code = ofStatus[errorDefinitions[thrown.code].status] ?? "Internal";
-  return ofCode[thrown.code] ?? own(code, thrown.message);
+  // Clients in Go end their watches at etcd's "no leader", although another node could serve them.
+  const isOfThisNode = thrown.options.extra?.["unconfirmed"] !== undefined;
+  return (isOfThisNode ? undefined : ofCode[thrown.code]) ?? own(code, thrown.message);
 }
 
 /**

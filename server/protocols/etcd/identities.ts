@@ -59,7 +59,9 @@ export class Identities {
     if (principal === null && (this.#access.isUnsure || !this.#access.knowsUsers)) {
       throw notSureYet();
     }
-    return principal ?? (isCurrent || !isDoubtful ? noLongerValid() : notConfirmed());
+    return (
+      principal ?? (isCurrent || !isDoubtful ? noLongerValid() : notConfirmed(noLongerValid()))
+    );
   }
 
   /** Rejects unless the client may read the metrics. */

@@ -44,10 +44,17 @@ export function bodyOf<Body>(answer: Answer): Body | null {
   return answer.status === 404 ? null : successOf<Body>(answer);
 }
 
+/** Returns whether a token is refused. Without a majority, a node says so with the status 503. */
+export function refusesToken({ status, body }: Answer): boolean {
+  return status === 401 || (status === 503 && body.includes('"unconfirmed":"unauthenticated"'));
+}
+
 /** Returns the JSON of an answer. Throws for every failure. */
 export function successOf<Body>({ status, body }: Answer): Body {
   if (status >= 300) {
-    throw new (status === 401 || status === 403 ? Denial : Error)(`status ${status}: ${body}`);
+    throw new (status === 403 || refusesToken({ status, body }) ? Denial : Error)(
+      `status ${status}: ${body}`,
+    );
   }
   return JSON.parse(body) as Body;
 }

@@ -1,4 +1,4 @@
-import { bodyOf, Denial, successOf } from "./api.ts";
+import { bodyOf, Denial, refusesToken, successOf } from "./api.ts";
 import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
 import { replaceBroken, undrain } from "./repair.ts";
 import { failuresOf, pauses, type World } from "./world.ts";
@@ -259,7 +259,7 @@ export class Guard {
 
   async #byClock(): Promise<Verdict> {
     const answer = await this.#world.node("GET", "/v1/cluster");
-    if (answer.status === 401) {
+    if (refusesToken(answer)) {
       return { stopsAs: "neither Kubernetes nor the node accepts a token" };
     }
     const voters = successOf<Cluster>(answer).nodes.filter(({ role }) => role !== "reader");

@@ -156,7 +156,7 @@ export class Gate {
     }
     const refusal =
       principal === null || denial === null ? unauthenticated(token) : forbidden(principal, denial);
-    const error = isCurrent || token === null ? refusal : notConfirmed();
+    const error = isCurrent || token === null ? refusal : notConfirmed(refusal);
     this.#audit.denied({ ...entryOf(request, principal), outcome: error.code });
     return error;
   }

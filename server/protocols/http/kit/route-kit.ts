@@ -238,6 +238,9 @@ export const problemSchema = Type.Object(
     empty_voters: Type.Optional(
       Type.Array(Type.String(), "Missing voters that run without their data."),
     ),
+    unconfirmed: Type.Optional(
+      Type.String("The code of the refusal that the users and roles on this node would give."),
+    ),
     retry_after_ms: Type.Optional(Type.Integer()),
     limit_bytes: Type.Optional(Type.Integer("The limit that was exceeded.")),
     parameter: Type.Optional(Type.String("The query parameter that is wrong.")),
