@@ -1,3 +1,4 @@
+import type { RestoredState } from "../raft/options.ts";
 import type {
   Configuration,
   Entry,
@@ -106,16 +107,8 @@ export interface TurnBatch {
 }
 
 /** A shard as it was found on disk, after verification. */
-export interface RecoveredShard {
+export interface RecoveredShard extends RestoredState {
   readonly shard: ShardId;
-  readonly hardState: HardState;
-  readonly compactedIndex: LogIndex;
-  readonly compactedTerm: Term;
-  readonly entries: readonly Entry[];
-  readonly appliedIndex: LogIndex;
-  /** Membership at `appliedIndex`. */
-  readonly configuration: Configuration;
-  readonly isQuarantined: boolean;
   readonly verdict: LogVerdict;
 }
 

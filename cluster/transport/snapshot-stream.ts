@@ -1,10 +1,8 @@
 import { once } from "node:events";
 import { status, type ServerReadableStream, type sendUnaryData } from "@grpc/grpc-js";
 import { InvariantViolation } from "../assert.ts";
-import type { Hello, SnapshotHeader } from "../multiraft/transport.ts";
-import type { NodeId } from "../types.ts";
-import type { PeerCredentials } from "./credentials.ts";
-import { openClient, reasonOf } from "./dial.ts";
+import type { SnapshotHeader } from "../multiraft/transport.ts";
+import { type DialOptions, openClient, reasonOf } from "./dial.ts";
 import { openMetadata } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
 import { peerMethods, type SnapshotPart, type SnapshotResult } from "./peer-proto.ts";
@@ -19,15 +17,10 @@ export class TransportError extends Error {
 }
 
 /** Options for sending one snapshot. */
-export interface SendSnapshotOptions {
-  readonly address: string;
-  readonly own: Hello;
-  readonly target: NodeId;
+export interface SendSnapshotOptions extends DialOptions {
   readonly header: SnapshotHeader;
   readonly chunks: AsyncIterable<Uint8Array>;
   readonly signal: AbortSignal;
-  readonly credentials: PeerCredentials;
-  readonly limits: TransportLimits;
 }
 
 /**

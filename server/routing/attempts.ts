@@ -1,11 +1,8 @@
-import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { textOf } from "../../storage/disk/key-ranges.ts";
 import type { RequestContext } from "../base/api/service.ts";
-import type { WorkObserver } from "../base/api/work-observer.ts";
-import type { EntryTracing } from "../base/tracing/entry-tracing.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
 import { homeInReason, outcomeUnknown, overloadOf, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
@@ -13,26 +10,19 @@ import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalRead } from "./local-reads.ts";
 import type { Clearance, LocalWrites } from "./local-writes.ts";
-import type { Majorities } from "./majorities.ts";
-import { propose } from "./propose.ts";
+import { propose, type ProposeOptions } from "./propose.ts";
 import { backlogBytesMax, type RoutedWrite } from "./write.ts";
 
 /** The dependencies of attempts. */
-export interface AttemptsOptions {
+export interface AttemptsOptions extends ProposeOptions {
   readonly nodeId: NodeId;
-  readonly multiRaft: MultiRaft;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTable;
-  readonly majorities: Majorities;
   readonly freeKeys: FreeKeys;
   readonly rights: ClientRights;
   /** Returns the epoch of the current cluster map. */
   readonly epoch: () => number;
   readonly localWrites: LocalWrites;
-  readonly clock: () => number;
-  readonly work: WorkObserver | null;
-  /** Traces log entries. Null while tracing is off. */
-  readonly tracing: EntryTracing | null;
 }
 
 /**

@@ -12,6 +12,7 @@ export interface ProposeOptions {
   readonly majorities: Majorities;
   readonly clock: () => number;
   readonly work: WorkObserver | null;
+  /** Traces log entries. Null while tracing is off. */
   readonly tracing: EntryTracing | null;
 }
 

@@ -1,4 +1,3 @@
-import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
 import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
@@ -9,16 +8,13 @@ import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
 import { type Account, type Budget, Holding } from "../base/budget/budget.ts";
 import { lockedReason } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
-import { propose, type Proposed } from "./propose.ts";
-import type { EntryTracing } from "../base/tracing/entry-tracing.ts";
+import { propose, type Proposed, type ProposeOptions } from "./propose.ts";
 import type { ClientRights } from "./client-rights.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Clearance, LocalWrites } from "./local-writes.ts";
 import type { PeerCalls } from "./peer-calls.ts";
-import type { Majorities } from "./majorities.ts";
-import type { WorkObserver } from "../base/api/work-observer.ts";
 import { backlogBytesMax, bytesHeldFor } from "./write.ts";
 
 /**
@@ -42,9 +38,7 @@ export interface NamespaceAnswerer {
 }
 
 /** The dependencies of the request server. */
-export interface RequestServerOptions {
-  readonly multiRaft: MultiRaft;
-  readonly majorities: Majorities;
+export interface RequestServerOptions extends ProposeOptions {
   readonly localReads: LocalReads;
   readonly freeKeys: FreeKeys;
   readonly rights: ClientRights;
@@ -54,10 +48,6 @@ export interface RequestServerOptions {
   readonly watches: PollAnswerer;
   readonly namespaces: NamespaceAnswerer;
   readonly peers: Pick<PeerCalls, "reply">;
-  readonly clock: () => number;
-  readonly work: WorkObserver | null;
-  /** Traces log entries. Null while tracing is off. */
-  readonly tracing: EntryTracing | null;
 }
 
 /**

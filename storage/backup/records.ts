@@ -13,6 +13,7 @@ import {
   withManifest,
   writeManifest,
 } from "../commands/manifest.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import { countRecord, differingCount, endField, type EndRecord, noRecords } from "./counts.ts";
 import { type ChunkRecord, LargeCheck, type UploadRecord } from "./large-records.ts";
 import {
@@ -113,16 +114,8 @@ export interface KeyBackupRecord extends MaybeLarge {
 }
 
 /** The kept answer to an Idempotency-Key; see machine/kept-answers.ts. */
-export interface AnswerRecord {
+export interface AnswerRecord extends RestoredAnswer {
   readonly type: "answer";
-  /** The key of the answer's row: a hash of the resource and the Idempotency-Key. */
-  readonly name: Uint8Array;
-  /** Decides the shard; see `resourceOf`. If it is empty, the answer may belong to any shard. */
-  readonly resource: Uint8Array;
-  readonly client: string;
-  readonly fingerprint: string;
-  /** The encoded outcome, with the revisions of the cluster that gave it. */
-  readonly outcome: Uint8Array;
 }
 
 const { bool, bytes, nullable, revision, text, uint } = field;

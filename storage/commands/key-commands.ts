@@ -69,27 +69,28 @@ export function isGroup(ttl: TtlChange): ttl is { readonly group: Uint8Array } {
   return typeof ttl === "object" && ttl !== null && "group" in ttl;
 }
 
+/** The key that a command changes, and the requirements for the change. */
+interface KeyChange {
+  readonly key: Uint8Array;
+  readonly condition: Condition | null;
+  readonly fence: Fence | null;
+}
+
 /**
  * Sets the value, the content type and the time to live of a key. With a manifest, it completes an
  * open upload of that key.
  */
-export interface PutCommand extends MaybeLarge {
+export interface PutCommand extends KeyChange, MaybeLarge {
   readonly type: "put";
-  readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
   readonly wantPrevious: boolean;
 }
 
 /** Removes a key. The result has `deleted: false` if the key did not exist. */
-export interface DeleteCommand {
+export interface DeleteCommand extends KeyChange {
   readonly type: "delete";
-  readonly key: Uint8Array;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
   readonly wantPrevious: boolean;
 }
 
@@ -97,37 +98,28 @@ export interface DeleteCommand {
  * Adds `by` to a value that is a decimal integer of up to `numberDigitsMax` digits. An absent key
  * counts as 0 and gets the content type `text/plain`.
  */
-export interface IncrementCommand {
+export interface IncrementCommand extends KeyChange {
   readonly type: "increment";
-  readonly key: Uint8Array;
   readonly by: bigint;
   readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
 }
 
 /**
  * Appends bytes to a value. An absent key counts as empty and gets `contentType`. An existing key
  * keeps its content type. The command is refused if the value would exceed `valueBytesMax`.
  */
-export interface AppendCommand {
+export interface AppendCommand extends KeyChange {
   readonly type: "append";
-  readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly valueBytesMax: number;
   readonly contentType: string;
   readonly ttlMs: TtlChange;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
 }
 
 /** Sets the time to live of a key without changing its value, version or revision. */
-export interface TouchCommand {
+export interface TouchCommand extends KeyChange {
   readonly type: "touch";
-  readonly key: Uint8Array;
   readonly ttlMs: number | null;
-  readonly condition: Condition | null;
-  readonly fence: Fence | null;
 }
 
 /**

@@ -67,12 +67,15 @@ export interface RestoredKey extends MaybeLarge {
 /** Length of the name of a kept answer. */
 export const answerNameBytes = 16;
 
-/** A kept answer from a backup. `name` is the key of its row. */
+/** A kept answer from a backup. */
 export interface RestoredAnswer {
+  /** The key of the answer's row: a hash of the resource and the Idempotency-Key. */
   readonly name: Uint8Array;
+  /** Decides the shard; see `resourceOf`. If it is empty, the answer may belong to any shard. */
   readonly resource: Uint8Array;
   readonly client: string;
   readonly fingerprint: string;
+  /** The encoded outcome, with the revisions of the cluster that gave it. */
   readonly outcome: Uint8Array;
 }
 

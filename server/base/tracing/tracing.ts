@@ -137,12 +137,6 @@ export class Span {
   }
 }
 
-interface BegunSpan {
-  readonly name: string;
-  readonly kind: SpanKind;
-  readonly traceId: string;
-  readonly spanId: string;
-  readonly parentSpanId: string | null;
-  readonly startMs: number;
+interface BegunSpan extends Omit<FinishedSpan, "endMs" | "attributes" | "error"> {
   readonly options: TracerOptions;
 }
