@@ -7,6 +7,7 @@ import { keyArgument, readOptionsOf } from "./get.ts";
 import { durationOf, UsageError, type Input } from "./input.ts";
 import { storeArgument, writeEntryJson } from "./transfer/large-values.ts";
 import {
+  counted,
   entryJson,
   formatOf,
   keyText,
@@ -109,10 +110,10 @@ export async function del(input: Input, { client, caller }: Connection): Promise
       ? deleteKeys(client, keys, onDeleted)
       : client.deletePrefix(prefix, { onDeleted }));
     const isSilent = prefix === undefined && !process.stderr.isTTY;
-    report(input, { deleted: count }, isSilent ? null : `${keysText(count)} deleted`);
+    report(input, { deleted: count }, isSilent ? null : `${counted(count, "key")} deleted`);
   } catch (error) {
     const least = error instanceof OutcomeUnknownError ? "at least " : "";
-    const sentence = `${least}${keysText(count)} deleted; repeat the command to delete the rest`;
+    const sentence = `${least}${counted(count, "key")} deleted; repeat the command to delete the rest`;
     report(input, { deleted: count, complete: false }, sentence);
     throw error;
   } finally {
@@ -160,15 +161,11 @@ async function listDeletions(input: Input, entries: AsyncIterable<Entry>): Promi
       await writeKey(entry);
     }
   }
-  report(input, { deleted: 0, would_delete: count }, `${keysText(count)} would be deleted`);
+  report(input, { deleted: 0, would_delete: count }, `${counted(count, "key")} would be deleted`);
 }
 
 function writeKey({ keyBytes }: Entry): Promise<void> {
   return write(Buffer.concat([keyBytes, Buffer.from("\n")]));
-}
-
-function keysText(count: number): string {
-  return `${count} ${count === 1 ? "key" : "keys"}`;
 }
 
 /** Adds to a number. */

@@ -57,11 +57,6 @@ const trustedUses = Buffer.from("3016301406082b0601050507030106082b0601050507030
 
 const entryForm = /^URI:flotilla:\/\/([A-Za-z0-9._-]{1,64})\/node\/([A-Za-z0-9._-]{1,64})$/;
 
-/** Returns the URI that identifies a node in a certificate. */
-export function nodeUri({ cluster, id }: CertifiedNode): string {
-  return `flotilla://${cluster}/node/${id}`;
-}
-
 /**
  * Checks the files of a certificate and prepares it for use.
  *

@@ -15,7 +15,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from "@peculiar/x509";
-import { type CertifiedNode, nodeUri } from "../../cluster/transport/certificate.ts";
+import type { CertifiedNode } from "../../cluster/transport/certificate.ts";
 
 /** A certificate with its private key, both as PEM. */
 export interface Issued {
@@ -144,4 +144,9 @@ function pem(certificate: X509Certificate): string {
 async function pemOfKey(key: webcrypto.CryptoKey): Promise<string> {
   const der = await webcrypto.subtle.exportKey("pkcs8", key);
   return `${PemConverter.encode(der, "PRIVATE KEY")}\n`;
+}
+
+/** Returns the URI that identifies a node in a certificate. */
+function nodeUri({ cluster, id }: CertifiedNode): string {
+  return `flotilla://${cluster}/node/${id}`;
 }

@@ -1,7 +1,7 @@
 import type { Caller, CallOptions } from "../../caller.ts";
 import { backupStatus, type BackupStatus } from "../../calls/backups.ts";
 import { FlotillaError } from "../../errors.ts";
-import { print, sizeText, timeText } from "../output.ts";
+import { counted, print, sizeText, timeText } from "../output.ts";
 
 /** Returns the state of backups, or null if no node tells it, as in an older release. */
 export function readBackups(caller: Caller, options?: CallOptions): Promise<BackupStatus | null> {
@@ -17,7 +17,7 @@ export function readBackups(caller: Caller, options?: CallOptions): Promise<Back
 export function printBackups(backups: BackupStatus | null): void {
   const { schedule, lastBackup: last, lastVerified: verified, running } = backups ?? {};
   if (last) {
-    const content = `${last.keyCount} ${last.keyCount === 1 ? "key" : "keys"}, ${sizeText(last.sizeBytes)}`;
+    const content = `${counted(last.keyCount, "key")}, ${sizeText(last.sizeBytes)}`;
     const kind = last.kind === "manual" ? "manual" : "verified";
     print(`Last backup: ${timeText(last.ageMs)} ago, ${kind}, ${content}, in ${last.target}`);
     if (last.kind === "manual" && schedule) {

@@ -1,7 +1,9 @@
 import { storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import type { Input } from "../input.ts";
-import { formatOf, print, printJson, sizeText, timeText } from "../output.ts";
+import { counted, formatOf, print, printJson, sizeText, timeText } from "../output.ts";
+
+export { counted };
 
 const dayMs = 86_400_000;
 
@@ -37,11 +39,6 @@ export function printSummary(
   };
   const lines = Object.entries(rows).map(([name, text]) => `  ${name.padEnd(10)}${text}`);
   print([headline, ...lines].join("\n"));
-}
-
-/** Returns a number with its noun, such as `1 key` or `2 keys`. */
-export function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 /** Returns the numbers of namespaces and of their keys, as text. */

@@ -19,10 +19,10 @@ import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.t
 import type { Target } from "../../../storage/backup/target.ts";
 import { lostStartOf } from "../../../storage/backup/timeline.ts";
 import type { Input } from "../input.ts";
-import { note, report } from "../output.ts";
+import { counted, note, report } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import { keyOf, openBackup, targetOf } from "./arguments.ts";
-import { counted, printSummary } from "./summary.ts";
+import { printSummary } from "./summary.ts";
 
 /** Checks every byte of a backup, and prints what it contains. */
 export async function verify(input: Input): Promise<void> {

@@ -2,7 +2,7 @@ import { jobSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { clusterJobOf, type ClusterJob } from "../../calls/cluster-jobs.ts";
 import type { Document } from "../../wire.ts";
-import { sizeText } from "../output.ts";
+import { counted, sizeText } from "../output.ts";
 
 /** A job with the JSON that `-o json` prints. */
 export interface Job extends ClusterJob {
@@ -79,8 +79,4 @@ export function planLines(job: Job): readonly string[] {
 
 function percent(share: number): string {
   return `${Number((100 * share).toPrecision(3))} %`;
-}
-
-function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }

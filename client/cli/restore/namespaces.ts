@@ -6,10 +6,9 @@ import {
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { Caller } from "../../caller.ts";
 import { advised } from "../advice.ts";
-import { counted } from "../backup/summary.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { report } from "../output.ts";
+import { counted, report } from "../output.ts";
 import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";

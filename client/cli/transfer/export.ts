@@ -6,11 +6,11 @@ import { askCluster } from "../../calls/cluster-view.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { inBase64 } from "./large-values.ts";
-import { entryJson, note, write } from "../output.ts";
+import { counted, entryJson, note, write } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import type { ExportedKey } from "./backup-entries.ts";
-import { keysText, quoted, ttlMsMax } from "./items.ts";
+import { quoted, ttlMsMax } from "./items.ts";
 import { Salvage } from "./salvage.ts";
 
 /**
@@ -55,7 +55,7 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
       throw new Exit(exitCodes.unavailable, missingText(missing, count));
     }
     if (lost > 0) {
-      const text = `The export is incomplete: it has ${keysText(count)}, and lacks ${lost}. \`flotilla import --partial\` accepts it.`;
+      const text = `The export is incomplete: it has ${counted(count, "key")}, and lacks ${lost}. \`flotilla import --partial\` accepts it.`;
       throw new Exit(exitCodes.unavailable, text);
     }
   } catch (error) {
@@ -64,7 +64,7 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
     }
     await file.flush();
     const { code, text } = describeFailure(error);
-    throw new Exit(code, `${text}\nThe export is incomplete: it has ${keysText(count)}.`);
+    throw new Exit(code, `${text}\nThe export is incomplete: it has ${counted(count, "key")}.`);
   } finally {
     progress?.end();
   }
@@ -171,7 +171,7 @@ async function* withParts(
 function missingText(shards: readonly string[], count: number): string {
   return [
     `no replica of ${shards.length === 1 ? "shard" : "shards"} ${shards.join(", ")} can be read`,
-    `The export is incomplete: it has ${keysText(count)} from the other shards. \`flotilla import --partial\` accepts it.`,
+    `The export is incomplete: it has ${counted(count, "key")} from the other shards. \`flotilla import --partial\` accepts it.`,
     "Start the nodes that `flotilla status` names. If their data is lost for good, run `flotilla recover plan`.",
   ].join("\n");
 }

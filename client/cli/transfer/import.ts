@@ -1,13 +1,13 @@
 import { describeFailure, Exit } from "../failure.ts";
 import { UsageError, type Input } from "../input.ts";
-import { formatOf, note, printJson } from "../output.ts";
+import { counted, formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { Gateway } from "./etcd/gateway.ts";
 import { NamespaceImport } from "./etcd/namespace.ts";
 import { EtcdSource } from "./etcd/native.ts";
 import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
-import { keysText, FilePlace, sizeOf, type Item, type Reading } from "./items.ts";
+import { FilePlace, sizeOf, type Item, type Reading } from "./items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
 import { Source } from "./source.ts";
 import { Target, type Outcome } from "./target.ts";
@@ -148,7 +148,7 @@ class Import {
       return "Nothing was stored.";
     }
     const { unknown } = pass.counts;
-    const open = unknown === 0 ? "" : `; ${keysText(unknown)} may or may not be stored`;
+    const open = unknown === 0 ? "" : `; ${counted(unknown, "key")} may or may not be stored`;
     // Keys after the first failure may be stored, and would now count as conflicts.
     const conflicts = this.#onConflict === "fail" ? " --on-conflict skip" : "";
     // The next run reads another revision of etcd, in which the keys have other positions.
@@ -211,7 +211,9 @@ class Import {
     this.#writing = isWriting ? pass : null;
     await pass.run(this.#items(isWriting)).finally(() => progress.end());
     if (pass.done < this.#skip) {
-      throw new UsageError(`--skip is ${this.#skip}, but the file has ${keysText(pass.done)}`);
+      throw new UsageError(
+        `--skip is ${this.#skip}, but the file has ${counted(pass.done, "key")}`,
+      );
     }
     return pass;
   }
@@ -251,7 +253,7 @@ function summary(counts: Pass["counts"], isDry: boolean): string {
     [repeated, "repeated in the file"],
   ] as const;
   return [
-    `${keysText(stored)} ${isDry ? "would be stored" : "stored"}`,
+    `${counted(stored, "key")} ${isDry ? "would be stored" : "stored"}`,
     ...parts.filter(([count]) => count > 0).map((part) => part.join(" ")),
   ].join(", ");
 }

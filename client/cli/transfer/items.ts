@@ -189,11 +189,6 @@ export function quoted(field: unknown): string {
   return text.length > 60 ? `${text.slice(0, 59)}…` : text;
 }
 
-/** Returns a number of keys as text. */
-export function keysText(count: number): string {
-  return `${count} ${count === 1 ? "key" : "keys"}`;
-}
-
 /** Returns the size of a key's value. */
 export function sizeOf({ large, value }: Item): number {
   return large?.sizeBytes ?? value.length;

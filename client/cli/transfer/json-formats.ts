@@ -1,13 +1,6 @@
 /** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
-import {
-  bytesType,
-  keysText,
-  FilePlace,
-  quoted,
-  type Fields,
-  type Item,
-  type Reading,
-} from "./items.ts";
+import { counted } from "../output.ts";
+import { bytesType, FilePlace, quoted, type Fields, type Item, type Reading } from "./items.ts";
 import { JsonReader } from "./json-reader.ts";
 import { Parts } from "./parts.ts";
 
@@ -67,7 +60,7 @@ export async function* readExport(
     }
     reading.warn(cause);
   } else if (exported !== null && exported !== count) {
-    reading.warn(`the export had ${keysText(exported)}, but this file has ${count}`);
+    reading.warn(`the export had ${counted(exported, "key")}, but this file has ${count}`);
   }
 }
 

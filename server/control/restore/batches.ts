@@ -178,6 +178,7 @@ function isOutcome(bytes: Uint8Array): boolean {
   }
 }
 
-function malformed(detail: string): ServiceError {
+/** Returns the error for a batch that is not valid. */
+export function malformed(detail: string): ServiceError {
   return new ServiceError("bad_request", detail);
 }

@@ -10,7 +10,7 @@ import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import type { FencedStep } from "../../../storage/namespace/messages.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { malformed } from "./batches.ts";
 
 /** Highest revision or version that leaves room for those of a namespace's life. */
 const numberMax = 2 ** 52;
@@ -95,8 +95,4 @@ function checkItem(item: NamespaceItem, head: NamespaceHead): void {
   if (version < 1 || version > numberMax) {
     throw fault(`has the version ${version}`);
   }
-}
-
-function malformed(detail: string): ServiceError {
-  return new ServiceError("bad_request", detail);
 }
