@@ -26,6 +26,13 @@ export interface Verdict {
   readonly findings: readonly Finding[];
 }
 
+/** The health of the cluster, as one node has judged it. */
+export interface ClusterHealth extends Verdict {
+  readonly nodeId: string;
+  /** Nodes that run, but have sent no report: those of earlier releases, and very busy ones. */
+  readonly unreported: readonly string[];
+}
+
 const table: ReadonlyMap<string, Rule> = new Map(Object.entries(rules));
 const order = ["problem", "notice", "risk"];
 

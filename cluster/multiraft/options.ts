@@ -3,6 +3,7 @@ import type { Configuration, NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Term } from "../types.ts";
 import type { LeadershipPlan, LeaderLoad } from "./leadership.ts";
 import type { LongLog } from "./long-log/long-log.ts";
+import type { ProposalLimits } from "./proposals.ts";
 import type { StateDifference } from "./state-comparison.ts";
 import type { OpenStateMachine } from "./state-machine.ts";
 import type { LogStore, RecoveredShard } from "./store.ts";
@@ -54,21 +55,9 @@ export interface MultiRaftOptions {
 }
 
 /** Limits of a node. Each has a setting (see server/base/config/config.ts). */
-export interface MultiRaftLimits {
+export interface MultiRaftLimits extends ProposalLimits {
   /** Length of a tick, the unit of Raft's time. */
   readonly tickMs: number;
-  /**
-   * Maximum number of commands of one shard that wait for the next turn. Further commands are
-   * refused with the error `overloaded`.
-   */
-  readonly queuedCommandsMax: number;
-  readonly queuedBytesMax: number;
-  /**
-   * Maximum number and total size of the commands in one log entry. A larger command gets an entry
-   * of its own.
-   */
-  readonly entryCommandsMax: number;
-  readonly entryBytesMax: number;
   /**
    * Maximum number of reads of one shard that wait to be confirmed by the leader. Further reads are
    * refused with the error `overloaded`.

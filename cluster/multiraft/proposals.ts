@@ -53,8 +53,16 @@ interface OpenGroup {
 
 /** Limits of a shard's queue of commands, and of a single log entry. */
 export interface ProposalLimits {
+  /**
+   * Maximum number of commands of one shard that wait for the next turn. Further commands are
+   * refused with the error `overloaded`.
+   */
   readonly queuedCommandsMax: number;
   readonly queuedBytesMax: number;
+  /**
+   * Maximum number and total size of the commands in one log entry. A larger command gets an entry
+   * of its own.
+   */
   readonly entryCommandsMax: number;
   readonly entryBytesMax: number;
 }

@@ -1,8 +1,8 @@
+import type { ClusterHealth } from "../../cluster/health/verdict.ts";
 import type { Config } from "../base/config/config.ts";
 import { type HealthLimits, type HealthReport, liveness, readiness } from "./health.ts";
 import type { BackupStatus } from "../base/api/backups.ts";
 import type { ErrorCode } from "../base/api/errors.ts";
-import type { ClusterHealth } from "../base/api/health.ts";
 import type { FinishedRequest, CutReason, RequestObserver } from "./request-observer.ts";
 import type { RecordedEvent } from "../base/api/events.ts";
 import type { EventLog } from "./event-log.ts";

@@ -1,13 +1,12 @@
 import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import { rules } from "../../../cluster/health/findings.ts";
 import type { ActiveJob, BackupState, NodeFacts } from "../../../cluster/health/state.ts";
-import { judge, severityOf } from "../../../cluster/health/verdict.ts";
+import { type ClusterHealth, judge, severityOf } from "../../../cluster/health/verdict.ts";
 import { combine, loadsOf, withLoads } from "../../../cluster/health/views.ts";
 import { isActive, isOpen, type Job, progressOf } from "../../../cluster/sharding/jobs.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { BackupStatus } from "../../base/api/backups.ts";
 import { jsonCluster, jsonLoads } from "../../base/api/cluster-json.ts";
-import type { ClusterHealth } from "../../base/api/health.ts";
 import type { ClusterService } from "../../base/api/service.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
