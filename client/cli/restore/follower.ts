@@ -1,15 +1,20 @@
 import type { Point } from "../../../storage/backup/continuous/points.ts";
 import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { counted } from "../output.ts";
+import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { asExit } from "./point.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
 import { lookMs, type Plan, type StandbySource } from "./standby-source.ts";
-import { type Place, type Standby, StandbyClient, type StepsOptions } from "./standby-steps.ts";
+import {
+  isWhole,
+  type Place,
+  type Standby,
+  StandbyClient,
+  type StepsOptions,
+} from "./standby-steps.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 import { bodyOf } from "./whole.ts";
 

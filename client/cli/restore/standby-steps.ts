@@ -2,7 +2,6 @@ import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
-import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
@@ -20,6 +19,11 @@ export type Standby = StandbyBody &
 
 /** The segments that a standby has; see `StandbyPlace`. The revision 0 is unknown. */
 export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision">;
+
+/** Returns whether a standby has exactly one state of its source. */
+export function isWhole({ applied, applying }: Place): boolean {
+  return applied > 0 && applying === applied;
+}
 
 /** The cluster, and how the command names itself and its target there. */
 export interface StepsOptions {
