@@ -3,7 +3,6 @@ import type { Configuration, NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Term } from "../types.ts";
 import type { LeadershipPlan, LeaderLoad } from "./leadership.ts";
 import type { LongLog } from "./long-log/long-log.ts";
-import type { ProposalLimits } from "./proposals.ts";
 import type { StateDifference } from "./state-comparison.ts";
 import type { OpenStateMachine } from "./state-machine.ts";
 import type { LogStore, RecoveredShard } from "./store.ts";
@@ -52,6 +51,22 @@ export interface MultiRaftOptions {
    */
   readonly isWatched: () => boolean;
   readonly events: MultiRaftEvents;
+}
+
+/** Limits of a shard's queue of commands, and of a single log entry. */
+export interface ProposalLimits {
+  /**
+   * Maximum number of commands of one shard that wait for the next turn. Further commands are
+   * refused with the error `overloaded`.
+   */
+  readonly queuedCommandsMax: number;
+  readonly queuedBytesMax: number;
+  /**
+   * Maximum number and total size of the commands in one log entry. A larger command gets an entry
+   * of its own.
+   */
+  readonly entryCommandsMax: number;
+  readonly entryBytesMax: number;
 }
 
 /** Limits of a node. Each has a setting (see server/base/config/config.ts). */

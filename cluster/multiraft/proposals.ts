@@ -1,5 +1,6 @@
 import { InFlight } from "../in-flight.ts";
 import type { Entry, LogIndex, Term } from "../types.ts";
+import type { ProposalLimits } from "./options.ts";
 import type { AppliedResult } from "./state-machine.ts";
 import { isHeavy, type TurnShare } from "./turn-limits.ts";
 
@@ -49,22 +50,6 @@ export interface CommandGroup {
 interface OpenGroup {
   readonly commands: Uint8Array[];
   readonly done: ProposalDone[];
-}
-
-/** Limits of a shard's queue of commands, and of a single log entry. */
-export interface ProposalLimits {
-  /**
-   * Maximum number of commands of one shard that wait for the next turn. Further commands are
-   * refused with the error `overloaded`.
-   */
-  readonly queuedCommandsMax: number;
-  readonly queuedBytesMax: number;
-  /**
-   * Maximum number and total size of the commands in one log entry. A larger command gets an entry
-   * of its own.
-   */
-  readonly entryCommandsMax: number;
-  readonly entryBytesMax: number;
 }
 
 /**
