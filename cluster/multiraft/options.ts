@@ -53,10 +53,8 @@ export interface MultiRaftOptions {
   readonly events: MultiRaftEvents;
 }
 
-/** Limits of a node. Each has a setting (see server/base/config/config.ts). */
-export interface MultiRaftLimits {
-  /** Length of a tick, the unit of Raft's time. */
-  readonly tickMs: number;
+/** Limits of a shard's queue of commands, and of a single log entry. */
+export interface ProposalLimits {
   /**
    * Maximum number of commands of one shard that wait for the next turn. Further commands are
    * refused with the error `overloaded`.
@@ -69,6 +67,12 @@ export interface MultiRaftLimits {
    */
   readonly entryCommandsMax: number;
   readonly entryBytesMax: number;
+}
+
+/** Limits of a node. Each has a setting (see server/base/config/config.ts). */
+export interface MultiRaftLimits extends ProposalLimits {
+  /** Length of a tick, the unit of Raft's time. */
+  readonly tickMs: number;
   /**
    * Maximum number of reads of one shard that wait to be confirmed by the leader. Further reads are
    * refused with the error `overloaded`.

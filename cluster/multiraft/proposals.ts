@@ -1,5 +1,6 @@
 import { InFlight } from "../in-flight.ts";
 import type { Entry, LogIndex, Term } from "../types.ts";
+import type { ProposalLimits } from "./options.ts";
 import type { AppliedResult } from "./state-machine.ts";
 import { isHeavy, type TurnShare } from "./turn-limits.ts";
 
@@ -49,14 +50,6 @@ export interface CommandGroup {
 interface OpenGroup {
   readonly commands: Uint8Array[];
   readonly done: ProposalDone[];
-}
-
-/** Limits of a shard's queue of commands, and of a single log entry. */
-export interface ProposalLimits {
-  readonly queuedCommandsMax: number;
-  readonly queuedBytesMax: number;
-  readonly entryCommandsMax: number;
-  readonly entryBytesMax: number;
 }
 
 /**

@@ -3,7 +3,7 @@ import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
-import { counted } from "../backup/summary.ts";
+import { counted } from "../output.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { asExit } from "./point.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
