@@ -133,7 +133,7 @@ test("scrapes do not add the counts of the transport again", async () => {
 test("availability and leader changes come from the observer", async () => {
   const node = { ...nodeSnapshot(), replicas: [replicaSnapshot(0)], nowMs: 10_000 };
   const { observer } = node;
-  observer.opened(ShardId(0), 0);
+  observer.facts(ShardId(0), 0);
   observer.leaderChanged(ShardId(0), NodeId("n1"), 1000, () => 0);
   const text = await new Metrics().scrape(node);
   assert.deepEqual(samples(text, "flotilla_shard_availability_ratio"), [
