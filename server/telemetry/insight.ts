@@ -17,26 +17,7 @@ import { type SlowRequest, SlowRequests } from "./slow-requests.ts";
 import { parseTraceparent } from "../base/tracing/trace-context.ts";
 
 /** The health, metrics and slow requests of the node, as the HTTP routes need them. */
-export interface NodeInsight {
-  /** Returns whether the process should keep running. The result does not depend on a quorum. */
-  liveness(): HealthReport;
-  /** Returns whether clients should send requests to this node. */
-  readiness(): HealthReport;
-  /** Resolves to the findings about the whole cluster. */
-  health(): Promise<ClusterHealth>;
-  /** Returns the metrics in the text format of Prometheus. */
-  metrics(): Promise<string>;
-  readonly metricsContentType: string;
-  slowRequests(): readonly SlowRequest[];
-  hotKeys(): readonly HotKey[];
-  /** Resolves to the load of all nodes during the last hour. */
-  loadHistory(): Promise<HistoryByNode>;
-  /**
-   * Returns the kept events after the event with the id `after`, then each new event. See
-   * `EventLog`.
-   */
-  events(after: string | null, signal: AbortSignal): AsyncIterable<RecordedEvent>;
-}
+export type NodeInsight = Omit<Insight, keyof RequestObserver>;
 
 /** The dependencies of the insight. */
 export interface InsightOptions {
@@ -68,7 +49,7 @@ const refusals: readonly ErrorCode[] = [
 ];
 
 /** Provides health and metrics to the HTTP routes, and records each request. */
-export class Insight implements NodeInsight, RequestObserver {
+export class Insight implements RequestObserver {
   readonly #options: InsightOptions;
   readonly #slow: SlowRequests;
   readonly #limits: HealthLimits;
@@ -84,18 +65,22 @@ export class Insight implements NodeInsight, RequestObserver {
     }
   }
 
+  /** Returns whether the process should keep running. The result does not depend on a quorum. */
   liveness(): HealthReport {
     return liveness(this.#options.observation.health(), this.#limits);
   }
 
+  /** Returns whether clients should send requests to this node. */
   readiness(): HealthReport {
     return readiness(this.#options.observation.health(), this.#limits);
   }
 
+  /** Resolves to the findings about the whole cluster. */
   health(): Promise<ClusterHealth> {
     return this.#options.examiner.examine();
   }
 
+  /** Returns the metrics in the text format of Prometheus. */
   async metrics(): Promise<string> {
     const { examiner, metrics, observation, parts, observer, backups } = this.#options;
     await examiner.measure();
@@ -114,10 +99,15 @@ export class Insight implements NodeInsight, RequestObserver {
     return this.#options.hotKeys.list();
   }
 
+  /** Resolves to the load of all nodes during the last hour. */
   loadHistory(): Promise<HistoryByNode> {
     return this.#options.history.all();
   }
 
+  /**
+   * Returns the kept events after the event with the id `after`, then each new event. See
+   * `EventLog`.
+   */
   events(after: string | null, signal: AbortSignal): AsyncIterable<RecordedEvent> {
     return this.#options.events.follow(after, signal);
   }

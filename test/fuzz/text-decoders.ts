@@ -85,16 +85,9 @@ export const textDecoders = [
     encode: (key) => Buffer.from(key),
     decode: (bytes) => {
       const headers = { "idempotency-key": latin1(bytes) };
-      const body = new Uint8Array(0);
-      return (
-        idempotencyOf({
-          client: "127.0.0.1",
-          method: "PUT",
-          target: "/",
-          headers,
-          body,
-        })?.key ?? refused
-      );
+      const raw = { url: "/", headers };
+      const request = { method: "PUT", raw, exchange: { client: "127.0.0.1" } };
+      return idempotencyOf(request, new Uint8Array(0))?.key ?? refused;
     },
     isTyped: isServiceError,
   }),

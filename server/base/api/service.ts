@@ -1,3 +1,5 @@
+import type { nodeSchema } from "../../../cluster/documents/cluster.ts";
+import type { CamelCased } from "../../../cluster/documents/schema.ts";
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import type { ClusterMap, NodeState } from "../../../cluster/sharding/cluster-map.ts";
 import type { Recommendation } from "../../../cluster/sharding/recommendation.ts";
@@ -260,25 +262,15 @@ export interface ClusterView {
   readonly recommendation: Recommendation | null;
 }
 
-/** State of one member of the cluster as this node sees it. */
-export interface NodeView {
+/** State of one member of the cluster as this node sees it. Its own `suspicion` is 0. */
+export interface NodeView extends Omit<CamelCased<typeof nodeSchema>, "nodeId"> {
   readonly id: NodeId;
-  readonly httpAddress: string;
-  readonly peerAddress: string;
-  readonly zone: string;
   readonly machine: string;
   /** State in the cluster map. Only active nodes receive replicas. */
   readonly state: NodeState;
   readonly role: "voter" | "reader";
-  readonly isConnected: boolean;
   /** Present if a recovery has banned its data directory, and no other has come. */
   readonly isBanned?: true;
-  /**
-   * Phi-accrual suspicion: the higher it is, the more likely the member has failed. 0 for this node
-   * itself.
-   */
-  readonly suspicion: number;
-  readonly roundTripMs: number | null;
   /** The highest feature level that the member supports. Null while the member is not connected. */
   readonly featureLevel: FeatureLevel | null;
 }

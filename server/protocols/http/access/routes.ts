@@ -18,8 +18,7 @@ import {
   type User,
 } from "../../../../storage/access/access.ts";
 import { durationOf } from "../forms/json-input.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import type { RouteDocs, RouteKit, Routes } from "../kit/route-kit.ts";
 import { accessDocs, roleBody, tokenBody, userBody } from "./docs.ts";
@@ -27,7 +26,6 @@ import { accessDocs, roleBody, tokenBody, userBody } from "./docs.ts";
 type Named = { readonly Params: { readonly name: string } };
 type NamedToken = { readonly Params: { readonly name: string; readonly id: string } };
 
-const noForm = queryForm({});
 const admin = (docs: RouteDocs) => ({ access: "admin", docs }) as const;
 
 /**
@@ -183,10 +181,6 @@ const refusalCodes: Readonly<Record<AccessRefusal, ErrorCode>> = {
   upgrade_pending: "upgrade_pending",
   forbidden: "forbidden",
 };
-
-function refuseQuery(request: FastifyRequest): void {
-  noForm.parse(splitTarget(request.raw.url ?? "").query);
-}
 
 function userOf({ access }: RouteKit, name: string): User {
   const user = access.state.users.get(name);

@@ -9,7 +9,6 @@ import { jsonBatchResult, jsonTransaction, valueBytesOf } from "./results.ts";
 import { fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { batchDocs, txnDocs } from "./docs.ts";
 import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
 import { sessionToken } from "../forms/session-token.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -40,7 +39,7 @@ export const manyRoutes: Routes = (app, kit) => {
     "/v1/batch",
     { schema: { body: batchBody }, config: { access: "user", docs: batchDocs(form) } },
     async (request, reply) => {
-      const query = form.parse(splitTarget(request.raw.url ?? "").query);
+      const query = form.parseUrl(request);
       refuseConditions(request);
       const batch = {
         operations: operationsOf(request.body.operations, "operation"),
@@ -63,7 +62,7 @@ export const manyRoutes: Routes = (app, kit) => {
     "/v1/txn",
     { schema: { body: txnBody }, config: { access: "user", docs: txnDocs(form) } },
     async (request, reply) => {
-      const query = form.parse(splitTarget(request.raw.url ?? "").query);
+      const query = form.parseUrl(request);
       refuseConditions(request);
       const { compare = [], success = [], failure = [] } = request.body;
       const transaction = {
@@ -129,11 +128,5 @@ function idempotencyFor(request: FastifyRequest): IdempotencyKey | null {
     // Writing the whole body as JSON again would take milliseconds.
     return null;
   }
-  return idempotencyOf({
-    client: request.exchange.client,
-    method: request.method,
-    target: request.raw.url ?? "",
-    headers: request.headers,
-    body: Buffer.from(JSON.stringify(request.body)),
-  });
+  return idempotencyOf(request, Buffer.from(JSON.stringify(request.body)));
 }

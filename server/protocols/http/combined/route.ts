@@ -3,7 +3,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { namesKey } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { parameterOf, queryForm } from "../forms/query.ts";
+import { parameterOf, refuseQuery } from "../forms/query.ts";
 import { commonProblems, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { bareRoute, keyHandlers } from "../kv/handlers.ts";
 import { AnswerStream } from "./answer-stream.ts";
@@ -13,14 +13,11 @@ import { CombinedPart } from "./part.ts";
 /** Number of parts that begin before other clients may have a slice of the time. */
 const partsPerSlice = 128;
 
-const form = queryForm({});
-
 const docs: RouteDocs = {
   id: "runCombined",
   summary: "Send several requests for single keys together",
   description: `For client libraries. The body has up to ${partsMax} parts and ${combinedBytesMax} bytes. A part is a line of JSON with \`method\`, \`path\`, and optionally \`headers\` and \`body_bytes\`; a body follows with a line feed after it. Each part is a request to /v1/kv for one key, with its own result, rights and Idempotency-Key. See docs/clients.md.`,
   tags: ["many"],
-  query: form,
   body: '{"method":"GET","path":"/v1/kv/greeting"}\n',
   responses: {
     ...commonProblems,
@@ -51,7 +48,7 @@ export const combinedRoutes: Routes = (app, kit) => {
   app.addContentTypeParser(/^/, (request, _payload, done) => readBody(request, bodyLimit, done));
   app.post("/v1/combined", { config: { access: "user", docs } }, async (request, reply) => {
     const { exchange, body, headers } = request;
-    form.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     for (const name of partHeaders) {
       // A condition that is ignored could let a write succeed that the client wanted to prevent.
       if (name !== "content-type" && headers[name] !== undefined) {

@@ -5,7 +5,7 @@ import { gzipSync } from "node:zlib";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { browserLibraries, libraryFile } from "../kit/browser-libraries.ts";
-import { addPage, type Routes } from "../kit/route-kit.ts";
+import { addPage, noncePolicy, type Routes } from "../kit/route-kit.ts";
 
 const types: Readonly<Record<string, string>> = {
   ".css": "text/css; charset=utf-8",
@@ -39,10 +39,11 @@ export const dashboardRoutes: Routes = (app) => {
     // Only scripts with this number run. Stored values below /v1/kv/ have the same origin as the
     // page, so the page must not allow all scripts of its origin.
     const nonce = randomBytes(16).toString("base64url");
+    const policy = noncePolicy(nonce, ["connect-src 'self'", "img-src 'self' blob:"]);
     return reply
       .header("content-type", "text/html; charset=utf-8")
       .header("cache-control", "no-store")
-      .header("content-security-policy", policy(nonce))
+      .header("content-security-policy", policy)
       .header("referrer-policy", "no-referrer")
       .send(pageFile("index.html").toString().replaceAll("NONCE", nonce));
   });
@@ -55,19 +56,6 @@ export const dashboardRoutes: Routes = (app) => {
     return send(asset, request, reply);
   });
 };
-
-function policy(nonce: string): string {
-  return [
-    "default-src 'none'",
-    `script-src 'nonce-${nonce}'`,
-    `style-src 'nonce-${nonce}'`,
-    "connect-src 'self'",
-    "img-src 'self' blob:",
-    "base-uri 'none'",
-    "form-action 'none'",
-    "frame-ancestors 'none'",
-  ].join("; ");
-}
 
 function send(asset: Asset, request: FastifyRequest, reply: FastifyReply): FastifyReply {
   reply

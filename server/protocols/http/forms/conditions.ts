@@ -92,11 +92,10 @@ export function fenceOf(headers: IncomingHttpHeaders): Fence | null {
  * client's limit the stored answer counts toward.
  */
 export interface RequestIdentity {
-  readonly client: string;
   readonly method: string;
-  readonly target: string;
-  readonly headers: IncomingHttpHeaders;
-  readonly body: Uint8Array;
+  readonly raw: { readonly url?: string | undefined; readonly headers: IncomingHttpHeaders };
+  /** `client` is the address of the client. */
+  readonly exchange: { readonly client: string };
 }
 
 /** Returns the request's `Idempotency-Key`, or null if the header is missing. */
@@ -129,28 +128,24 @@ function withoutTimeout(target: string): string {
  * Returns the request's `Idempotency-Key` with a fingerprint of the request, or null if the header
  * is missing. The fingerprint reveals when a client uses the key for another request.
  */
-export function idempotencyOf(request: RequestIdentity): IdempotencyKey | null {
-  const { headers } = request;
+export function idempotencyOf(request: RequestIdentity, body: Uint8Array): IdempotencyKey | null {
+  const { url = "", headers } = request.raw;
   const key = idempotencyKeyOf(headers);
   if (key === null) {
     return null;
   }
   const head = JSON.stringify([
     request.method,
-    withoutTimeout(request.target),
+    withoutTimeout(url),
     headers["content-type"],
     headers["if-match"],
     headers["if-none-match"],
     headers["flotilla-fence"],
   ]);
-  const digest = hash(
-    "sha256",
-    Buffer.concat([Buffer.from(`${head}\n`), request.body]),
-    "base64url",
-  );
+  const digest = hash("sha256", Buffer.concat([Buffer.from(`${head}\n`), body]), "base64url");
   return {
     key,
     fingerprint: digest.slice(0, 22),
-    client: clientOf({ remoteAddress: request.client }),
+    client: clientOf({ remoteAddress: request.exchange.client }),
   };
 }

@@ -1,9 +1,10 @@
 import { isUtf8 } from "node:buffer";
+import type { FastifyRequest } from "fastify";
 import { type Schema, Type } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { parseDuration } from "../../../base/runtime/duration.ts";
 import { durationForm, durationPattern } from "./duration.ts";
-import { decodePercent } from "./percent.ts";
+import { decodePercent, splitTarget } from "./percent.ts";
 import { currentParameter } from "../deprecated/requests.ts";
 
 /** A query parameter, with its parser and its documentation. */
@@ -36,6 +37,8 @@ export interface QueryForm<Parameters> {
    * malformed.
    */
   parse(query: string): ValuesOf<Parameters>;
+  /** Parses the query in the URL of a request, like `parse`. */
+  parseUrl(request: FastifyRequest): ValuesOf<Parameters>;
 }
 
 /** A form with any parameters. */
@@ -50,14 +53,17 @@ export function queryForm<Parameters extends Readonly<Record<string, Parameter<u
 ): QueryForm<Parameters> {
   const names = new Map(Object.entries(parameters));
   const standard = Object.fromEntries([...names].map(([name, each]) => [name, each.otherwise]));
-  return {
-    parameters,
-    parse(query) {
-      const values = query === "" ? standard : readAll(query, names, standard);
-      // Each value was parsed by the parameter of the same name, so the types match.
-      return values as ValuesOf<Parameters>;
-    },
-  };
+  // Each value is parsed by the parameter of the same name, so the types match.
+  const parse = (query: string) =>
+    (query === "" ? standard : readAll(query, names, standard)) as ValuesOf<Parameters>;
+  return { parameters, parse, parseUrl: ({ raw }) => parse(splitTarget(raw.url ?? "").query) };
+}
+
+const noQuery = queryForm({});
+
+/** Throws a `ServiceError` if the request has any query parameter. */
+export function refuseQuery(request: FastifyRequest): void {
+  noQuery.parseUrl(request);
 }
 
 function readAll(

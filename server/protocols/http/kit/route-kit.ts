@@ -303,3 +303,20 @@ export function refuseBody(body: unknown, what: string): void {
 export function addPage(app: FastifyInstance, url: string, handler: RouteHandlerMethod): void {
   app.route({ method: ["GET", "HEAD"], url, config: { access: "public" }, handler });
 }
+
+/**
+ * Returns the content security policy of a page, with the directives for what else it may load. Its
+ * scripts need a nonce: stored values have the same origin as the page, so `'self'` would also
+ * allow a stored script.
+ */
+export function noncePolicy(nonce: string, sources: readonly string[]): string {
+  return [
+    "default-src 'none'",
+    `script-src 'nonce-${nonce}'`,
+    `style-src 'nonce-${nonce}'`,
+    ...sources,
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
+  ].join("; ");
+}

@@ -282,13 +282,7 @@ function execute<Request extends CommandRequest>(
 
 /** Returns the `Idempotency-Key` of a request. Its fingerprint leaves out a streamed body. */
 export function idempotencyFor(request: HttpKeyRequest): IdempotencyKey | null {
-  return idempotencyOf({
-    client: request.exchange.client,
-    method: request.method,
-    target: request.raw.url ?? "",
-    headers: request.raw.headers,
-    body: bodyOf(request),
-  });
+  return idempotencyOf(request, bodyOf(request));
 }
 
 /** Returns `served`. If its condition fails, the reply gets the key's current ETag. */

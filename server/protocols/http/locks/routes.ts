@@ -153,7 +153,7 @@ async function onList(
   request: FastifyRequest,
   reply: FastifyReply,
 ): Promise<void> {
-  const query = forms.list.parse(splitTarget(request.raw.url ?? "").query);
+  const query = forms.list.parseUrl(request);
   const prefix = query.prefix ?? new Uint8Array(0);
   const start =
     query.cursor === null ? null : readCursor(query.cursor, prefix, endOfPrefix(prefix));

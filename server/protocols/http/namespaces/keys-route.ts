@@ -11,7 +11,6 @@ import type { Namespace, Namespaces } from "../../../data/keyspace/namespace-ser
 import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
 import { jsonKey, jsonValue } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { bytesParameter, numberParameter, queryForm, textParameter } from "../forms/query.ts";
 import { callOf, commonParameters, type Routes } from "../kit/route-kit.ts";
 import { namespaceDocs } from "./docs.ts";
@@ -53,7 +52,7 @@ export function namespaceKeysRoute(namespaces: Namespaces): Routes {
       "/v1/namespaces/:name/keys",
       { config: { access: "user", docs: { ...namespaceDocs.keys, query } } },
       async (request) => {
-        const form = query.parse(splitTarget(request.raw.url ?? "").query);
+        const form = query.parseUrl(request);
         const call = callOf(request, form.timeout);
         const namespace = await namespaces.find(request.params.name, call);
         if (namespace === null) {

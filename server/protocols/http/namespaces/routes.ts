@@ -6,7 +6,6 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import type { NamespaceShardRecord } from "../../../base/api/namespaces.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import type { Namespaces } from "../../../data/keyspace/namespace-service.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";
 import { callOf, commonParameters, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { namespaceDocs } from "./docs.ts";
@@ -25,7 +24,7 @@ export function namespaceRoutes(namespaces: Namespaces): Routes {
     const query = queryForm(commonParameters(config));
     const admin = (docs: RouteDocs) => ({ access: "admin", docs: { ...docs, query } }) as const;
     const begin = (request: FastifyRequest): Call =>
-      callOf(request, query.parse(splitTarget(request.raw.url ?? "").query).timeout);
+      callOf(request, query.parseUrl(request).timeout);
     const describe = (shards: readonly NamespaceShardRecord[], call: Call) => {
       const silent = service
         .cluster()

@@ -2,29 +2,26 @@ import { backupStatusSchema, storedBackupsSchema } from "../../../../cluster/doc
 import { jsonOf, type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { BackupHistory, BackupStatus, KnownBackup } from "../../../base/api/backups.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-
-const noForm = queryForm({});
 
 /** Adds the routes that show backups, and the one with which clients report their own. */
 export function backupHistoryRoutes(history: BackupHistory): Routes {
   return (app, kit) => {
     app.get("/v1/backups", { config: { access: "metrics", docs: showDocs } }, (request) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       return jsonStatus(history.status());
     });
     app.get("/v1/backups/stored", { config: { access: "metrics", docs: listDocs } }, (request) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       return history.stored();
     });
     app.put<{ Body: Static<typeof reportBody> }>(
       "/v1/backups/manual",
       { schema: { body: reportBody }, config: { access: "admin", docs: reportDocs } },
       async (request, reply) => {
-        noForm.parse(splitTarget(request.raw.url ?? "").query);
+        refuseQuery(request);
         const { target, taken_at: takenAt, cluster_id: clusterId } = request.body;
         const { size_bytes: bytes, key_count: keys } = request.body;
         const atMs = Date.parse(takenAt);

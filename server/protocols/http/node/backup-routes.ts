@@ -5,8 +5,7 @@ import { encodeFailure } from "../../../../storage/backup/records.ts";
 import { backupUnreadMs } from "../../../base/api/backups.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { asServiceError } from "../kit/problems.ts";
 import { commonHeaders } from "../kit/responses.ts";
 import {
@@ -18,7 +17,6 @@ import {
 } from "../kit/route-kit.ts";
 
 const contentType = "application/vnd.flotilla.backup";
-const form = queryForm({});
 
 const docs: RouteDocs = {
   id: "takeBackup",
@@ -26,7 +24,6 @@ const docs: RouteDocs = {
   tags: ["cluster"],
   description:
     "Streams the records that `flotilla backup` stores: keys, TTL groups, kept answers, users and roles. Writes pause briefly at the start. If the backup fails later, the last record has the reason, and the connection is closed before the end of the answer. See docs/backup-format.md.",
-  query: form,
   responses: {
     ...commonProblems,
     200: {
@@ -47,7 +44,7 @@ const farewellMs = 1000;
 /** Adds POST /v1/backups. */
 export const backupRoutes: Routes = (app, kit) => {
   app.post("/v1/backups", { config: { access: "admin", docs } }, async (request, reply) => {
-    form.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     await kit.gate.confirmAdministrator(request);
     const { gone, closing } = request.exchange;
     const ending = new AbortController();

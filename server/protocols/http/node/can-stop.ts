@@ -4,7 +4,6 @@ import type { Static } from "../../../../cluster/documents/schema.ts";
 import { isMachineName } from "../../../../cluster/sharding/machines.ts";
 import { isNodeId, NodeId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { listParameter, queryForm, textParameter } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
@@ -57,7 +56,7 @@ export const canStopRoutes: Routes = (app, kit) => {
     return own.map(({ id }) => id);
   };
   const answer = async (request: FastifyRequest): Promise<Static<typeof canStopSchema>> => {
-    const { id, machine } = form.parse(splitTarget(request.raw.url ?? "").query);
+    const { id, machine } = form.parseUrl(request);
     const ids = [...id, ...machine.flatMap(nodesOn)];
     if (ids.length === 0) {
       throw new ServiceError("bad_request", "name at least one node or machine: ?id=n2&id=n3");

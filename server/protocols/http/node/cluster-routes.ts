@@ -14,7 +14,7 @@ import { metaShard } from "../../../../cluster/types.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { keyOfRequest } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { queryForm, refuseQuery } from "../forms/query.ts";
 import {
   commonProblems,
   json,
@@ -27,7 +27,6 @@ import { jsonCluster, jsonLoads } from "../../../base/api/cluster-json.ts";
 import { withOldMembers } from "../deprecated/answers.ts";
 
 const tags = ["cluster"];
-const noForm = queryForm({});
 const ringForm = queryForm({ key64: key64Parameter() });
 const ring = "/v1/cluster/ring";
 
@@ -56,11 +55,11 @@ export const clusterRoutes: Routes = (app, kit) => {
     });
   };
   app.get("/v1/cluster/tokens", { config: { access: "user", docs: tokensDocs } }, (request) => {
-    noForm.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     return jsonTokens(kit.service.map);
   });
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
-    noForm.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     const { service, version } = kit;
     const document = jsonCluster(service.cluster(), service.restores.mark);
     const isShared = request.socket.localPort === kit.config.httpSharedPort;
@@ -68,14 +67,14 @@ export const clusterRoutes: Routes = (app, kit) => {
     return withOldMembers(request, "/v1/cluster", { ...document, ...own });
   });
   app.get("/v1/nodes", { config: { access: "metrics", docs: nodesDocs } }, async (request) => {
-    noForm.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     return jsonLoads(await kit.service.loads());
   });
   app.get(
     "/v1/cluster/sizes",
     { config: { access: "metrics", docs: sizesDocs } },
     async (request) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       const shards = jsonTokens(kit.service.map).shards.filter(({ shard }) => shard !== metaShard);
       const sizes = await kit.service.sizes();
       return {

@@ -2,13 +2,11 @@ import { compactionSchema } from "../../../../cluster/documents/operations.ts";
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import type { Compactor } from "../../../base/api/compaction.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 
 const path = "/v1/compaction";
-const noForm = queryForm({});
 
 /** Adds the routes that start and show a compaction of this node. */
 export function compactionRoutes(compactor: Compactor): Routes {
@@ -19,7 +17,7 @@ export function compactionRoutes(compactor: Compactor): Routes {
       return jsonOf(compactionSchema, { ...status, nodeId, detail: status.failure });
     };
     app.post(path, { config: { access: "admin", docs: startDocs } }, (request, reply) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       if (request.body !== undefined) {
         throw new ServiceError("bad_request", "a compaction takes no body");
       }
@@ -27,7 +25,7 @@ export function compactionRoutes(compactor: Compactor): Routes {
       sendJson(reply, request.exchange, 202, jsonStatus());
     });
     app.get(path, { config: { access: "metrics", docs: showDocs } }, (request) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       return jsonStatus();
     });
   };

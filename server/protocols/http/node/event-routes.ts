@@ -4,7 +4,6 @@ import { authorize, authorizeCluster } from "../../../base/access/authorize.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import type { ClusterEventKind, RecordedEvent } from "../../../base/api/events.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { queryForm, switchParameter, textParameter } from "../forms/query.ts";
 import type { EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
@@ -31,7 +30,7 @@ export function eventRoutes(insight: NodeInsight): Routes {
       "/v1/events",
       { config: { access: "metrics", docs: eventDocs } },
       async (request, reply) => {
-        const { after, copies, timeout } = form.parse(splitTarget(request.raw.url ?? "").query);
+        const { after, copies, timeout } = form.parseUrl(request);
         const header = request.headers["last-event-id"];
         const resume = typeof header === "string" && header !== "" ? header : after;
         const send = async (stream: EventStream, signal: AbortSignal): Promise<void> => {

@@ -1,17 +1,14 @@
 import { healthSchema } from "../../../../cluster/documents/operations.ts";
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-
-const noForm = queryForm({});
 
 /** Returns the route GET /v1/health. It answers even when the node refuses other requests. */
 export function healthRoutes(insight: NodeInsight): Routes {
   return (app) => {
     app.get("/v1/health", { config: { access: "metrics", docs } }, async (request, reply) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       const health = jsonOf(healthSchema, await insight.health());
       return reply.header("cache-control", "no-store").send(health);
     });

@@ -16,7 +16,6 @@ import {
 export function jobForms(config: Config) {
   const common = commonParameters(config);
   return {
-    none: queryForm({}),
     plain: queryForm(common),
     vacate: queryForm({
       ...common,
@@ -150,7 +149,6 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
       },
     }),
     list: route("listJobs", "Running jobs and the latest ended ones", {
-      query: forms.none,
       responses: {
         ...commonProblems,
         200: json("The jobs, oldest first.", Type.Object({ jobs: Type.Array(jobSchema) })),
@@ -160,7 +158,6 @@ export function jobDocs(forms: ReturnType<typeof jobForms>) {
       example: job,
       description:
         "With `Accept: text/event-stream`, each step of the job is an event `job`. The stream ends with the job.",
-      query: forms.none,
       responses: { ...problems, 200: json("The job.", jobSchema) },
     }),
     cancel: route("cancelJob", "Cancel a job", {

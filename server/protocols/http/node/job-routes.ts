@@ -13,7 +13,7 @@ import { isNodeId, NodeId, ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { ShardChange } from "../../../base/api/operations.ts";
 import { idempotencyKeyOf } from "../forms/conditions.ts";
-import { splitTarget } from "../forms/percent.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { eventData, type EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -55,7 +55,7 @@ export const jobRoutes: Routes = (app, kit) => {
     return deadlineMs;
   };
   const vacate = (isRemoval: boolean) => async (request: FastifyRequest<Named>, reply: Reply) => {
-    const { timeout, dry_run: isDryRun } = forms.vacate.parse(queryOf(request));
+    const { timeout, dry_run: isDryRun } = forms.vacate.parseUrl(request);
     const id = nodeIdOf(request.params.id);
     const job = isDryRun
       ? kit.service.operations.preview(id, isRemoval)
@@ -66,14 +66,14 @@ export const jobRoutes: Routes = (app, kit) => {
   app.post<Named>(`${nodes}/drain`, admin(docs.drain), vacate(false));
   app.delete<Named>(nodes, admin(docs.remove), vacate(true));
   app.post<Named>(`${nodes}/undrain`, admin(docs.undrain), async (request, reply) => {
-    const { timeout } = forms.plain.parse(queryOf(request));
+    const { timeout } = forms.plain.parseUrl(request);
     const id = nodeIdOf(request.params.id);
     const job = await kit.service.operations.undrain(id, await begin(request, timeout));
     const answer = job === null ? { node_id: id } : jsonJob(job);
     sendJson(reply, request.exchange, job === null ? 200 : 202, answer);
   });
   app.post<Named>("/v1/shards/:id/transfer", admin(docs.transfer), async (request, reply) => {
-    const { timeout, to } = forms.transfer.parse(queryOf(request));
+    const { timeout, to } = forms.transfer.parseUrl(request);
     if (to === null) {
       throw new ServiceError("bad_request", "name the new leader: ?to=n2");
     }
@@ -82,11 +82,11 @@ export const jobRoutes: Routes = (app, kit) => {
     sendJson(reply, request.exchange, 202, { shard, leader: to });
   });
   app.get("/v1/jobs", metrics(docs.list), (request) => {
-    forms.none.parse(queryOf(request));
+    refuseQuery(request);
     return { jobs: kit.service.operations.jobs().map(jsonJob) };
   });
   app.get<Named>("/v1/jobs/:id", metrics(docs.show), async (request, reply) => {
-    forms.none.parse(queryOf(request));
+    refuseQuery(request);
     const job = await kit.service.operations.job(numberOf(request.params.id, "job"));
     if (request.headers.accept?.includes("text/event-stream") === true) {
       const send = (stream: EventStream, signal: AbortSignal) => follow(kit, job, stream, signal);
@@ -96,7 +96,7 @@ export const jobRoutes: Routes = (app, kit) => {
     }
   });
   app.delete<Named>("/v1/jobs/:id", admin(docs.cancel), async (request, reply) => {
-    const { timeout } = forms.plain.parse(queryOf(request));
+    const { timeout } = forms.plain.parseUrl(request);
     const id = numberOf(request.params.id, "job");
     const job = await kit.service.operations.cancel(id, await begin(request, timeout));
     sendJson(reply, request.exchange, 202, jsonJob(job));
@@ -109,7 +109,7 @@ const leaderRoutes: Routes = (app, kit) => {
     "/v1/leader-zones",
     { schema: { body: zonesBody }, ...admin(zonesDocs(forms)) },
     async (request, reply) => {
-      const { timeout } = forms.plain.parse(queryOf(request));
+      const { timeout } = forms.plain.parseUrl(request);
       const { deadlineMs } = callOf(request, timeout).context();
       kit.gate.noteChange(request, request.body);
       await kit.gate.confirmAdministrator(request);
@@ -124,7 +124,7 @@ const shardRoutes: Routes = (app, kit) => {
   const docs = shardDocs(forms);
   const reshape = async (request: FastifyRequest, reply: Reply, change: ShardChange) => {
     const { operations } = kit.service;
-    const { timeout, dry_run: isDryRun } = forms.vacate.parse(queryOf(request));
+    const { timeout, dry_run: isDryRun } = forms.vacate.parseUrl(request);
     const { deadlineMs } = callOf(request, timeout).context();
     if (isDryRun) {
       kit.gate.noteChange(request, { dry_run: true });
@@ -189,10 +189,6 @@ async function follow(
     await changed;
     job = kit.service.operations.jobs().find(({ id }) => id === first.id);
   }
-}
-
-function queryOf(request: FastifyRequest): string {
-  return splitTarget(request.raw.url ?? "").query;
 }
 
 function nodeIdOf(text: string): NodeId {

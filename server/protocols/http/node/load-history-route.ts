@@ -3,17 +3,14 @@ import type { Static } from "../../../../cluster/documents/schema.ts";
 import { loadBoundsMs } from "../../../base/api/node-load.ts";
 import type { NodeInsight } from "../../../telemetry/insight.ts";
 import type { LoadInterval } from "../../../telemetry/load-history.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-
-const noForm = queryForm({});
 
 /** Adds GET /v1/nodes/history, which shows the load of each node during the last hour. */
 export function loadHistoryRoutes(insight: NodeInsight): Routes {
   return (app) => {
     app.get("/v1/nodes/history", { config: { access: "metrics", docs } }, async (request) => {
-      noForm.parse(splitTarget(request.raw.url ?? "").query);
+      refuseQuery(request);
       const nodes = [...(await insight.loadHistory())].map(([node, intervals]) => ({
         node_id: node,
         intervals: intervals?.map(jsonInterval) ?? null,

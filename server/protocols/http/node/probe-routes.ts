@@ -6,8 +6,7 @@ import type { NodeInsight } from "../../../telemetry/insight.ts";
 import { errorPage, pagePolicy } from "./pages.ts";
 import { jsonKey } from "../forms/json-values.ts";
 import { queryForm, switchParameter } from "../forms/query.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { addPage, type RouteDocs, type Routes } from "../kit/route-kit.ts";
+import { addPage, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 
 const tags = ["operations"];
 const verboseForm = queryForm({
@@ -72,23 +71,20 @@ function addProbe(
   docs: RouteDocs,
   check: () => HealthReport,
 ): void {
-  const handler = (request: FastifyRequest, reply: FastifyReply): FastifyReply =>
-    sendReport(reply, check(), request.raw.url ?? "");
+  const handler = (request: FastifyRequest, reply: FastifyReply): FastifyReply => {
+    const report = check();
+    const { verbose } = verboseForm.parseUrl(request);
+    return reply
+      .code(report.ok ? 200 : 503)
+      .header("cache-control", "no-store")
+      .send(verbose || !report.ok ? report : { ok: true });
+  };
   app.get(url, { config: { access: "public", docs } }, handler);
   app.route({ method: ["HEAD", "OPTIONS"], url, config: { access: "public" }, handler });
 }
 
-function sendReport(reply: FastifyReply, report: HealthReport, target: string): FastifyReply {
-  const { verbose } = verboseForm.parse(splitTarget(target).query);
-  const body = verbose || !report.ok ? report : { ok: true };
-  return reply
-    .code(report.ok ? 200 : 503)
-    .header("cache-control", "no-store")
-    .send(body);
-}
-
 function probeDocs(id: string, summary: string): RouteDocs {
-  const content = { "application/json": Type.Partial(reportSchema) };
+  const report = Type.Partial(reportSchema);
   return {
     id,
     summary,
@@ -96,8 +92,8 @@ function probeDocs(id: string, summary: string): RouteDocs {
     tags,
     query: verboseForm,
     responses: {
-      200: { description: "Yes.", content },
-      503: { description: "No; the checks say why.", content },
+      200: json("Yes.", report),
+      503: json("No; the checks say why.", report),
     },
   };
 }
@@ -118,12 +114,7 @@ const slowDocs: RouteDocs = {
     "Newest first, with the time each stage took. Stages can overlap. Streams, transfers of large values and requests that wait on purpose are left out.",
   tags,
   responses: {
-    200: {
-      description: "Requests that took longer than --slow-request-ms.",
-      content: {
-        "application/json": slowRequestsSchema,
-      },
-    },
+    200: json("Requests that took longer than --slow-request-ms.", slowRequestsSchema),
   },
 };
 
@@ -134,11 +125,9 @@ const hotKeysDocs: RouteDocs = {
     "Keys with at least 5 % of the requests for their shard, those with most requests first. Counts a sample of the latest requests that clients sent through this node.",
   tags,
   responses: {
-    200: {
-      description: "The keys. The list is empty if the requests are spread over many keys.",
-      content: {
-        "application/json": hotKeysSchema,
-      },
-    },
+    200: json(
+      "The keys. The list is empty if the requests are spread over many keys.",
+      hotKeysSchema,
+    ),
   },
 };

@@ -2,8 +2,7 @@ import { recoveryPlanSchema, recoveryResultSchema } from "../../../../cluster/do
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import { ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { listParameter, numberParameter, queryForm } from "../forms/query.ts";
+import { listParameter, numberParameter, queryForm, refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
   callOf,
@@ -16,14 +15,12 @@ import {
 } from "../kit/route-kit.ts";
 
 const refused = problem("`cluster_refuses`. The detail says what to do.");
-const planForm = queryForm({});
 
 const planDocs: RouteDocs = {
   id: "planRecovery",
   summary: "Plan the recovery of shards that have lost their majority",
   tags: ["cluster"],
   description: "Changes nothing, and needs no majority of any shard. See docs/recovery.md.",
-  query: planForm,
   responses: {
     ...commonProblems,
     200: json("The plan.", recoveryPlanSchema),
@@ -66,7 +63,7 @@ export const recoveryRoutes: Routes = (app, kit) => {
   });
   const planning = { config: { access: "admin", docs: planDocs } } as const;
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
-    planForm.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     const plan = await kit.service.recovery.plan();
     const shards = plan.shards.map(({ survivor, ...lost }) => ({
       ...lost,
@@ -78,7 +75,7 @@ export const recoveryRoutes: Routes = (app, kit) => {
   const docs = { ...applyDocs, query: applyForm };
   const applying = { config: { access: "admin", docs } } as const;
   app.post<Named>("/v1/recovery/plans/:id/apply", applying, async (request, reply) => {
-    const { timeout, empty } = applyForm.parse(splitTarget(request.raw.url ?? "").query);
+    const { timeout, empty } = applyForm.parseUrl(request);
     const { id } = request.params;
     if (!/^[0-9a-f]{12}$/.test(id)) {
       throw new ServiceError("bad_request", "that is no id of a plan: run flotilla recover plan");

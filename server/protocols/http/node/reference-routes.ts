@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { forwardedPrefix } from "../forms/forwarded-prefix.ts";
 import { libraryFile } from "../kit/browser-libraries.ts";
-import { addPage, type Routes } from "../kit/route-kit.ts";
+import { addPage, noncePolicy, type Routes } from "../kit/route-kit.ts";
 import type { OpenApiObject } from "./openapi-schemas.ts";
 import { oldDocumentPaths } from "../deprecated/openapi.ts";
 
@@ -37,9 +37,10 @@ export function referenceRoutes(describe: () => OpenApiObject): Routes {
     for (const url of ["/docs", "/docs/"]) {
       addPage(app, url, (_request, reply) => {
         const nonce = randomBytes(16).toString("base64");
+        const policy = noncePolicy(nonce, ["img-src data:", "connect-src 'self'"]);
         return reply
           .header("content-type", "text/html; charset=utf-8")
-          .header("content-security-policy", policyOf(nonce))
+          .header("content-security-policy", policy)
           .send(referencePage(nonce, url.endsWith("/") ? "../" : "./"));
       });
     }
@@ -59,23 +60,6 @@ export function referenceRoutes(describe: () => OpenApiObject): Routes {
       });
     }
   };
-}
-
-/**
- * Returns the content security policy of the page. Its scripts need a nonce: stored values have the
- * same origin as the page, so `'self'` would also allow a stored script.
- */
-function policyOf(nonce: string): string {
-  return [
-    "default-src 'none'",
-    `script-src 'nonce-${nonce}'`,
-    `style-src 'nonce-${nonce}'`,
-    "img-src data:",
-    "connect-src 'self'",
-    "base-uri 'none'",
-    "form-action 'none'",
-    "frame-ancestors 'none'",
-  ].join("; ");
 }
 
 /**

@@ -1,17 +1,13 @@
 import { Type } from "../../../../cluster/documents/schema.ts";
 import { schemeOf } from "../../../base/config/access.ts";
-import { splitTarget } from "../forms/percent.ts";
-import { queryForm } from "../forms/query.ts";
+import { refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-
-const noForm = queryForm({});
 
 const docs: RouteDocs = {
   id: "listScrapeTargets",
   summary: "The nodes of the cluster, in the format of Prometheus' http_sd_configs",
   tags: ["cluster"],
-  query: noForm,
   responses: {
     ...commonProblems,
     200: json(
@@ -32,7 +28,7 @@ const docs: RouteDocs = {
  */
 export const scrapeTargetRoutes: Routes = (app, kit) => {
   app.get("/v1/nodes/targets", { config: { access: "metrics", docs } }, (request, reply) => {
-    noForm.parse(splitTarget(request.raw.url ?? "").query);
+    refuseQuery(request);
     const { nodes } = kit.service.cluster();
     const scheme = schemeOf(kit.config);
     // An ordinary label would be part of a target's identity. Two nodes that disagree about a

@@ -139,13 +139,7 @@ async function onFinish(
   const served = await kit.keyspace.execute(
     { type: "delete", key, condition: null, fence: { lock: key, token }, wantPrevious: false },
     call,
-    idempotencyOf({
-      client: request.exchange.client,
-      method: request.method,
-      target: request.raw.url ?? "",
-      headers: request.headers,
-      body: new Uint8Array(0),
-    }),
+    idempotencyOf(request, new Uint8Array(0)),
   );
   const { deleted, revision } = served.value.result;
   const body = { ...jsonKey(key), deleted, revision: String(revision) };

@@ -14,7 +14,6 @@ import {
 } from "../../../base/api/restores.ts";
 import { anyValueBytesMax } from "../../../data/keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
-import { splitTarget } from "../forms/percent.ts";
 import { callOf, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { namespaceDocs, restoreDocs, restoreForms, standbyDocs } from "./docs.ts";
 
@@ -40,7 +39,7 @@ export const restoreRoutes: Routes = (app, kit) => {
   };
 
   app.post("/v1/restores", admin(docs.begin), async (request) => {
-    const query = forms.begin.parse(queryOf(request));
+    const query = forms.begin.parseUrl(request);
     const restore = {
       ...restoreOf(request, query),
       size: checkedSize(query, kit),
@@ -51,22 +50,22 @@ export const restoreRoutes: Routes = (app, kit) => {
     return { needs_records: needsRecords, kept_users: keptUsers, kept_roles: keptRoles };
   });
   app.post("/v1/restores/records", admin(docs.load), async (request) => {
-    const { run, timeout } = forms.load.parse(queryOf(request));
+    const { run, timeout } = forms.load.parseUrl(request);
     const context = callOf(request, timeout).context();
     return jsonCounts(await restores.load(given(run, "run"), recordsOf(request), context));
   });
   app.post("/v1/restores/finish", admin(docs.finish), async (request) => {
-    const query = forms.finish.parse(queryOf(request));
+    const query = forms.finish.parseUrl(request);
     await restores.finish(restoreOf(request, query), await contextOf(request, query.timeout));
     return { complete: true };
   });
   standbyRoutes(app, kit);
   app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
-    const { timeout } = forms.abandon.parse(queryOf(request));
+    const { timeout } = forms.abandon.parseUrl(request);
     return { complete: await restores.abandon(await contextOf(request, timeout)) };
   });
   app.post("/v1/restores/prefix", admin(docs.prefix), async (request) => {
-    const query = forms.prefix.parse(queryOf(request));
+    const query = forms.prefix.parseUrl(request);
     const restore = {
       backupId: given(query.backup_id, "backup_id"),
       prefix: given(query.prefix, "prefix"),
@@ -77,7 +76,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     return jsonCounts(await restores.loadPrefix(restore, await contextOf(request, query.timeout)));
   });
   app.post("/v1/restores/namespace", admin(namespaceDocs(forms)), async (request) => {
-    const { timeout, step, run, shard } = forms.namespace.parse(queryOf(request));
+    const { timeout, step, run, shard } = forms.namespace.parseUrl(request);
     const load = { step, run, shard, records: recordsOf(request) };
     const found = await restores.loadNamespace(load, await contextOf(request, timeout));
     return found === null ? {} : { shard: found };
@@ -95,7 +94,7 @@ const standbyRoutes: Routes = (app, kit) => {
       : { standby: jsonState(state) };
   });
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
-    const query = forms.standby.parse(queryOf(request));
+    const query = forms.standby.parseUrl(request);
     const { target, chain, applied, applying, revision } = query;
     // Only feature level 5 has steps, and can store a revision.
     const numbers = {
@@ -114,7 +113,7 @@ const standbyRoutes: Routes = (app, kit) => {
     return jsonState(await restores.follow(step, callOf(request, query.timeout).context()));
   });
   app.post("/v1/restores/contents", admin(docs.contents), async (request) => {
-    const { run, groups, namespace, timeout } = forms.contents.parse(queryOf(request));
+    const { run, groups, namespace, timeout } = forms.contents.parseUrl(request);
     const cursor = cursorOf(request.body instanceof Buffer ? request.body.toString() : "");
     const asked = { run: given(run, "run"), ofGroups: groups, namespace, cursor };
     return jsonContents(await restores.contents(asked, callOf(request, timeout).context()));
@@ -194,10 +193,6 @@ function given<T>(value: T | null, parameter: string): T {
     throw new ServiceError("bad_request", detail, { extra: { parameter } });
   }
   return value;
-}
-
-function queryOf(request: FastifyRequest): string {
-  return splitTarget(request.raw.url ?? "").query;
 }
 
 function jsonCounts({ written, unchanged, conflicts, ungrouped }: RestoreCounts) {

@@ -9,7 +9,6 @@ import type { StreamHeartbeats } from "../kit/heartbeats.ts";
 import { warnOfLargeValue } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord, transactionId } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
-import { splitTarget } from "../forms/percent.ts";
 import {
   bytesParameter,
   listParameter,
@@ -79,9 +78,7 @@ function watchRequestOf(
   request: FastifyRequest,
   lineage: string,
 ): KeysWatch {
-  const { prefix, key, key64, initial, previous, after, timeout } = form.parse(
-    splitTarget(request.raw.url ?? "").query,
-  );
+  const { prefix, key, key64, initial, previous, after, timeout } = form.parseUrl(request);
   const header = request.headers["last-event-id"];
   const resume = typeof header === "string" && header !== "" ? header : after;
   return {
