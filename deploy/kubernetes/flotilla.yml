@@ -317,7 +317,7 @@ data:
       return answer.status === 404 ? null : successOf<Body>(answer);
     }
 
-    /** Returns whether a token is refused. Without a majority, a node says so with the status 503. */
+    /** Returns whether a token is refused. Without a majority, a node says so with 503. */
     export function refusesToken({ status, body }: Answer): boolean {
       return status === 401 || (status === 503 && body.includes('"unconfirmed":"unauthenticated"'));
     }

@@ -44,7 +44,7 @@ export function bodyOf<Body>(answer: Answer): Body | null {
   return answer.status === 404 ? null : successOf<Body>(answer);
 }
 
-/** Returns whether a token is refused. Without a majority, a node says so with the status 503. */
+/** Returns whether a token is refused. Without a majority, a node says so with 503. */
 export function refusesToken({ status, body }: Answer): boolean {
   return status === 401 || (status === 503 && body.includes('"unconfirmed":"unauthenticated"'));
 }
