@@ -1,11 +1,7 @@
 import { Revision } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
 import { KeyList } from "../codec/key-list.ts";
-import {
-  type ByteReader,
-  type ByteWriter,
-  decodeWith,
-  expectVersion,
-} from "../codec/wire-codec.ts";
+import { type ByteReader, type ByteWriter, decodeWith } from "../codec/wire-codec.ts";
 import type { GroupEndCommand, GroupKeepCommand, Result, ResultOf } from "../commands/commands.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import {
@@ -269,7 +265,7 @@ export class TtlGroups {
     if (name === null) {
       store.delete(row);
     } else {
-      store.put(row, writeName, name);
+      store.put(row, nameField.write, name);
     }
   }
 
@@ -297,7 +293,7 @@ export class TtlGroups {
 /** Returns the name of the group with this id in a state, or null if it has no such group. */
 export function groupNameIn(state: Pick<StateStore, "get">, id: Revision): Uint8Array | null {
   const body = state.get(stateTable.groupNames, keyOfNumber(id));
-  return body === null ? null : decodeWith(readName, body);
+  return body === null ? null : decodeWith(nameField.read, body);
 }
 
 const noGroup: StoredGroup = {
@@ -317,8 +313,6 @@ function hasRoom({ keys }: StoredGroup): boolean {
 function deadlineOf(name: Uint8Array): DeadlineId {
   return { kind: "group", key: name, owner: "" };
 }
-
-const version = 1;
 
 /**
  * Writes version u8, id, ttl, deadline revision, remaining time, whether the group is
@@ -352,12 +346,4 @@ function readStoredGroup(reader: ByteReader): StoredGroup {
   };
 }
 
-function writeName(writer: ByteWriter, name: Uint8Array): void {
-  writer.u8(version);
-  writer.bytes(name);
-}
-
-function readName(reader: ByteReader): Uint8Array {
-  expectVersion(reader, version, "the name of a TTL group");
-  return reader.bytes();
-}
+const nameField = field.versioned("the name of a TTL group", 1, field.bytes);

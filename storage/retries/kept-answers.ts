@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import * as field from "../codec/fields.ts";
 import type { IdempotencyKey } from "../commands/commands.ts";
 import { answerNameBytes, type RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
@@ -132,7 +133,9 @@ export class KeptAnswers {
   reload(): void {
     const body = this.#store.get(stateTable.answerTotals, soleRow);
     this.#totals =
-      body === null ? { head: 0, tail: 0, bytes: 0, clockMs: 0 } : decodeWith(readTotals, body);
+      body === null
+        ? { head: 0, tail: 0, bytes: 0, clockMs: 0 }
+        : decodeWith(totalsField.read, body);
     this.#isChanged = false;
     this.#names = [];
     this.#clients.clear();
@@ -239,7 +242,7 @@ export class KeptAnswers {
       if (bytes === 0) {
         this.#store.delete(row);
       } else {
-        this.#store.put(row, writeBytes, bytes);
+        this.#store.put(row, bytesField.write, bytes);
       }
     }
     this.#clients.clear();
@@ -247,7 +250,7 @@ export class KeptAnswers {
       this.#isChanged = false;
       this.#store.put(
         this.#store.find(stateTable.answerTotals, soleRow),
-        writeTotals,
+        totalsField.write,
         this.#totals,
       );
     }
@@ -315,7 +318,7 @@ export class KeptAnswers {
       return changed;
     }
     const body = this.#store.get(stateTable.answerClients, Buffer.from(client));
-    return body === null ? 0 : decodeWith(readBytes, body);
+    return body === null ? 0 : decodeWith(bytesField.read, body);
   }
 
   #readOldest(): Page {
@@ -388,27 +391,15 @@ function readPage(reader: ByteReader): Page {
   return { clockMs, names };
 }
 
-function writeTotals(writer: ByteWriter, totals: Totals): void {
-  writer.u8(version);
-  writer.varuint(totals.head);
-  writer.varuint(totals.tail);
-  writer.varuint(totals.bytes);
-  writer.varuint(totals.clockMs);
-}
+const totalsField = field.versioned(
+  "the totals of kept answers",
+  version,
+  field.struct<Totals>({
+    head: field.uint,
+    tail: field.uint,
+    bytes: field.uint,
+    clockMs: field.uint,
+  }),
+);
 
-function readTotals(reader: ByteReader): Totals {
-  expectVersion(reader, version, "the totals of kept answers");
-  const head = reader.varuint();
-  const tail = reader.varuint();
-  return { head, tail, bytes: reader.varuint(), clockMs: reader.varuint() };
-}
-
-function writeBytes(writer: ByteWriter, bytes: number): void {
-  writer.u8(version);
-  writer.varuint(bytes);
-}
-
-function readBytes(reader: ByteReader): number {
-  expectVersion(reader, version, "what a client has kept");
-  return reader.varuint();
-}
+const bytesField = field.versioned("what a client has kept", version, field.uint);

@@ -1,15 +1,11 @@
 import { LogIndex } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
 import type { IdempotencyKey } from "../commands/commands.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
-import {
-  type ByteReader,
-  type ByteWriter,
-  decodeWith,
-  expectVersion,
-} from "../codec/wire-codec.ts";
+import { decodeWith } from "../codec/wire-codec.ts";
 
 /** State of an Idempotency-Key when a command with this key is applied. */
 export type RememberedState =
@@ -59,7 +55,7 @@ export class RememberedKeys {
   /** Reads the bounds of the queue from the current state. */
   reload(): void {
     const body = this.#store.get(stateTable.idempotencyBounds, soleRow);
-    const bounds = body === null ? { head: 0, tail: 0 } : decodeWith(readBounds, body);
+    const bounds = body === null ? { head: 0, tail: 0 } : decodeWith(boundsField.read, body);
     this.#head = bounds.head;
     this.#tail = bounds.tail;
     this.#areBoundsDirty = false;
@@ -74,7 +70,7 @@ export class RememberedKeys {
     if (body === null) {
       return { type: "new" };
     }
-    const { fingerprint, outcome } = decodeWith(readRemembered, body);
+    const { fingerprint, outcome } = decodeWith(rememberedField.read, body);
     return fingerprint === idempotency.fingerprint
       ? { type: "answered", outcome }
       : { type: "mismatch" };
@@ -84,9 +80,9 @@ export class RememberedKeys {
   record(idempotency: IdempotencyKey, outcome: Uint8Array, index: LogIndex): void {
     const { key, fingerprint } = idempotency;
     const row = this.#store.find(stateTable.idempotency, Buffer.from(key));
-    this.#store.put(row, writeRemembered, { fingerprint, outcome });
+    this.#store.put(row, rememberedField.write, { fingerprint, outcome });
     const place = this.#store.find(stateTable.idempotencyQueue, keyOfNumber(this.#tail));
-    this.#store.put(place, writeQueued, { key, index });
+    this.#store.put(place, queuedField.write, { key, index });
     this.#tail += 1;
     this.#areBoundsDirty = true;
   }
@@ -121,7 +117,7 @@ export class RememberedKeys {
     if (this.#areBoundsDirty) {
       this.#areBoundsDirty = false;
       const row = this.#store.find(stateTable.idempotencyBounds, soleRow);
-      this.#store.put(row, writeBounds, { head: this.#head, tail: this.#tail });
+      this.#store.put(row, boundsField.write, { head: this.#head, tail: this.#tail });
     }
   }
 
@@ -129,41 +125,26 @@ export class RememberedKeys {
     const body = this.#store.get(stateTable.idempotencyQueue, keyOfNumber(this.#head));
     // A missing row means that the state is damaged. The decoder then throws, because an empty body
     // has no version.
-    return decodeWith(readQueued, body ?? new Uint8Array(0));
+    return decodeWith(queuedField.read, body ?? new Uint8Array(0));
   }
 }
 
 const version = 1;
 
-function writeRemembered(writer: ByteWriter, remembered: Remembered): void {
-  writer.u8(version);
-  writer.string(remembered.fingerprint);
-  writer.bytes(remembered.outcome);
-}
+const rememberedField = field.versioned(
+  "an idempotency key",
+  version,
+  field.struct<Remembered>({ fingerprint: field.text, outcome: field.bytes }),
+);
 
-function readRemembered(reader: ByteReader): Remembered {
-  expectVersion(reader, version, "an idempotency key");
-  return { fingerprint: reader.string(), outcome: reader.bytes() };
-}
+const queuedField = field.versioned(
+  "a place in the queue of idempotency keys",
+  version,
+  field.struct<Queued>({ key: field.text, index: field.checked(field.uint, LogIndex) }),
+);
 
-function writeQueued(writer: ByteWriter, queued: Queued): void {
-  writer.u8(version);
-  writer.string(queued.key);
-  writer.varuint(queued.index);
-}
-
-function readQueued(reader: ByteReader): Queued {
-  expectVersion(reader, version, "a place in the queue of idempotency keys");
-  return { key: reader.string(), index: LogIndex(reader.varuint()) };
-}
-
-function writeBounds(writer: ByteWriter, bounds: { head: number; tail: number }): void {
-  writer.u8(version);
-  writer.varuint(bounds.head);
-  writer.varuint(bounds.tail);
-}
-
-function readBounds(reader: ByteReader): { head: number; tail: number } {
-  expectVersion(reader, version, "the bounds of the idempotency keys");
-  return { head: reader.varuint(), tail: reader.varuint() };
-}
+const boundsField = field.versioned(
+  "the bounds of the idempotency keys",
+  version,
+  field.struct<{ head: number; tail: number }>({ head: field.uint, tail: field.uint }),
+);

@@ -1,4 +1,5 @@
 import { LogIndex } from "../../cluster/types.ts";
+import * as field from "../codec/fields.ts";
 import type { RequestId } from "../commands/commands.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -8,8 +9,6 @@ import {
   type ByteWriter,
   decodeWith,
   expectVersion,
-  readList,
-  writeList,
 } from "../codec/wire-codec.ts";
 
 /** The requests of one origin (one start of a node) that may still be retried. */
@@ -53,7 +52,7 @@ export class RetryWindows {
     this.#touched.clear();
     this.#isDirectoryDirty = false;
     const directory = this.#store.get(stateTable.retryWindowDirectory, soleRow);
-    for (const name of directory === null ? [] : decodeWith(readDirectory, directory)) {
+    for (const name of directory === null ? [] : decodeWith(directoryField.read, directory)) {
       const body = this.#store.get(stateTable.retryWindows, Buffer.from(name));
       if (body !== null) {
         this.#windows.set(
@@ -113,7 +112,7 @@ export class RetryWindows {
     if (this.#isDirectoryDirty) {
       this.#isDirectoryDirty = false;
       const row = this.#store.find(stateTable.retryWindowDirectory, soleRow);
-      this.#store.put(row, writeDirectory, [...this.#windows.keys()]);
+      this.#store.put(row, directoryField.write, [...this.#windows.keys()]);
     }
   }
 
@@ -164,15 +163,7 @@ function forget(window: RetryWindow, sequence: number): void {
 
 const version = 1;
 
-function writeDirectory(writer: ByteWriter, names: readonly string[]): void {
-  writer.u8(version);
-  writeList(writer, names, (to, name) => to.string(name));
-}
-
-function readDirectory(reader: ByteReader): readonly string[] {
-  expectVersion(reader, version, "the directory of windows");
-  return readList(reader, 1, (from) => from.string());
-}
+const directoryField = field.versioned("the directory of windows", version, field.list(field.text));
 
 /**
  * Writes version u8, `ackedBelow`, last index and number of answers, then sequence number and

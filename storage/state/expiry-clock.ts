@@ -1,10 +1,5 @@
-import {
-  type ByteReader,
-  type ByteWriter,
-  CodecError,
-  decodeWith,
-  expectVersion,
-} from "../codec/wire-codec.ts";
+import * as field from "../codec/fields.ts";
+import { type ByteReader, type ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
 import type { Checkpoint, ExpiryClockCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "./state-store.ts";
 import { soleRow, stateTable } from "./state-tables.ts";
@@ -35,7 +30,7 @@ export function remainingAt({ remainingMs, clockMs }: StoredTime, nowMs: number)
 /** Returns the time of the expiry clock in a state. */
 export function expiryClockOf(state: Pick<StateStore, "get">): number {
   const body = state.get(stateTable.expiryClock, soleRow);
-  return body === null ? 0 : decodeWith(readTime, body);
+  return body === null ? 0 : decodeWith(clockField.read, body);
 }
 
 /**
@@ -98,7 +93,7 @@ export class ExpiryClock {
       return false;
     }
     this.#storedMs = toMs;
-    this.#store.put(this.#store.find(stateTable.expiryClock, soleRow), writeTime, toMs);
+    this.#store.put(this.#store.find(stateTable.expiryClock, soleRow), clockField.write, toMs);
     const offsetMs = Math.floor(toMs - this.#monotonic());
     // Checkpoints hold only for the reading of their leader, which may be behind this replica's.
     // In all other cases the reading stays, so that the time for a commit is not lost.
@@ -128,17 +123,7 @@ function isEqual(a: Checkpoint, b: Checkpoint | undefined): boolean {
   );
 }
 
-const version = 1;
-
-function writeTime(writer: ByteWriter, timeMs: number): void {
-  writer.u8(version);
-  writer.varuint(timeMs);
-}
-
-function readTime(reader: ByteReader): number {
-  expectVersion(reader, version, "the expiry clock");
-  return reader.varuint();
-}
+const clockField = field.versioned("the expiry clock", 1, field.uint);
 
 /** Returns the version of a row with this time. Version 2 adds `clockMs` to version 1. */
 export function versionFor({ clockMs }: StoredTime): 1 | 2 {

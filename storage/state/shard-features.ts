@@ -5,13 +5,8 @@ import {
   hasFeature,
 } from "../../cluster/feature-level.ts";
 import type { LogIndex, ShardId } from "../../cluster/types.ts";
-import {
-  type ByteReader,
-  type ByteWriter,
-  CodecError,
-  decodeWith,
-  expectVersion,
-} from "../codec/wire-codec.ts";
+import * as field from "../codec/fields.ts";
+import { CodecError, decodeWith } from "../codec/wire-codec.ts";
 import { readFeatureLevel } from "../commands/record-codec.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { soleRow, stateTable } from "./state-tables.ts";
@@ -44,14 +39,14 @@ export class ShardFeatures {
   /** Reads the level from the current state. */
   reload(): void {
     const body = this.#store.get(stateTable.featureLevel, soleRow);
-    this.#level = body === null ? firstFeatureLevel : decodeWith(readLevel, body);
+    this.#level = body === null ? firstFeatureLevel : decodeWith(levelField.read, body);
   }
 
   /** Raises the shard to this level, unless its level is already as high. */
   raiseTo(level: FeatureLevel): void {
     if (level > this.#level) {
       this.#level = level;
-      this.#store.put(this.#store.find(stateTable.featureLevel, soleRow), writeLevel, level);
+      this.#store.put(this.#store.find(stateTable.featureLevel, soleRow), levelField.write, level);
     }
   }
 }
@@ -77,14 +72,8 @@ export function applyReadable<T>(shard: ShardId, index: LogIndex, apply: () => T
   }
 }
 
-const version = 1;
-
-function writeLevel(writer: ByteWriter, level: FeatureLevel): void {
-  writer.u8(version);
-  writer.varuint(level);
-}
-
-function readLevel(reader: ByteReader): FeatureLevel {
-  expectVersion(reader, version, "the feature level of a shard");
-  return readFeatureLevel(reader);
-}
+const levelField = field.versioned(
+  "the feature level of a shard",
+  1,
+  new field.Field(field.uint.write, readFeatureLevel),
+);
