@@ -29,8 +29,6 @@ import { NamespaceRouter } from "./namespace-router.ts";
 import { type RoutingTable, RetryLoop, type RetryLoopOptions } from "./retry-loop.ts";
 import { encodeForKeys, RoutedWrite } from "./write.ts";
 
-export type { RoutingTable };
-
 /** The dependencies of the router. */
 export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, RetryLoopOptions {
   readonly window: RequestWindow;

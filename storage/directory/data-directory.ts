@@ -6,6 +6,8 @@ import type { NodeId } from "../../cluster/types.ts";
 import { openRecord, sealRecord } from "../disk/checksum.ts";
 import type { Database, DatabasePair, Databases } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
+import { dropDamagedReferences } from "../payloads/back-references.ts";
+import { PayloadFolder } from "../payloads/payload-folder.ts";
 import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
 import {
   createIdentity,
@@ -18,10 +20,9 @@ import { instanceKey, rungKey } from "../disk/keys.ts";
 import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
 import { copyJournal, dropJournal, hasJournal } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
-import { openPayloads } from "./open-payloads.ts";
-import type { PayloadLimits } from "../payloads/payload-limits.ts";
-import type { PayloadStore } from "../payloads/payload-store.ts";
-import { DiskSpace } from "./disk-space.ts";
+import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts";
+import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
+import { DiskSpace, measureSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
 import { allKeys, StoreDamage } from "./store-damage.ts";
@@ -400,4 +401,59 @@ async function exists(path: string): Promise<boolean> {
     () => true,
     () => false,
   );
+}
+
+/** Number of files that are read at the same time, so that the disk is busy during a check. */
+const readsAtOnce = 3;
+
+/**
+ * Opens the folder `payloads/`, and verifies all values in it. Adds damaged rows to `damage`, so
+ * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if other nodes cannot
+ * restore them.
+ */
+async function openPayloads(
+  options: DataDirectoryOptions,
+  databases: Databases,
+  space: DiskSpace,
+  damage: StoreDamage,
+): Promise<PayloadStore> {
+  const { path, progress = { checkedBytes: 0, totalBytes: 0 } } = options;
+  const freeBytes = async (): Promise<number> => (await measureSpace(path)).freeBytes;
+  const files = await PayloadFolder.open(join(path, "payloads"), freeBytes);
+  // The collector needs free space for two files. A disk with less than two buffers counts as full.
+  const fileBytesMax = Math.min(payloadLimits.fileBytesMax, space.limits.writeBufferBytes);
+  const limits = options.payloadLimits ?? { ...payloadLimits, fileBytesMax };
+  const store = new PayloadStore({ ...databases, files, limits });
+  const listed = await store.list();
+  progress.totalBytes += listed.reduce((sum, { bytes }) => sum + bytes, 0);
+  const queue = listed.values();
+  const damaged = new Map<number, PayloadDamage>();
+  const check = async (): Promise<void> => {
+    for (const { file, bytes } of queue) {
+      const found = await store.verify(file);
+      progress.checkedBytes += bytes;
+      if (found !== null) {
+        damaged.set(file, found);
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: readsAtOnce }, check));
+  const found = [...damaged.values()];
+  const sentences = found.map(({ why }) => why);
+  const keys = found.flatMap((each) => each.keys);
+  if (found.some(({ isOfReferences }) => isOfReferences)) {
+    await damage.add(sentences, keys);
+  } else if (found.length > 0) {
+    damage.addForThisStart(sentences, keys);
+  }
+  for (const [file, each] of damaged) {
+    store.giveUp(each);
+    // An unreadable file may take no link. The collector keeps it as long as the old state stays.
+    await damage.keep(files.nameOf(file)).catch(() => {});
+    if (each.isOfReferences) {
+      // Their damage is recorded now. They belong to no replica, so no snapshot would replace them.
+      await dropDamagedReferences(databases.state, file);
+    }
+  }
+  return store;
 }

@@ -2,8 +2,9 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { StoreFailure } from "../disk/failure.ts";
 import type { TableFile } from "../disk/level-database.ts";
+import { LittleEndianReader, snappyUncompress } from "./level-encoding.ts";
+import { checksumOf } from "./level-log.ts";
 import { damagedFile, readStoreFile } from "./level-manifest.ts";
-import { verifyTable } from "./level-table.ts";
 
 /**
  * Verifies tables of one store, one at a time. All tables are read into the same buffer, because
@@ -59,4 +60,67 @@ export class TableChecker {
 /** Returns the path of a table's file. */
 export function tablePath(store: string, { number }: TableFile): string {
   return join(store, `${String(number).padStart(6, "0")}.ldb`);
+}
+
+const footerBytes = 48;
+const tableMagic = Buffer.from("57fb808b247547db", "hex");
+
+/**
+ * Verifies the checksum of every block of a table (doc/table_format.md of LevelDB 1.20). The
+ * metaindex lists the filter blocks, and the index lists the data blocks. LevelDB would verify them
+ * with the option `verify_checksums`, but its Node binding does not offer this option. Throws
+ * StoreFailure `corrupt` if a block is damaged.
+ */
+function verifyTable(table: Buffer, path: string): void {
+  const footer = table.subarray(-footerBytes);
+  if (footer.length < footerBytes || !footer.subarray(40).equals(tableMagic)) {
+    throw damagedFile(path, "the end of the file is not that of a table");
+  }
+  const malformed = (): StoreFailure => damagedFile(path, "a block is malformed");
+  const handles = new LittleEndianReader(footer, malformed);
+  for (const root of [handles.handle(), handles.handle()]) {
+    const block = readBlock(table, root.offset, root.size, path);
+    for (const { offset, size } of blockHandles(block, malformed)) {
+      checkBlock(table, offset, size, path);
+    }
+  }
+}
+
+const blockTrailerBytes = 5;
+
+function checkBlock(table: Buffer, offset: number, size: number, path: string): void {
+  const end = offset + size;
+  if (end + blockTrailerBytes > table.length) {
+    throw damagedFile(path, `a block at byte ${offset} extends beyond the end of the file`);
+  }
+  if (checksumOf(table, offset, end + 1) !== table.readUInt32LE(end + 1)) {
+    throw damagedFile(path, `wrong checksum in the block at byte ${offset}`);
+  }
+}
+
+function readBlock(table: Buffer, offset: number, size: number, path: string): Uint8Array {
+  checkBlock(table, offset, size, path);
+  const content = table.subarray(offset, offset + size);
+  return table[offset + size] === 1
+    ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"))
+    : content;
+}
+
+/** Returns the positions of the blocks that an index block lists. */
+function* blockHandles(
+  block: Uint8Array,
+  malformed: () => StoreFailure,
+): Generator<{ readonly offset: number; readonly size: number }> {
+  if (block.length < 4) {
+    throw malformed();
+  }
+  const restarts = Buffer.from(block).readUInt32LE(block.length - 4);
+  const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), malformed);
+  while (reader.remaining > 0) {
+    reader.varint(); // number of bytes shared with the previous key
+    const keyBytes = reader.varint();
+    const valueBytes = reader.varint();
+    reader.skip(keyBytes);
+    yield new LittleEndianReader(reader.take(valueBytes), malformed).handle();
+  }
 }

@@ -3,8 +3,6 @@ import type { Target } from "../../../storage/backup/target.ts";
 import type { Input } from "../input.ts";
 import { counted, formatOf, print, printJson, sizeText, timeText } from "../output.ts";
 
-export { counted };
-
 const dayMs = 86_400_000;
 
 /** Prints what a backup contains, and when it was taken. JSON has `more`, and no `headline`. */

@@ -1,14 +1,20 @@
+import { resolve } from "node:path";
+import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { hasCode } from "../../../storage/backup/failure.ts";
+import { storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
 import { BackupAborted } from "../../../storage/backup/records.ts";
+import type { Target } from "../../../storage/backup/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
+import type { Caller } from "../../caller.ts";
+import { FlotillaError } from "../../errors.ts";
+import { jsonBody } from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { Interrupts } from "../guard/interrupts.ts";
 import type { Input } from "../input.ts";
+import { note } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { keyOf, targetOf } from "./arguments.ts";
-import { noteOmissions } from "./omissions.ts";
-import { reportBackup } from "./report.ts";
 import { printSummary } from "./summary.ts";
 
 /** Takes a backup. The first signal deletes its unfinished files, and a second one ends at once. */
@@ -52,5 +58,53 @@ export async function backup(input: Input, { caller, client }: Connection): Prom
     const { code, text } = describeFailure(error);
     const exitCode = error instanceof BackupAborted ? exitCodes.unavailable : code;
     throw new Exit(exitCode, `${text}\nNo backup was stored.`);
+  }
+}
+
+/**
+ * Warns of each namespace that the cluster has and a complete backup lacks. Returns their names, or
+ * null if the cluster does not tell. That is only noted, because the backup is good.
+ */
+async function noteOmissions(
+  client: Connection["client"],
+  stored: ReadonlySet<string>,
+  signal: AbortSignal,
+): Promise<readonly string[] | null> {
+  try {
+    const all = await client.namespaces.list({ signal });
+    const omitted = all.filter(({ name }) => !stored.has(name));
+    for (const { name, state } of omitted) {
+      const reason =
+        state === "loading"
+          ? "a restore or an import has not ended. `flotilla status` names the next step"
+          : "it was not open to clients when the backup began";
+      note(`Warning: the backup lacks the namespace ${name}: ${reason}.`);
+    }
+    return omitted.map(({ name }) => name);
+  } catch (error) {
+    if (error instanceof FlotillaError && error.code === "upgrade_pending") {
+      return [];
+    }
+    note(`Could not check that the backup has every namespace: ${describeFailure(error).text}`);
+    return null;
+  }
+}
+
+/** Tells the cluster of a complete backup. A failure is only noted, because the backup is good. */
+async function reportBackup(caller: Caller, { name }: Target, manifest: Manifest): Promise<void> {
+  const body = jsonBody({
+    target: name.startsWith("s3://") ? name : resolve(name),
+    cluster_id: manifest.cluster_id,
+    taken_at: manifest.taken_at,
+    size_bytes: storedBytesOf(manifest),
+    key_count: allKeysOf(manifest.counts),
+  });
+  try {
+    await caller.call(
+      { method: "PUT", path: "/v1/backups/manual", kind: "repeatable", ...body },
+      { timeout: "5s" },
+    );
+  } catch (error) {
+    note(`\`flotilla status\` may not show this backup: ${describeFailure(error).text}`);
   }
 }

@@ -1,17 +1,21 @@
-import { segmentVersion } from "../../../storage/backup/manifest.ts";
+import { allKeysOf } from "../../../storage/backup/counts.ts";
+import { suggestions } from "../../../storage/backup/hints.ts";
+import { takeInventory } from "../../../storage/backup/inventory.ts";
+import { type Manifest, segmentVersion } from "../../../storage/backup/manifest.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
-import { keyOf, openBackup, targetOf } from "../backup/arguments.ts";
+import { paths } from "../../wire.ts";
+import { commandFor, keyOf, openBackup, targetOf } from "../backup/arguments.ts";
 import { readBackups } from "../backup/history.ts";
 import { type Input, UsageError } from "../input.ts";
+import { note, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
-import { abandonRestore } from "./abandon.ts";
-import { checkNotEmpty } from "./empty.ts";
 import { restoreNamespace } from "./namespaces.ts";
 import { awaitPoint, withPoint } from "./point.ts";
 import { conflictActions, restoreExactly, restorePrefix, type Selection } from "./prefix.ts";
+import { post } from "./requests.ts";
 import { follow } from "./standby.ts";
 import { restoreWhole } from "./whole.ts";
 
@@ -153,4 +157,35 @@ function selectionOf(input: Input): Selection | null {
     throw new UsageError("--on-conflict must be fail, skip or overwrite");
   }
   return { prefix, onConflict };
+}
+
+/** Deletes what an interrupted restore has stored, and opens the cluster to clients. */
+async function abandonRestore(input: Input, caller: Caller): Promise<void> {
+  const path = `${paths.restores}/abandon`;
+  while ((await post(caller, path, new Uint8Array(0)))["complete"] === false) {
+    // Each request deletes keys for a few seconds.
+  }
+  report(input, { complete: true }, "The restore is abandoned. None of its keys is left.");
+}
+
+/** Time limit of the search for better backups. */
+const searchMs = 30_000;
+
+/** Throws if a backup has no keys and one beside it has, as when new nodes save an empty store. */
+async function checkNotEmpty(input: Input, target: Target, { counts }: Manifest): Promise<void> {
+  if (allKeysOf(counts) > 0 || input.has("allowEmpty")) {
+    return;
+  }
+  const parent = target.above();
+  const others =
+    parent && (await takeInventory(parent, AbortSignal.timeout(searchMs)).catch(() => null));
+  if (others === null || others.suggested.length === 0) {
+    return note(`Warning: the backup ${target.name} has no keys.`);
+  }
+  const lines = [
+    `the backup ${target.name} has no keys, but others beside it have. Nothing was changed.`,
+    ...suggestions(others, commandFor("restore")),
+    "If you do want the backup without keys, add --allow-empty.",
+  ];
+  throw new Error(lines.join("\n"));
 }

@@ -3,7 +3,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
 import { inMiB, roomsOf, sharesOf } from "../../data/large/room.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
-import type { RoutingTable } from "../../routing/router.ts";
+import type { RoutingTable } from "../../routing/retry-loop.ts";
 
 const otherwise = "Nothing was changed. If this estimate is too high, add --skip-size-check";
 

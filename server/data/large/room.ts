@@ -2,7 +2,7 @@ import type { NodeId } from "../../../cluster/types.ts";
 import { spaceLimits } from "../../../storage/directory/disk-space.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
-import type { RoutingTable } from "../../routing/router.ts";
+import type { RoutingTable } from "../../routing/retry-loop.ts";
 
 /** Nodes measure their disks at about this interval. */
 const retryAfterMs = 10_000;

@@ -6,7 +6,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { bytesForm } from "../../routing/peer-calls.ts";
-import type { RoutingTable } from "../../routing/router.ts";
+import type { RoutingTable } from "../../routing/retry-loop.ts";
 import type { ChangeSource } from "./changes.ts";
 
 /** A page of keys, with the log index at which it was read. */

@@ -6,10 +6,9 @@ import {
 } from "../../../../storage/backup/namespace-records.ts";
 import type { Caller } from "../../../caller.ts";
 import { NamespaceAdmin } from "../../../calls/namespaces.ts";
-import { counted } from "../../backup/summary.ts";
 import { Exit, exitCodes } from "../../failure.ts";
 import type { Input } from "../../input.ts";
-import { formatOf, note, printJson, sizeText } from "../../output.ts";
+import { counted, formatOf, note, printJson, sizeText } from "../../output.ts";
 import { startProgress } from "../../progress.ts";
 import { NamespaceSender, unfinishedAdvice } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";
