@@ -41,7 +41,8 @@ async function measure(directory: string, valueBytes: number): Promise<string> {
         throw new Error(`a batch was answered with ${status}`);
       }
     }
-    const bytes = await sizeOf(join(directory, "flotilla", "n1", "store"));
+    const node = join(directory, "flotilla", "n1");
+    const bytes = (await sizeOf(join(node, "store"))) + (await sizeOf(join(node, "payloads")));
     return `| ${valueBytes} | ${count} | ${Math.round(bytes / count)} |`;
   });
 }
