@@ -94,7 +94,7 @@ export function declareNamespaces(declare: Declarations<NodeSnapshot>) {
   return {
     namespaceUsedBytes: perNamespace(
       "namespace_used_bytes",
-      "Size of all versions in a namespace. Each node with a replica reports the metrics of a namespace.",
+      "Size of all versions in a namespace. Each node with a working replica reports the metrics of a namespace.",
       (each) => each.usedBytes,
     ),
     namespaceQuotaBytes: perNamespace(
@@ -141,7 +141,7 @@ export function declareRing(declare: Declarations<NodeSnapshot>) {
     ),
     featureLevel: declare.plainComputed(
       "feature_level",
-      "Feature level of the cluster. It rises when every node runs the new release.",
+      "Feature level of the cluster. It rises when every node runs the new release and --feature-level allows it.",
       ({ map }) => map?.featureLevel ?? firstFeatureLevel,
     ),
     ringEpoch: declare.plainComputed(
@@ -157,12 +157,12 @@ export function declareRing(declare: Declarations<NodeSnapshot>) {
     ),
     stalenessSeconds: declare.plainComputed(
       "staleness_seconds",
-      "Age of the oldest replica on this node. +Inf if one has not caught up since the start.",
+      "Greatest staleness of a replica on this node. +Inf if one has not caught up since the start.",
       ({ replicas }) => Math.max(0, ...replicas.map(({ stalenessMs }) => stalenessMs)) / 1000,
     ),
     ringOwnership: declare.computed(
       "ring_ownership_ratio",
-      "Fraction of the shards with keys that the node leads, whatever their shares of the ring.",
+      "Fraction of the shards with keys that each node leads, whatever their shares of the ring.",
       ["node"],
       ownership,
     ),

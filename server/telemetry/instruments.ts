@@ -77,7 +77,7 @@ function declareProcess(declare: Declarations<Scraped>) {
     ),
     startReplaySeconds: declare.plainGauge(
       "start_replay_duration_seconds",
-      "Duration of opening the store at the last start, including its verification and the replay of its logs.",
+      "Duration of the last start, including the verification of the store and the replay of its logs.",
     ),
     tickDelaySeconds: declare.plainHistogram(
       "tick_delay_seconds",
@@ -101,7 +101,7 @@ function declareHttp(declare: Declarations<Scraped>) {
   return {
     httpRequests: declare.counter(
       "http_requests_total",
-      "Requests answered. Each part of a combined request counts, too.",
+      "Requests answered, or left by the client (499). Each part of a combined request counts, too.",
       ["method", "route", "code"],
     ),
     httpRequestSeconds: declare.histogram(
@@ -121,7 +121,10 @@ function declareHttp(declare: Declarations<Scraped>) {
       requestSeconds,
       ["method"],
     ),
-    httpRequestsInFlight: declare.plainGauge("http_requests_in_flight", "Requests in progress."),
+    httpRequestsInFlight: declare.plainGauge(
+      "http_requests_in_flight",
+      "Requests in progress, except etcd calls.",
+    ),
     httpRejected: declare.counter(
       "http_rejected_total",
       "Requests refused before processing, by error code: the node has reached a limit, the client lacks the right or the node cannot confirm it, or the request is not valid HTTP.",
@@ -129,7 +132,7 @@ function declareHttp(declare: Declarations<Scraped>) {
     ),
     httpConnectionsCut: declare.counter(
       "http_connections_cut_total",
-      "Connections closed because the client did not read its answers (stalled) or sent too many requests ahead (pipelining).",
+      "Connections or etcd calls closed because the client did not read its answers (stalled) or sent too many requests ahead (pipelining).",
       ["reason"],
     ),
     heldBytes: declare.computed(
@@ -155,25 +158,30 @@ function declareHttp(declare: Declarations<Scraped>) {
 
 function declareKeyValue(declare: Declarations<Scraped>) {
   return {
-    operations: declare.counter("operations_total", "Operations on keys, by result.", [
+    operations: declare.counter("operations_total", "Operations on native keys, by result.", [
       "op",
       "result",
     ]),
     operationSeconds: declare.histogram(
       "operation_duration_seconds",
-      "Duration of operations on keys, including forwarding and retries.",
+      "Duration of these operations, including forwarding and retries.",
       requestSeconds,
       ["op", "consistency"],
     ),
-    valueBytes: declare.histogram("value_size_bytes", "Size of values.", sizeBytes, ["op"]),
+    valueBytes: declare.histogram(
+      "value_size_bytes",
+      "Size of the values of puts, except large ones.",
+      sizeBytes,
+      ["op"],
+    ),
     watchers: declare.plainComputed(
       "watchers",
-      "Open watches.",
+      "Open watches of native keys.",
       ({ parts }) => parts.watches.streamCount,
     ),
     watchEvents: declare.plainComputed(
       "watch_events_total",
-      "Changes and records of the current state that were sent to watchers.",
+      "Changes and records of the current state that were sent to these watches.",
       ({ parts }) => parts.watches.counts.events,
     ),
     watchResets: declare.plainComputed(
@@ -192,7 +200,7 @@ function declareKeyValue(declare: Declarations<Scraped>) {
     ),
     expiredKeys: declare.plainCounter(
       "expired_keys_total",
-      "Keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",
+      "Native keys that expired on replicas of this node. Every replica of a shard counts them, even when it replays its log.",
     ),
   };
 }
@@ -269,7 +277,7 @@ function declareLargeValues(declare: Declarations<Scraped>) {
     ),
     largeLost: declare.plainCounter(
       "large_value_missing_chunks_total",
-      "Reads of a stored large value that found a chunk missing. Only a recovery from a lost majority can lose chunks.",
+      "Reads of a stored large value that found a chunk missing, usually after a recovery from a lost majority.",
     ),
   };
 }
@@ -290,7 +298,7 @@ function declareShards(declare: Declarations<Scraped>) {
     ),
     shardLeaderless: declare.computed(
       "shard_leaderless",
-      "1 for each shard of the cluster whose leader this node does not know or cannot reach. Other shards have no series.",
+      "1 for each shard in use whose leader this node does not know or cannot reach. Other shards have no series.",
       ["shard"],
       ({ map, leaderOf }) =>
         (map?.shards ?? [])
@@ -299,7 +307,7 @@ function declareShards(declare: Declarations<Scraped>) {
     ),
     shardSpareVoters: perReplica(
       "shard_spare_voters",
-      "Number of further nodes that may fail before the shard loses its majority, according to its leader. Only for shards with three replicas or more.",
+      "Number of further nodes that may fail before the shard loses its majority, according to its leader. Only for shards with three voters or more.",
       ({ status }, { parts }) => spareVoters(status, parts.multiRaft),
     ),
     shardAvailability: perReplica(
@@ -404,7 +412,7 @@ function declareLag(declare: Declarations<Scraped>) {
     ),
     leaderLastContactSeconds: perReplica(
       "raft_leader_last_contact_seconds",
-      "Time since a follower last received a message from its leader.",
+      "Time since a follower last received a message from its leader. Absent while the shard is idle.",
       ({ status: { role, isQuiesced, leader } }, { silenceMs }) =>
         role === "follower" && !isQuiesced && leader !== null
           ? silenceMs(leader) / 1000
@@ -432,7 +440,7 @@ function declareConsensus(declare: Declarations<Scraped>) {
     ),
     handOvers: declare.counter(
       "raft_leadership_transfers_total",
-      "Leaderships that this node started to hand over, by reason: near (another node is in a preferred zone, or reaches a majority sooner), gather (one node can do the work of all leaders), spread (this node is saturated, and another one has room), chosen (by an operator), leaving (the node stops or is drained, or its disk hangs or is nearly full), odd (its state differs from the others).",
+      "Leaderships that this node started to hand over, by reason: near (another node is in a preferred zone, or reaches a majority sooner), gather (one node can do the work of all leaders), spread (this node is saturated, and another one has room), chosen (by an operator), leaving (the node stops, is drained or gives up the replica, or its disk hangs or is nearly full), odd (its state differs from the others).",
       ["reason"],
     ),
     proposals: declare.counter(
@@ -559,7 +567,7 @@ function declareSnapshots(declare: Declarations<Scraped>) {
     ),
     backupReads: declare.counter(
       "backup_reads_total",
-      "Backups that this node was asked to read from the cluster.",
+      "Backups that this node has read from the cluster, or has aborted.",
       ["result"],
     ),
     backupReadBytes: declare.plainCounter(
