@@ -67,7 +67,7 @@ export const rules = {
   },
   data_lost: {
     level: "outage",
-    meaning: "A majority of the voters of a shard run without their data",
+    meaning: "Half or more of a shard's voters run without their data",
     alert: "FlotillaShardWithoutLeader",
     find: (situation) =>
       listed(situation.gone, (shards) => [
@@ -320,7 +320,7 @@ export const rules = {
   },
   machine_risk: {
     level: "risk",
-    meaning: "One machine has half of the voters of a shard",
+    meaning: "One machine has half or more of a shard's voters",
     alert: "FlotillaMachineRisk",
     find: ({ voting, working }) => {
       const machines = new Map(voting.map(({ id, machine = id }) => [id, machine]));
@@ -337,7 +337,7 @@ export const rules = {
   },
   zone_risk: {
     level: "risk",
-    meaning: "One of several zones has half of the voters of a shard",
+    meaning: "One of several zones has half or more of a shard's voters",
     find: ({ voting, working, short }) => {
       const zones = [...new Set(voting.map(({ zone }) => zone))];
       const whole = working.filter((shard) => shard.voters.length > 2 && !short.includes(shard));
