@@ -16,7 +16,7 @@ const section = "Who may connect";
 export const accessSettings = {
   tlsDir: optionalText({
     section,
-    help: "Folder with tls.crt, tls.key and ca.crt: clients then use https, and nodes accept only nodes with a certificate",
+    help: "Folder with tls.crt, tls.key and ca.crt, for https and for mutual TLS between nodes",
     otherwise: "none",
     allowed: "the path of a folder",
     check: (written) => written.length > 0,
@@ -30,7 +30,7 @@ export const accessSettings = {
   }),
   clusterSecretFile: optionalText({
     section,
-    help: "File with the secret that all nodes share. Nodes without it are refused",
+    help: "File with the secret that all nodes share. Others are refused, except with --peer-insecure",
     otherwise: "none",
     allowed: "the path of a file",
     check: (written) => written.length > 0,
@@ -69,7 +69,7 @@ export const accessSettings = {
   }),
   bootstrapTokenFile: optionalText({
     section,
-    help: "File with the token of the first administrator, valid until another administrator has a token. With this setting, every client needs a token from the start",
+    help: "File with the token of the first administrator, valid while no other administrator has a token. It turns access control on from the start",
     otherwise: "none",
     allowed: "the path of a file",
     check: (written) => written.length > 0,
@@ -95,7 +95,7 @@ export const accessSettings = {
   }),
   auditData: toggle({
     section,
-    help: "Also record every read and write of keys in --audit-log",
+    help: "Also record reads and writes of keys in --audit-log",
     default: false,
   }),
 } satisfies SettingsTable;

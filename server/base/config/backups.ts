@@ -25,14 +25,14 @@ export const backupSettings = {
   }),
   backupInterval: duration({
     section,
-    help: "Time from the start of one backup to the start of the next",
+    help: "Usual time between the starts of two backups",
     default: "24h",
     min: "1s",
     max: "365d",
   }),
   backupKeep: integer({
     section,
-    help: "Retention: number of verified backups that stay in the target",
+    help: "Retention: minimum number of verified backups to keep",
     default: 7,
     min: 1,
     max: 1000,
@@ -58,14 +58,14 @@ export const backupSettings = {
   }),
   backupSegmentInterval: duration({
     section,
-    help: "Time between two segments of continuous backup. A loss of all nodes loses about so much",
+    help: "Time between two segments of continuous backup. A loss of all nodes usually loses about this much",
     default: "10s",
     min: "100ms",
     max: "1h",
   }),
   backupFeedBytes: bytes({
     section,
-    help: "Disk space of a node for changes that wait for continuous backup. Beyond it, the backup gets a gap",
+    help: "Disk space of all --processes for changes that wait for continuous backup. Beyond it, the backup gets a gap",
     default: "1GiB",
     min: "16KiB",
     max: "1024GiB",

@@ -172,7 +172,7 @@ const table = {
   }),
   rejoinWhenRemoved: toggle({
     section: node,
-    help: "Let a removed node move its files to a folder removed-N in its data directory before it exits, so that its next start joins as a new node. No effect on a founder",
+    help: "Let a removed node move its files to a folder removed-N in its data directory before it exits, so that its next start joins as a new node. Overrides --idle-when-removed. No effect on a founder",
     default: false,
   }),
   featureLevel: integer({
@@ -244,14 +244,14 @@ const table = {
   heartbeatTicks: ticks("Interval of a leader's heartbeats; the same on all nodes", 4, 1, 100),
   replaceAfterMs: milliseconds(
     timing,
-    "Time without any connection to a node after which its replicas are replaced; the same on all nodes",
+    "Time without any connection after which an active node counts as dead; the same on all nodes",
     300_000,
     1000,
     7 * 86_400_000,
   ),
   requestTimeoutMs: milliseconds(
     http,
-    "Deadline of a request without ?timeout=",
+    "Usual deadline of a request without ?timeout=",
     10_000,
     1,
     60_000,
@@ -273,7 +273,7 @@ const table = {
   ),
   keepAliveTimeoutMs: milliseconds(
     http,
-    "Time after which an idle connection is closed",
+    "Time after which the HTTP port closes an idle connection",
     72_000,
     0,
     3_600_000,
@@ -308,7 +308,7 @@ const table = {
   }),
   valueBytesMax: bytes({
     section: limits,
-    help: "Maximum size of a value that is stored in one piece. If it is given without --large-value-bytes-max, it limits all values",
+    help: "Maximum size of a value that is stored in one piece. Giving it without --large-value-bytes-max turns large values off",
     default: "1MiB",
     min: "1",
     max: "8MiB",
@@ -350,7 +350,7 @@ const table = {
   }),
   pageBytesMax: bytes({
     section: limits,
-    help: "Maximum size of the keys and values on a page",
+    help: "Size of the keys and values at which a page ends",
     default: "4MiB",
     min: "1KiB",
     // A page must fit into one message between nodes.
@@ -358,13 +358,13 @@ const table = {
   }),
   inflightRequestsMax: integer({
     section: limits,
-    help: "Maximum number of requests in progress. Further requests get the error `overloaded`",
+    help: "Maximum number of requests in progress. One client may use half",
     default: 4096,
     min: 1,
     max: 1_000_000,
   }),
   appendBytesMax: raftBytes(
-    "Maximum log bytes in one message to a follower",
+    "Maximum log bytes in one message to a follower, unless a single entry is larger",
     "1MiB",
     "1KiB",
     "8MiB",
@@ -405,12 +405,12 @@ const table = {
   }),
   logRequests: toggle({
     section: watching,
-    help: "Log every request, which lowers the throughput",
+    help: "Log every request to the HTTP port, which lowers the throughput",
     default: false,
   }),
   slowRequestMs: milliseconds(
     watching,
-    "Duration from which requests are listed in /v1/debug/slow",
+    "Duration from which /v1/debug/slow lists requests to the HTTP port, except waits and streams",
     100,
     0,
     600_000,

@@ -20,7 +20,7 @@ export const memoryBudgetMin = GiB / 2;
 export const processSettings = {
   processes: parsed<number | "auto">({
     section: "This node",
-    help: "Number of nodes that this command runs. Process k is the node ID.k, on the ports plus k-1. auto is half of the processors, at most 8, with 1GiB for each; see docs/nodes.md",
+    help: "Number of nodes that this command runs. Each further process k is the node ID.k, on the HTTP and peer ports plus k-1. auto is half of the processors, at most 8, with 1GiB for each; see docs/nodes.md",
     default: "1",
     allowed: `a whole number from 1 to ${processesMax}, or auto`,
     parse: (written) =>
