@@ -11,8 +11,8 @@ from .errors import Miss
 from .steps import Emit, Flow, Plan, Read, Send, Step
 from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, seconds
 
-#: Nodes send something every 15 seconds.
-_SILENCE_MAX = 30.0
+#: Nodes send something at least every 30 seconds.
+_SILENCE_MAX = 35.0
 _CHECK_SECONDS = 2.0
 #: A value of 8 MiB can take six times as much in JSON.
 _EVENT_BYTES_MAX = 64 << 20
