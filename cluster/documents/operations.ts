@@ -65,7 +65,7 @@ export const jobSchema = Type.Object({
 export const healthSchema = Type.Object({
   node_id: Type.String("The node that answers."),
   health: Type.String("bad if keys cannot be used, warning with any other problem, or good."),
-  is_healthy: Type.Boolean("Every shard has all its replicas and a leader, and no job runs."),
+  is_healthy: Type.Boolean("There is no problem, and no notice other than that of a standby."),
   summary: Type.String(),
   findings: Type.Array(
     Type.Object({

@@ -18,7 +18,7 @@ export interface Finding {
 export interface Verdict {
   /** `bad` if keys cannot be used, `warning` with any other problem, and otherwise `good`. */
   readonly health: "good" | "warning" | "bad";
-  /** Whether every shard has all its replicas and a leader, and no job runs. */
+  /** Whether there is no problem, and no notice other than that of a standby. */
   readonly isHealthy: boolean;
   /** The verdict in one sentence. */
   readonly summary: string;

@@ -29,7 +29,7 @@ export function lockForms(kit: RouteKit) {
       ...common,
       wait: durationParameter("Queue up, and wait this long for the lock.", requestTimeoutMaxMs),
       stay: switchParameter(
-        "Keep the place in the queue for the `ttl` after the answer: ask again before it ends.",
+        "Keep the place in the queue after the answer, for two thirds of the `ttl` or more: ask again in time.",
       ),
     }),
     keepAlive: queryForm(common),
