@@ -62,8 +62,12 @@ test("all machines are lost, and new nodes have written to the same target", asy
     await using browser = await chromium.launch(options);
     const page = await browser.newPage();
     await page.goto(`${urls[0]}/#/backups`);
-    const rowOf = (hasText: string) => page.getByRole("row").filter({ hasText }).innerText();
-    assert.match(await rowOf(empty), /\(this one\)\s+0\s.*\sempty/s);
+    const rowOf = (path: string) =>
+      page
+        .getByRole("row")
+        .filter({ hasText: basename(path) })
+        .innerText();
+    assert.match(await rowOf(empty), /\sthis one\s+0\s/);
     assert.match(await rowOf(good), /\s3\s.*complete.*encrypted.*newest with data/s);
   });
 

@@ -134,6 +134,10 @@ function contentView(inventory, redraw) {
   }
   const sources = sourcesIn(inventory);
   const rows = backups.slice(-rowsMax).reverse();
+  const notes = new Map([[suggested[1], "It has far more keys than the newer ones."]]);
+  if (suggested[0] !== rows[0]?.target) {
+    notes.set(suggested[0], "It is the newest with data.");
+  }
   const heads = ["taken", "cluster", "keys", "size", "state", "restore"];
   return html`${sources.length === 0 ? nothing : pickerView({ target, sources, nowMs: reading.readAtMs }, redraw)}
     <section aria-labelledby="stored-title">
@@ -141,7 +145,7 @@ function contentView(inventory, redraw) {
       ${recordTable(
         "Full backups",
         heads,
-        rows.map((backup) => cellsOf(backup, suggested, redraw)),
+        rows.map((backup) => cellsOf(backup, notes.get(backup.target) ?? backup.reason, redraw)),
       )}
       ${
         backups.length > rows.length
@@ -156,16 +160,15 @@ function contentView(inventory, redraw) {
 
 /**
  * @param {Stored} backup
- * @param {readonly string[]} suggested
+ * @param {string | null} note
  * @param {() => void} redraw
  */
-function cellsOf(backup, suggested, redraw) {
-  const { target, cluster_id: id, key_count: keys, size_bytes: bytes, reason } = backup;
+function cellsOf(backup, note, redraw) {
+  const { target, cluster_id: id, key_count: keys, size_bytes: bytes } = backup;
   const atMs = Date.parse(backup.taken_at ?? "");
   const time = atMs >= 0 ? localText(atMs) : "unknown";
   const levels = { complete: "good", unfinished: "warn", damaged: "bad", unreadable: "bad" };
   const level = levels[backup.state] ?? "bad";
-  const note = target === suggested[1] ? "It has far more keys than the newer ones." : reason;
   const pick = () => {
     choose({ atMs, backup });
     document.getElementById("moment-title")?.focus();
