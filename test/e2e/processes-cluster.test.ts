@@ -1,3 +1,4 @@
+// Runs alone, because twelve busy nodes need both processors of a small machine to catch up.
 import assert from "node:assert/strict";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -26,17 +26,22 @@ export async function newHost(machine: Machine, id: string, scheme = "http") {
   };
   const url = (number = 1): string => `${scheme}://127.0.0.1:${port + number - 1}`;
   const pids = (): Promise<readonly number[]> => processesUsing(temporary);
+  let latest: Daemon | null = null;
   return {
     ...{ id, data, env, url, pids },
     peer: `127.0.0.1:${port + portsEach}`,
     sharedPort: port + 2 * portsEach,
-    start: (flags: readonly string[], options: DaemonOptions = {}): Promise<Daemon> =>
-      startDaemon(machine, ["server/main.ts", ...flags], { ...options, env }),
+    start: async (flags: readonly string[], options: DaemonOptions = {}): Promise<Daemon> =>
+      (latest = await startDaemon(machine, ["server/main.ts", ...flags], { ...options, env })),
     /** Waits until the first `count` processes are ready. */
     async ready(count: number): Promise<void> {
       for (let number = 1; number <= count; number++) {
         const ask = async () => (await isReady(url(number))) || null;
-        await eventually(`process ${number} of ${id} is ready`, limits.jobMs, ask);
+        await eventually(`process ${number} of ${id} is ready`, limits.jobMs, ask).catch(
+          (cause: unknown) => {
+            throw new Error(`${id} has printed:\n${latest?.output().slice(-4000)}`, { cause });
+          },
+        );
       }
     },
     /** Waits until a process runs, and resolves to its pid. */
