@@ -149,12 +149,15 @@ export class Gateway {
   }
 
   /**
-   * Returns whether the gateway may be unavailable because etcd refuses it as a client. The words
+   * Returns advice if the gateway may be unavailable because etcd refuses it as a client. The words
    * of that failure depend on a race, and other failures have them too.
    */
-  #refusesItself(said: string): boolean {
-    const isPossible = this.#tls.cert !== undefined && !this.#hasWorked;
-    return isPossible && !/^etcdserver:|dialing/.test(said);
+  #ownRefusal(code: unknown, said: string): string | null {
+    const isPossible = code === 14 && this.#tls.cert !== undefined && !this.#hasWorked;
+    if (!isPossible || /^etcdserver:|dialing/.test(said)) {
+      return null;
+    }
+    return this.#isOnlyForServers ? onlyForServers : refusedGateway;
   }
 
   #documentOf({ status, text }: Answer): Document {
@@ -170,11 +173,9 @@ export class Gateway {
     const isOther = status === 200 || status === 404 || status === 405;
     const next = isOther
       ? "Give the client address of etcd 3.4 or later, with its JSON gateway on (--enable-grpc-gateway)."
-      : document?.["code"] === 14 && this.#refusesItself(said)
-        ? this.#isOnlyForServers
-          ? onlyForServers
-          : refusedGateway
-        : (advice.find(([pattern]) => pattern.test(said))?.[1] ?? this.#explain(text));
+      : (this.#ownRefusal(document?.["code"], said) ??
+        advice.find(([pattern]) => pattern.test(said))?.[1] ??
+        this.#explain(text));
     const lines = [`${this.name} has answered ${status}: ${said}`, ...(next ? [next] : [])];
     throw new Exit(status >= 503 ? exitCodes.unavailable : exitCodes.error, lines.join("\n"));
   }
