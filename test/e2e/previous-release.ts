@@ -10,8 +10,8 @@ export interface Release {
   readonly featureLevel: number;
 }
 
-/** The previous release, 0.3.0. */
-export const previousRelease: Release = { commit: "35b31dbc", featureLevel: 4 };
+/** The previous release, 0.4.0. */
+export const previousRelease: Release = { commit: "4b5ac6a5", featureLevel: 5 };
 
 /** Release 0.2.0, whose nodes report no findings. */
 export const releaseWithoutHealth: Release = { commit: "71e48ee9", featureLevel: 3 };
