@@ -45,6 +45,10 @@ export interface LocalClusterOptions {
   readonly replicationFactor: number | null;
   /** IP address on which the nodes listen. By default, 127.0.0.1. */
   readonly host?: string;
+  /** Returns the IP address of one node, if the nodes have different ones. */
+  readonly hostOf?: (id: string) => string;
+  /** Returns a command that replaces itself with the node's program, as `nsenter` does. */
+  readonly launcherOf?: (id: string) => readonly string[];
   /** First HTTP port. Node i listens on port `basePort` + i - 1. */
   readonly basePort: number;
   readonly peerBasePort: number;
@@ -139,10 +143,12 @@ export class LocalCluster {
 
   #append(isJoining: boolean, isReader = false): Running {
     const at = this.#running.length;
-    const { basePort, peerBasePort, certificates, host = "127.0.0.1" } = this.#options;
+    const { basePort, peerBasePort, certificates, hostOf } = this.#options;
+    const id = this.#options.ids?.[at] ?? `n${at + 1}`;
+    const host = hostOf?.(id) ?? this.#options.host ?? "127.0.0.1";
     const scheme = certificates === undefined ? "http" : "https";
     const node = {
-      id: this.#options.ids?.[at] ?? `n${at + 1}`,
+      id,
       url: `${scheme}://${formatAddress(host, basePort + at)}`,
       http: formatAddress(host, basePort + at),
       peer: formatAddress(host, peerBasePort + at),
@@ -275,11 +281,12 @@ export class LocalCluster {
 
   #spawn(running: Running): void {
     const { node } = running;
-    const { env, nodeFlagsOf, mainFileOf } = this.#options;
+    const { env, nodeFlagsOf, mainFileOf, launcherOf } = this.#options;
     const ownFlags = nodeFlagsOf?.(node.id) ?? [];
     const main = mainFileOf?.(node.id) ?? mainFile;
     const args = [...nodeFlags, ...ownFlags, `--import=${tether}`, main, ...this.#flags(running)];
-    const child = spawn(process.execPath, args, {
+    const command = [...(launcherOf?.(node.id) ?? []), process.execPath, ...args];
+    const child = spawn(command[0] ?? process.execPath, command.slice(1), {
       stdio: "pipe",
       env: { NODE_COMPILE_CACHE: compileCache, ...allocatorEnvironment(), ...process.env, ...env },
     });
@@ -299,7 +306,8 @@ export class LocalCluster {
 
   #flags({ node, isJoining, isReader }: Running): string[] {
     const { shards, replicationFactor, dataDirectory, certificates } = this.#options;
-    const { flags, host, peerAddressOf, sharedPort } = this.#options;
+    const { flags, hostOf, peerAddressOf, sharedPort } = this.#options;
+    const host = hostOf?.(node.id) ?? this.#options.host;
     const founders = this.#running
       .filter((running) => !running.isJoining)
       .map(({ node: { id, peer } }) => ({ id, address: peerAddressOf?.(id) ?? peer }));
