@@ -108,6 +108,10 @@ export const featureLevels = {
   machines: 5,
   /** The cluster map can name the zones in which leaders should be. */
   leader_zones: 5,
+  /** A namespace notes that it lacks the changes of the revision at which an import has ended. */
+  import_gaps: 6,
+  /** A namespace deletes any number of keys, in several log entries. A lease may have as many. */
+  long_deletions: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

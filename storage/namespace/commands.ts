@@ -14,7 +14,8 @@ const sweptChangesMax = 500;
 /** Applies a command to the tables of a namespace. */
 export function applyCommand(tables: NamespaceTables, command: NamespaceCommand): NamespaceOutcome {
   const { history, leases } = tables;
-  if (history.counters.isLoading && !command.type.startsWith("load")) {
+  const isOfLoad = command.type.startsWith("load") || command.type === "import_end";
+  if (history.counters.isLoading && !isOfLoad) {
     return rejection("loading");
   }
   if (command.type === "run") {
@@ -69,6 +70,7 @@ function apply(
     case "load_drop":
       return counters.isLoading ? drop(tables, command) : "loading";
     case "load_end":
+    case "import_end":
       return endLoad(tables, command);
     case "load_fenced":
       return counters.isLoading && history.admits(command.attempt)
@@ -151,7 +153,10 @@ function excessOf(
   return addedBytes > 0 && isFull ? "no_space" : null;
 }
 
-function endLoad(tables: NamespaceTables, command: CommandOf<"load_end">): NamespaceRefusal | null {
+function endLoad(
+  tables: NamespaceTables,
+  command: CommandOf<"load_end" | "import_end">,
+): NamespaceRefusal | null {
   const { counters } = tables.history;
   if (!counters.isLoading) {
     return counters.compacted >= command.revision ? null : "loading";
@@ -160,6 +165,10 @@ function endLoad(tables: NamespaceTables, command: CommandOf<"load_end">): Names
   const revision = Math.max(command.revision, counters.revision + 1);
   const opened = { compacted: revision, swept: revision, sweep: after(revision), isLoading: false };
   Object.assign(counters, { revision, ...opened });
+  if (command.type === "import_end" && revision === command.revision) {
+    // No key has the last revision of the source, so that revision has deleted some.
+    tables.history.noteGap(revision, revision + 1);
+  }
   tables.leases.restart();
   return null;
 }

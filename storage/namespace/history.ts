@@ -94,8 +94,19 @@ export class History {
     if (change !== null) {
       return change.isLast ? after(at.revision) : { revision: at.revision, sub: at.sub + 1 };
     }
-    const gap = this.#store.get(stateTable.namespaceGaps, keyOfNumber(at.revision));
-    return gap === null ? after(at.revision) : { revision: decodeWith(uint.read, gap), sub: 0 };
+    return { revision: this.endOfGap(at.revision) ?? at.revision + 1, sub: 0 };
+  }
+
+  /** Returns the revision after the gap that begins at this one, or null if none begins here. */
+  endOfGap(revision: number): number | null {
+    const gap = this.#store.get(stateTable.namespaceGaps, keyOfNumber(revision));
+    return gap && decodeWith(uint.read, gap);
+  }
+
+  /** Notes that the changes from the revision `first` to before `end` are unknown. */
+  noteGap(first: number, end: number): void {
+    const row = this.#store.find(stateTable.namespaceGaps, keyOfNumber(first));
+    this.#store.put(row, uint.write, end);
   }
 
   /** Returns the key as it was at a position, or now. Null if it did not exist. */
@@ -218,8 +229,7 @@ export class History {
 
   /** Continues at a much higher revision, and counts all earlier ones as compacted. */
   jump(revision: number): void {
-    const row = this.#store.find(stateTable.namespaceGaps, keyOfNumber(this.counters.revision + 1));
-    this.#store.put(row, uint.write, revision);
+    this.noteGap(this.counters.revision + 1, revision);
     Object.assign(this.counters, { revision, compacted: revision });
   }
 

@@ -158,6 +158,7 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   load_begin: { code: 8, fields: {} },
   ...stepForms,
   load_end: { code: 10, fields: { revision: uint } },
+  import_end: { code: 13, fields: { revision: uint } },
   load_fenced: {
     code: 12,
     fields: { attempt: uint, step: optional(field.union("step of a load", stepForms)) },

@@ -26,6 +26,8 @@ export type NamespaceCommand =
   | { readonly type: "load_begin" }
   | FencedStep
   | { readonly type: "load_end"; readonly revision: number }
+  /** Like `load_end`, but `revision` may have had deletions. Needs the feature `import_gaps`. */
+  | { readonly type: "import_end"; readonly revision: number }
   /**
    * Applies `step`, if there is one, unless the namespace has seen a later attempt or is not being
    * loaded. Needs the feature `standby_steps`.

@@ -111,12 +111,15 @@ function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
 }
 
 function events(history: History, query: QueryOf<"events">): NamespaceAnswer {
-  const { revision, compacted, swept } = history.counters;
-  const oldest = Math.max(swept, compacted - trailingMax);
+  const { revision, swept } = history.counters;
+  const kept = Math.max(swept, history.counters.compacted - trailingMax);
+  // An import brings the keys of its last revision, but not the deletions.
+  const oldest = (query.from.revision <= kept ? history.endOfGap(kept) : null) ?? kept;
+  const compacted = Math.max(history.counters.compacted, oldest > kept ? oldest : -1);
   const found: NamespaceEvent[] = [];
   const last = query.from.revision < oldest ? 0 : revision;
   const next = walk(history, query, last, (change, at) => {
-    const isKept = query.wantPrevious && change.version !== 1 && at.revision > oldest;
+    const isKept = query.wantPrevious && change.version !== 1 && at.revision > kept;
     const before = isKept && change.previous !== null ? history.change(change.previous) : null;
     const previous = before && keyValueOf(before, change.previous?.revision ?? 0);
     found.push({ current: keyValueOf(change, at.revision), previous });

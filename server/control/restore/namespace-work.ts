@@ -61,7 +61,10 @@ export class NamespaceWork {
     }
     if (step === "end") {
       await this.#checkCount(head, found.id);
-      loads.push({ type: "load_end", revision: head.revision });
+      loads.push({
+        type: head.quotaBytes === 0 ? "import_end" : "load_end",
+        revision: head.revision,
+      });
     }
     for (const load of loads) {
       await this.#load(head, found.id, load);

@@ -261,6 +261,10 @@ export class OpenNamespace implements Namespace {
   async load(step: LoadStep, call: StepCall): Promise<AtRevision> {
     this.#record();
     this.#checkDisk((step.type === "load_fenced" ? step.step : step)?.type === "load");
+    if (step.type === "import_end" && !hasFeature(this.#options.featureLevel(), "import_gaps")) {
+      // Without the feature, only a compaction of the whole revision keeps watches from it.
+      step = { type: "load_end", revision: step.revision + 1 };
+    }
     const rule = this.#rights.ruleOfCommand(step);
     return this.#shard.send<"done">(step, call.step(), this.#admitting(rule));
   }

@@ -95,6 +95,7 @@ export class NamespaceRights {
       case "load_drop":
       case "load_fenced":
       case "load_end":
+      case "import_end":
         return this.rule("load", () => [["admin", allKeys]]);
     }
   }

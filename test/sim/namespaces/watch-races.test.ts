@@ -88,3 +88,28 @@ test("an old request for progress gets no revision below the creation of a later
     "null progress 3",
   ]);
 });
+
+test("a watch from the last revision of an import is compacted, and one from the next works", async (context) => {
+  // The source's last revision is 4. It has stored the key, or has deleted another one.
+  for (const modRevision of [4, 3]) {
+    const { harness, add, told } = await openOnMachine(context);
+    const [key, value] = [Buffer.from("a"), Buffer.from("v")];
+    const kvs = [{ key, value, createRevision: 2, modRevision, version: 2, lease: 0n }];
+    harness.send({ type: "load_begin" });
+    harness.send({ type: "load", leases: [], kvs, quotaBytes: null });
+    harness.send({ type: "import_end", revision: 4 });
+    const opened = modRevision + 1;
+    await harness.restart();
+    await add(1n, 4);
+    await add(2n, 5);
+    assert.ok((await told()).includes("1 compacted 5"));
+    harness.run(put("a", "w"));
+    await add(3n, 4);
+    assert.deepEqual((await told()).sort(), [
+      `2 events ${modRevision}>${opened + 1}`,
+      "3 compacted 5",
+      `3 created ${opened + 1}`,
+    ]);
+    assert.deepEqual(harness.read(opened), ["a=v"]);
+  }
+});
