@@ -9,13 +9,13 @@ import {
   decodeMetaOutcome,
   encodeMetaCommand,
   type MetaCommand,
-  type MetaOutcome,
 } from "../../storage/commands/meta-commands.ts";
 import type { Recovery } from "../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import { ownContext } from "../base/api/service.ts";
+import type { Proposed } from "../base/api/writes.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
@@ -99,8 +99,11 @@ export class MetaShard {
    * Resolves to the decision of the meta shard. Rejects when the meta shard does not answer in
    * time; the change may have been made nevertheless.
    */
-  readonly propose = async (command: Exclude<MetaCommand, AccessCommand>): Promise<MetaOutcome> =>
-    decodeMetaOutcome(await this.#execute(command));
+  readonly propose = async (command: Exclude<MetaCommand, AccessCommand>): Promise<Proposed> => {
+    const doubt: { followsLostAnswer?: true } = {};
+    const result = await this.#execute(command, () => (doubt.followsLostAnswer = true));
+    return { ...decodeMetaOutcome(result), ...doubt };
+  };
 
   /** Like `propose`, for a change of users or roles. */
   async changeAccess(command: AccessCommand): Promise<AccessOutcome> {
@@ -127,10 +130,10 @@ export class MetaShard {
     return this.#options.replicas.metaMachine;
   }
 
-  #execute(command: MetaCommand): Promise<Uint8Array> {
+  #execute(command: MetaCommand, onLostAnswer?: () => void): Promise<Uint8Array> {
     const { router, clock } = this.#options;
     const context = ownContext(clock() + proposeTimeoutMs, { requestId: "cluster-map" });
-    return router.executeEncoded(metaShard, encodeMetaCommand(command), context);
+    return router.executeEncoded(metaShard, encodeMetaCommand(command), context, onLostAnswer);
   }
 }
 

@@ -244,11 +244,15 @@ export class Router {
     shard: ShardId,
     bytes: Uint8Array,
     context: RequestContext,
+    onLostAnswer?: () => void,
   ): Promise<Uint8Array> {
     const routed = routedTo(shard, null, context);
     const { value } = await this.#retries.run(routed, (leader) =>
       this.#attempts.writeBytes(routed, leader, bytes),
     );
+    if (routed.isUncertain) {
+      onLostAnswer?.();
+    }
     return value.encode();
   }
 

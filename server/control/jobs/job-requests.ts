@@ -19,6 +19,7 @@ import type {
   StopAnswer,
   StopObjection,
 } from "../../base/api/operations.ts";
+import { Writes } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
@@ -225,8 +226,17 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  async prefer(id: ShardId, leader: NodeId, deadlineMs: number): Promise<void> {
-    const first = await this.#decide(deadlineMs, (map) => {
+  prefer(id: ShardId, leader: NodeId, deadlineMs: number): Promise<void> {
+    return Writes.during(async (writes) => {
+      while ((await writes.of(this.#reorder(id, leader, deadlineMs))) !== leader) {
+        // Two voters need two steps; see `orderFor`.
+      }
+    });
+  }
+
+  /** Changes the order of the voters, and resolves to the first one. */
+  #reorder(id: ShardId, leader: NodeId, deadlineMs: number): Promise<NodeId | undefined> {
+    return this.#decide(deadlineMs, (map) => {
       nodeOf(map, leader);
       const shard = map.shards.find((each) => each.id === id);
       // A change of its replicas would keep a new shard from being born.
@@ -245,9 +255,6 @@ export class JobRequests implements ClusterOperations {
       };
       return { result: order[0], command: { type: "change", change, ifEpoch: map.epoch } };
     });
-    if (first !== leader) {
-      await this.prefer(id, leader, deadlineMs);
-    }
   }
 
   async setLeaderZones(zones: readonly string[], deadlineMs: number): Promise<void> {
@@ -273,25 +280,27 @@ export class JobRequests implements ClusterOperations {
    * Calls `decide` with the cluster map and the jobs that this node knows, and proposes the
    * resulting command. If the map or the jobs have changed in the meantime, repeats both steps.
    */
-  async #decide<T>(
+  #decide<T>(
     deadlineMs: number,
     decide: (map: ClusterMap, jobs: readonly Job[]) => Decision<T>,
   ): Promise<T> {
     const { clock, propose } = this.#options;
-    for (;;) {
-      const { result, command } = decide(this.#map(), this.jobs());
-      const outcome = command === null ? null : await propose(command);
-      if (outcome === null || outcome.type === "changed") {
-        return result;
+    return Writes.during(async (writes) => {
+      for (;;) {
+        const { result, command } = decide(this.#map(), this.jobs());
+        const outcome = command === null ? null : await writes.ofProposal(propose(command));
+        if (outcome === null || outcome.type === "changed") {
+          return result;
+        }
+        if (outcome.type === "refused") {
+          throw new ServiceError("cluster_refuses", outcome.reason);
+        }
+        if (clock() >= deadlineMs) {
+          throw new ServiceError("overloaded", "the cluster keeps changing: try again");
+        }
+        await this.#soon();
       }
-      if (outcome.type === "refused") {
-        throw new ServiceError("cluster_refuses", outcome.reason);
-      }
-      if (clock() >= deadlineMs) {
-        throw new ServiceError("overloaded", "the cluster keeps changing: try again");
-      }
-      await this.#soon();
-    }
+    });
   }
 
   /** Resolves when the jobs have changed, or after `retryMs`. */

@@ -5,6 +5,7 @@ import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts"
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RecoveryPlan, RecoveryResult, RecoveryService } from "../../base/api/recovery.ts";
+import { Writes } from "../../base/api/writes.ts";
 import type { Alignment } from "../jobs/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
 import type { Settlement } from "../restore/settlement.ts";
@@ -66,17 +67,29 @@ export class MajorityRecovery implements RecoveryService {
     };
   }
 
-  async apply(id: string, empty: readonly ShardId[], deadlineMs: number): Promise<RecoveryResult> {
+  apply(id: string, empty: readonly ShardId[], deadlineMs: number): Promise<RecoveryResult> {
+    return Writes.during(async (writes) => {
+      const isNews = this.#core.meta.recovery?.id !== id;
+      if (isNews) {
+        await this.#ban(id, empty, writes);
+      }
+      return this.#carryOut(id, isNews, deadlineMs, writes);
+    });
+  }
+
+  async #carryOut(
+    id: string,
+    isNews: boolean,
+    deadlineMs: number,
+    writes: Writes,
+  ): Promise<RecoveryResult> {
     const { meta } = this.#core;
-    let isNews = meta.recovery?.id !== id;
-    if (isNews) {
-      await this.#ban(id, empty);
-    }
     for (;;) {
       // If the meta shard starts again on another node, this node must first receive its snapshot.
       const { map, recovery } = meta;
       if (map !== null && recovery?.id === id) {
-        if (await this.#continue(await this.#census(map), recovery)) {
+        if (await this.#continue(await this.#census(map), recovery, writes)) {
+          writes.note();
           const result = this.#finish(map, recovery, isNews);
           await this.#settle(map, recovery, deadlineMs);
           return result;
@@ -124,7 +137,7 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   /** Checks the plan, and bans the lost data directories. No data shard changes before that. */
-  async #ban(id: string, empty: readonly ShardId[]): Promise<void> {
+  async #ban(id: string, empty: readonly ShardId[], writes: Writes): Promise<void> {
     const census = await this.#census(this.#map());
     if ([...census.nodes.values()].some(({ recoveryId }) => recoveryId === id)) {
       return;
@@ -134,10 +147,12 @@ export class MajorityRecovery implements RecoveryService {
     const recovery = recoveryOf(census, plan, id, empty, this.#core.meta.recovery);
     const meta = recovery.shards.find(({ shard }) => shard === metaShard);
     if (meta !== undefined) {
-      return this.#revive(recovery, [meta]);
+      return this.#revive(recovery, [meta], writes);
     }
     const ifEpoch = census.map.epoch;
-    const outcome = await this.#core.meta.propose({ type: "ban", recovery, ifEpoch });
+    const outcome = await writes.ofProposal(
+      this.#core.meta.propose({ type: "ban", recovery, ifEpoch }),
+    );
     if (outcome.type === "refused") {
       throw refusal(outcome.reason);
     }
@@ -148,7 +163,7 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   /** Makes the next step after the ban. Resolves to true if the recovery has ended. */
-  async #continue(census: NodeStates, recovery: Recovery): Promise<boolean> {
+  async #continue(census: NodeStates, recovery: Recovery, writes: Writes): Promise<boolean> {
     const revived = ({ shard }: Revival) =>
       intactReplicas(census, shard).filter(({ lastTerm }) => lastTerm >= recovery.term);
     // A job may have deleted a shard without keys since the plan.
@@ -176,17 +191,21 @@ export class MajorityRecovery implements RecoveryService {
         throw refusal(`shard ${shard} has changed since plan ${recovery.id}. ${again}`);
       }
     }
-    await this.#revive(recovery, open);
+    await this.#revive(recovery, open, writes);
     return revivals.every((revival) => revived(revival).some(({ isLeader }) => isLeader));
   }
 
-  async #revive(recovery: Recovery, revivals: readonly Revival[]): Promise<void> {
+  async #revive(recovery: Recovery, revivals: readonly Revival[], writes: Writes): Promise<void> {
     const states = await Promise.all(
       [...Map.groupBy(revivals, ({ node }) => node)].map(([node, own]) =>
         this.#ask(node, { recovery, shards: own.map(({ shard }) => shard), lost: [] }),
       ),
     );
     const objection = states.find((state) => state !== null && state.objection !== "")?.objection;
+    // A node that objects to one shard may have revived another.
+    if (revivals.length > Number(objection !== undefined)) {
+      writes.note();
+    }
     if (objection !== undefined) {
       throw refusal(`${objection}. ${again}`);
     }

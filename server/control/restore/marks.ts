@@ -3,9 +3,9 @@ import type {
   RestoreMark,
   RestoreMarkCommand,
 } from "../../../storage/commands/restore-commands.ts";
-import type { MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
+import { type Proposed, Writes } from "../../base/api/writes.ts";
 
 /** The way to the mark in the meta shard. */
 export interface MarksOptions {
@@ -13,7 +13,7 @@ export interface MarksOptions {
   readonly mark: () => RestoreMark | null;
   /** Resolves to true when that replica has all changes that were made before the call. */
   readonly catchUp: () => Promise<boolean>;
-  readonly propose: (command: RestoreMarkCommand) => Promise<MetaOutcome>;
+  readonly propose: (command: RestoreMarkCommand) => Promise<Proposed>;
 }
 
 /** Number of times that a change is tried while other requests change the mark. */
@@ -42,6 +42,7 @@ export class Marks {
   async change(
     decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
     beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
+    writes: Writes = new Writes(),
   ): Promise<RestoreMark> {
     for (let tries = 0; tries < triesMax; tries++) {
       const before = await this.read();
@@ -50,12 +51,9 @@ export class Marks {
         return before;
       }
       const mark = { ...next, step: (before?.step ?? 0) + 1 };
-      const outcome = await this.#options.propose({
-        type: "restore",
-        mark,
-        access: null,
-        ...beside,
-      });
+      const outcome = await writes.ofProposal(
+        this.#options.propose({ type: "restore", mark, access: null, ...beside }),
+      );
       if (outcome.type === "refused") {
         throw new ServiceError("cluster_refuses", outcome.reason);
       }

@@ -12,7 +12,7 @@ import {
 } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
-import type { RequestContext } from "../../base/api/service.ts";
+import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 import { hasLoaded } from "./marks.ts";
 import { checkedHead, dropStepsOf, loadStepsOf } from "./namespace-loads.ts";
@@ -21,11 +21,13 @@ import type { NamespaceLoader } from "./namespace-loader.ts";
 /** The work of one request of a restore or an import on namespaces. */
 export class NamespaceWork {
   readonly #loader: NamespaceLoader;
-  readonly #context: RequestContext;
+  readonly #context: WritingContext;
+  readonly #writes: Writes;
 
-  constructor(loader: NamespaceLoader, context: RequestContext) {
+  constructor(loader: NamespaceLoader, context: WritingContext) {
     this.#loader = loader;
     this.#context = context;
+    this.#writes = context.writes ?? new Writes();
   }
 
   /**
@@ -101,9 +103,13 @@ export class NamespaceWork {
   }
 
   /** Deletes namespaces, but no later ones with their names. */
-  async delete(namespaces: readonly NamespaceShardRecord[]): Promise<void> {
+  async delete(
+    namespaces: readonly Pick<NamespaceShardRecord, "id" | "namespace">[],
+  ): Promise<void> {
     for (const { id, namespace } of namespaces) {
-      await this.#loader.admin.delete(namespace.name, this.#context.deadlineMs, id);
+      await this.#writes.of(
+        this.#loader.admin.delete(namespace.name, this.#context.deadlineMs, id),
+      );
     }
   }
 
@@ -171,15 +177,9 @@ export class NamespaceWork {
     return settled;
   }
 
+  /** The namespace refuses this if an earlier request has opened it, at an earlier revision. */
   async #endLoad(shard: ShardId, revision: number): Promise<void> {
-    try {
-      await this.#loader.load(shard, { type: "load_end", revision }, this.#context);
-    } catch (error) {
-      // An earlier request has opened the namespace, at the revision of an earlier time.
-      if (!(error instanceof Refused && error.reason === "loading")) {
-        throw error;
-      }
-    }
+    await this.#send(shard, { type: "load_end", revision });
   }
 
   /**
@@ -193,7 +193,7 @@ export class NamespaceWork {
         if (deleted++ > 0 && !hasTime()) {
           return false;
         }
-        await this.#loader.admin.delete(namespace.name, this.#context.deadlineMs);
+        await this.delete([{ id, namespace }]);
       }
     }
     return true;
@@ -222,7 +222,7 @@ export class NamespaceWork {
   ): Promise<ShardId> {
     const { name, quotaBytes, historyMs } = head;
     const put = (settings: object) =>
-      this.#loader.admin.put(name, settings, this.#context.deadlineMs);
+      this.#writes.of(this.#loader.admin.put(name, settings, this.#context.deadlineMs));
     const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
@@ -248,14 +248,19 @@ export class NamespaceWork {
     shard: ShardId,
     step: LoadStep,
   ): Promise<void> {
-    try {
-      await this.#loader.load(shard, step, this.#context);
-    } catch (error) {
-      if (!(error instanceof Refused)) {
-        throw error;
-      }
-      throw refusal(`the namespace ${name} ${explain(error.reason, step, name)}`);
+    const reason = await this.#send(shard, step);
+    if (reason !== null) {
+      throw refusal(`the namespace ${name} ${explain(reason, step, name)}`);
     }
+  }
+
+  /** Resolves to the reason for which the namespace has refused the step, or to null. */
+  #send(shard: ShardId, step: LoadStep): Promise<NamespaceRefusal | null> {
+    const sent = this.#loader.load(shard, step, this.#context).then(
+      () => null,
+      (error: unknown) => (error instanceof Refused ? error.reason : Promise.reject(error)),
+    );
+    return this.#writes.of(sent, (reason) => reason === null);
   }
 
   async #shardsOf(outline: readonly BackupRecord[]) {

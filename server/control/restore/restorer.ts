@@ -1,5 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
+import type { ShardId } from "../../../cluster/types.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
 import {
@@ -26,6 +27,7 @@ import {
   type StandbyState,
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
+import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { Limits } from "../../data/keyspace/limits.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
@@ -128,7 +130,35 @@ export class Restorer implements Restores<RequestContext> {
     return this.#options.mark();
   }
 
-  async begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
+  begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
+    return writing(context, (it) => this.#begin(request, it));
+  }
+
+  load(
+    run: string,
+    records: readonly BackupRecord[],
+    context: RequestContext,
+  ): Promise<RestoreCounts> {
+    return writing(context, (it) => this.#load(run, records, it));
+  }
+
+  loadNamespace(request: NamespaceLoadRequest, context: RequestContext): Promise<ShardId | null> {
+    return writing(context, (it) => this.#loadNamespace(request, it));
+  }
+
+  loadPrefix(request: PrefixRestoreRequest, context: RequestContext): Promise<RestoreCounts> {
+    return writing(context, (it) => this.#loadPrefix(request, it));
+  }
+
+  finish(request: RestoreRequest, context: RequestContext): Promise<void> {
+    return writing(context, (it) => this.#finish(request, it));
+  }
+
+  abandon(context: RequestContext): Promise<boolean> {
+    return writing(context, (it) => this.#abandon(it));
+  }
+
+  async #begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
     const { router, access, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
     const summary = summaryOf(request, wallClock());
@@ -168,11 +198,13 @@ export class Restorer implements Restores<RequestContext> {
     }
     const { silent, later } = await this.#takeOver(found, request.run, context);
     const work = new ShardWork(router, later);
-    let mark = await this.#change((now) =>
-      attemptAfter(now, silent, { ...summary, run: request.run }, this.settlement.era),
+    let mark = await this.#change(
+      (now) => attemptAfter(now, silent, { ...summary, run: request.run }, this.settlement.era),
+      {},
+      context.writes,
     );
     if (mark.phase === "checking") {
-      mark = await this.#check(mark, work, () => this.#objection(request, later, false));
+      mark = await this.#check(mark, later, () => this.#objection(request, later, false));
     }
     if (mark.phase === "loading") {
       await work.stage(mark, "loading");
@@ -180,11 +212,11 @@ export class Restorer implements Restores<RequestContext> {
     return { needsRecords: mark.phase === "loading", ...kept };
   }
 
-  async abandon(context: RequestContext): Promise<boolean> {
+  async #abandon(context: WritingContext): Promise<boolean> {
     const { router, clock } = this.#options;
     const { silent, later } = await this.#takeOver(await this.#settledMark(context), "", context);
     const work = new ShardWork(router, later);
-    let mark = await this.#change((now) => abandoned(now, silent));
+    let mark = await this.#change((now) => abandoned(now, silent), {}, context.writes);
     if (mark.phase === "discarding") {
       await work.stage(mark, "closed");
       const halfwayMs = (clock() + later.deadlineMs) / 2;
@@ -202,10 +234,11 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   /** Returns the mark after the settlement has ended a restore from before a recovery. */
-  async #settledMark({ deadlineMs }: RequestContext): Promise<RestoreMark | null> {
+  async #settledMark({ deadlineMs, writes }: WritingContext): Promise<RestoreMark | null> {
     if (!this.#isUnsettled(await this.#marks.read())) {
       return this.mark;
     }
+    writes?.note();
     await this.settlement.settle(deadlineMs);
     return this.#settled(await this.#marks.read());
   }
@@ -225,12 +258,12 @@ export class Restorer implements Restores<RequestContext> {
     return mark;
   }
 
-  #change(...[decide, beside]: Parameters<Marks["change"]>): Promise<RestoreMark> {
-    return this.#marks.change((now) => decide(this.#settled(now)), beside);
+  #change(...[decide, ...rest]: Parameters<Marks["change"]>): Promise<RestoreMark> {
+    return this.#marks.change((now) => decide(this.#settled(now)), ...rest);
   }
 
   /** Like `#awaitSilence`, but also returns a context whose deadline does not count the wait. */
-  async #takeOver(found: RestoreMark | null, run: string, context: RequestContext) {
+  async #takeOver(found: RestoreMark | null, run: string, context: WritingContext) {
     const { clock } = this.#options;
     const startedMs = clock();
     const silent = await this.#awaitSilence(found, run);
@@ -255,22 +288,23 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   /** Resolves to the error for a cluster that is not empty, otherwise to null. */
-  async #objection({ outline }: RestoreRequest, context: RequestContext, isSameBackup: boolean) {
+  async #objection({ outline }: RestoreRequest, context: WritingContext, isSameBackup: boolean) {
     return (await new ShardWork(this.#options.router, context).isEmpty())
       ? this.#namespaces(context).objection(outline)
       : notEmpty(isSameBackup);
   }
 
-  #namespaces(context: RequestContext): NamespaceWork {
+  #namespaces(context: WritingContext): NamespaceWork {
     return new NamespaceWork(this.#options.namespaces, context);
   }
 
   /** Closes all shards. If they are not empty, opens them again and throws. */
   async #check(
     checking: RestoreMark,
-    work: ShardWork,
+    context: WritingContext,
     look: () => Promise<ServiceError | null>,
   ): Promise<RestoreMark> {
+    const work = new ShardWork(this.#options.router, context);
     await work.stage(checking, "closed");
     const objection = await look();
     const phase = objection === null ? "loading" : "withdrawing";
@@ -287,14 +321,14 @@ export class Restorer implements Restores<RequestContext> {
     await this.#advance(mark, "withdrawing", "withdrawn");
   }
 
-  async load(run: string, records: readonly BackupRecord[], context: RequestContext) {
+  async #load(run: string, records: readonly BackupRecord[], context: WritingContext) {
     const { router, limits } = this.#options;
     const mark = await this.#continue(run, records);
     const loads = new RestoreBatches(records, router.table, limits, mark.attempt, () => true);
     return new ShardWork(router, context).load(loads, { attempt: mark.attempt, overwrites: false });
   }
 
-  async loadNamespace(request: NamespaceLoadRequest, context: RequestContext) {
+  async #loadNamespace(request: NamespaceLoadRequest, context: WritingContext) {
     const { router, onEvent } = this.#options;
     const {
       run,
@@ -351,7 +385,7 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   follow(request: StandbyRequest, context: RequestContext): Promise<StandbyState> {
-    return this.#steps.make(request, context);
+    return writing(context, (it) => this.#steps.make(request, it));
   }
 
   async contents(request: ContentsRequest, context: RequestContext): Promise<ContentsPage> {
@@ -364,7 +398,7 @@ export class Restorer implements Restores<RequestContext> {
       : this.#namespaces(context).contents(request.namespace, request.cursor.start);
   }
 
-  async finish(request: RestoreRequest, context: RequestContext): Promise<void> {
+  async #finish(request: RestoreRequest, context: WritingContext): Promise<void> {
     const { router, access, wallClock } = this.#options;
     const mark = this.#settled(await this.#marks.read());
     // A standby can be promoted with the users that it keeps.
@@ -432,7 +466,10 @@ export class Restorer implements Restores<RequestContext> {
     });
   }
 
-  async loadPrefix(request: PrefixRestoreRequest, context: RequestContext): Promise<RestoreCounts> {
+  async #loadPrefix(
+    request: PrefixRestoreRequest,
+    context: WritingContext,
+  ): Promise<RestoreCounts> {
     const { router, limits } = this.#options;
     const { prefix, records, overwrites } = request;
     requireFeature(router, "restore", "a restore");
@@ -462,7 +499,7 @@ export class Restorer implements Restores<RequestContext> {
   #report(
     { backupId, prefix }: PrefixRestoreRequest,
     written: number,
-    context: RequestContext,
+    context: WritingContext,
   ): void {
     const { audit, onEvent, clock } = this.#options;
     const { principal, client = "", requestId } = context;
@@ -479,6 +516,10 @@ export class Restorer implements Restores<RequestContext> {
       onEvent({ kind: "prefix_restored", detail, keys: { user, prefix, count }, isShared: true });
     });
   }
+}
+
+function writing<T>(context: RequestContext, work: (context: WritingContext) => Promise<T>) {
+  return Writes.during((writes) => work({ ...context, writes }));
 }
 
 function refuseDrops(mark: RestoreMark | null, records: readonly BackupRecord[]): void {

@@ -16,6 +16,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
 import type { ContentsPage, ContentsRequest, RestoreCounts } from "../../base/api/restores.ts";
 import { holdFreely, type RequestContext } from "../../base/api/service.ts";
+import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { RestoreBatch, RestoreBatches } from "./batches.ts";
@@ -49,6 +50,7 @@ const noName = new Uint8Array(0);
 export class ShardWork {
   readonly #router: RestoreRouter;
   readonly #context: RequestContext;
+  readonly #writes: Writes;
   readonly #chosen: readonly ShardId[] | null;
 
   /**
@@ -56,9 +58,10 @@ export class ShardWork {
    *
    * @param shards the shards to work on, if not all that have keys
    */
-  constructor(router: RestoreRouter, context: RequestContext, shards?: readonly ShardId[]) {
+  constructor(router: RestoreRouter, context: WritingContext, shards?: readonly ShardId[]) {
     this.#chosen = shards ?? null;
     this.#router = router;
+    this.#writes = context.writes ?? new Writes();
     this.#context = { ...context, principal: nodeItself, hold: holdFreely };
   }
 
@@ -151,8 +154,8 @@ export class ShardWork {
 
   /** Resolves to the number of uploads that are open for their chunks. */
   async #loadPart(part: RestoreBatches["parts"][number], terms: Terms): Promise<number> {
-    const send = async (routingKey: Uint8Array, command: Command) =>
-      (await this.#router.execute(routingKey, command, this.#context, null)).value.result;
+    const send = (routingKey: Uint8Array, command: Command) =>
+      this.#resultOf(this.#router.execute(routingKey, command, this.#context, null));
     if (part.type === "upload") {
       const result = await send(part.key, { ...part, ...terms, type: "restore_upload" });
       return expected(result, "restored").written;
@@ -256,8 +259,16 @@ export class ShardWork {
   }
 
   async #execute<Type extends CommandResult["type"]>(shard: ShardId, command: Command, type: Type) {
-    const { result } = (await this.#router.executeShard(shard, command, this.#context)).value;
-    return expected(result, type);
+    const answer = this.#router.executeShard(shard, command, this.#context);
+    return expected(await this.#resultOf(answer), type);
+  }
+
+  #resultOf(answer: ReturnType<RestoreRouter["executeShard"]>): Promise<CommandResult> {
+    // A load that ends with `upload_lost` has stored the keys before that value.
+    return this.#writes.of(
+      answer.then(({ value }) => value.result),
+      ({ type }) => type !== "restore_superseded" && type !== "restoring",
+    );
   }
 
   async #query<Type extends Query["type"]>(shard: ShardId, query: Query & { type: Type }) {

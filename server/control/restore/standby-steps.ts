@@ -8,7 +8,7 @@ import {
   type StandbyRequest,
   type StandbyState,
 } from "../../base/api/restores.ts";
-import type { RequestContext } from "../../base/api/service.ts";
+import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Marks } from "./marks.ts";
@@ -50,7 +50,7 @@ export class StandbySteps {
   }
 
   /** Checks a step, records it in the mark, and makes all shards refuse the steps before it. */
-  async make(asked: StandbyRequest, context: RequestContext): Promise<StandbyState> {
+  async make(asked: StandbyRequest, context: WritingContext): Promise<StandbyState> {
     const { router, read, change, era, wallClock, checkRoom } = this.#options;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
@@ -68,7 +68,11 @@ export class StandbySteps {
     // Only a difference mends a state that its segments have not made whole.
     const request = flaw && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
     const terms = { era: era(), atMs: wallClock() };
-    const mark = await change((now) => standbyMark(now, request, terms), this.#usersAfter(request));
+    const mark = await change(
+      (now) => standbyMark(now, request, terms),
+      this.#usersAfter(request),
+      context.writes,
+    );
     if (!isReport && mark.phase === "loading") {
       await namespaces.delete(strays);
       await new ShardWork(router, context).stage(mark, "loading");

@@ -15,6 +15,7 @@ import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { NamespaceOperations } from "../../../base/api/namespaces.ts";
+import { Writes } from "../../../base/api/writes.ts";
 import { requireFeature } from "../../../data/keyspace/shard-rules.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import { inSlices, type Slicing } from "../shards/slices.ts";
@@ -65,14 +66,23 @@ export class NamespaceRequests implements NamespaceOperations {
     return shard;
   }
 
-  async put(
+  put(
     name: string,
     settings: Partial<NamespaceSettings> = {},
     deadlineMs = this.#options.clock() + patienceMs,
   ): Promise<NamespaceShardRecord> {
+    return Writes.during((writes) => this.#put(name, settings, deadlineMs, writes));
+  }
+
+  async #put(
+    name: string,
+    settings: Partial<NamespaceSettings>,
+    deadlineMs: number,
+    writes: Writes,
+  ): Promise<NamespaceShardRecord> {
     checkName(name);
     await this.#options.catchUp();
-    await this.#change(deadlineMs, async (map) => {
+    await this.#change(deadlineMs, writes, async (map) => {
       requireFeature(map, "namespaces", "a namespace");
       const old = namespaceNamed(map, name);
       const before = old?.namespace ?? namespaceDefaults;
@@ -111,24 +121,27 @@ export class NamespaceRequests implements NamespaceOperations {
     }
     if (first === undefined) {
       // This node may have an old map. An empty change succeeds only with the present epoch.
-      await this.#change(deadlineMs, (map) => {
+      await this.#change(deadlineMs, new Writes(), (map) => {
         const isAbsent = namespaceNamed(map, name) === undefined;
         return Promise.resolve(isAbsent ? { type: "setReplicas", replicas: [] } : null);
       });
       return namespaceNamed(this.#map(), name) !== undefined && this.delete(name, deadlineMs);
     }
-    await this.#change(deadlineMs, (map) => {
-      const now = namespaceNamed(map, name);
-      // Only a namespace that is not open gets a new id. Otherwise, somebody has created another.
-      const isSame = now !== undefined && (now.id === first.id || !first.namespace.isOpen);
-      return Promise.resolve(isSame ? { type: "removeShard", id: now.id } : null);
-    });
+    await Writes.during((writes) =>
+      this.#change(deadlineMs, writes, (map) => {
+        const now = namespaceNamed(map, name);
+        // Only a namespace that is not open gets a new id. Otherwise, somebody has created another.
+        const isSame = now !== undefined && (now.id === first.id || !first.namespace.isOpen);
+        return Promise.resolve(isSame ? { type: "removeShard", id: now.id } : null);
+      }),
+    );
     return true;
   }
 
   /** Proposes the change that fits the present map, until this node has applied one. */
   async #change(
     deadlineMs: number,
+    writes: Writes,
     decide: (map: ClusterMap) => Promise<MapChange | null>,
   ): Promise<void> {
     let failure = new ServiceError("overloaded", "the cluster keeps changing: try again");
@@ -138,7 +151,7 @@ export class NamespaceRequests implements NamespaceOperations {
       if (change === null) {
         return;
       }
-      const outcome = await this.#propose({ type: "change", change, ifEpoch: map.epoch });
+      const outcome = await this.#propose({ type: "change", change, ifEpoch: map.epoch }, writes);
       if (outcome instanceof ServiceError) {
         failure = failure.code === "outcome_unknown" ? failure : outcome;
       } else if (outcome.type === "refused") {
@@ -151,9 +164,9 @@ export class NamespaceRequests implements NamespaceOperations {
   }
 
   /** Resolves to the error if the meta shard did not answer. The epoch makes a retry safe. */
-  async #propose(command: MapCommand): Promise<MetaOutcome | ServiceError> {
+  async #propose(command: MapCommand, writes: Writes): Promise<MetaOutcome | ServiceError> {
     try {
-      return await this.#options.propose(command);
+      return await writes.ofProposal(this.#options.propose(command));
     } catch (error) {
       if (error instanceof ServiceError) {
         return error;

@@ -1,0 +1,64 @@
+import type { MetaOutcome } from "../../../storage/commands/meta-commands.ts";
+import { errorDefinitions, ServiceError } from "./errors.ts";
+import type { RequestContext } from "./service.ts";
+
+/** The decision of the meta shard about the last attempt of a proposal. */
+export type Proposed = MetaOutcome & {
+  /** An earlier attempt has had no answer. So a stale proposal may have found its own change. */
+  readonly followsLostAnswer?: true;
+};
+
+/** The context of a request that makes several writes. */
+export interface WritingContext extends RequestContext {
+  readonly writes?: Writes;
+}
+
+/** Remembers whether a request of several steps may have changed something. */
+export class Writes {
+  #hasWritten = false;
+
+  /** Runs such a request. After its first write, its error no longer says "not applied". */
+  static async during<T>(request: (writes: Writes) => Promise<T>): Promise<T> {
+    const writes = new Writes();
+    try {
+      return await request(writes);
+    } catch (cause) {
+      throw writes.#hasWritten && isRefusal(cause)
+        ? new ServiceError(cause.code, cause.message, {
+            ...cause.options,
+            applied: "unknown",
+            cause,
+          })
+        : cause;
+    }
+  }
+
+  /** Records that something may have changed. */
+  note(): void {
+    this.#hasWritten = true;
+  }
+
+  /** Awaits a write, and records it unless it is certainly refused. */
+  async of<T>(write: Promise<T>, hasChanged: (result: T) => boolean = () => true): Promise<T> {
+    try {
+      const result = await write;
+      this.#hasWritten ||= hasChanged(result);
+      return result;
+    } catch (error) {
+      this.#hasWritten ||= !isRefusal(error);
+      throw error;
+    }
+  }
+
+  /** Like `of`, for a proposal to the meta shard. */
+  ofProposal(proposal: Promise<Proposed>): Promise<Proposed> {
+    return this.of(proposal, (it) => it.type === "changed" || it.followsLostAnswer === true);
+  }
+}
+
+function isRefusal(error: unknown): error is ServiceError {
+  return (
+    error instanceof ServiceError &&
+    (error.options.applied ?? errorDefinitions[error.code].applied) === "no"
+  );
+}
