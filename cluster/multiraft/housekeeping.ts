@@ -324,6 +324,7 @@ export class Housekeeping {
     for (const id of peers.ids) {
       if (peers.isSilent(id, this.#now, options.limits.silentPeerTicks)) {
         silent.add(id);
+        options.transport.suspect?.(id);
       }
     }
     const fresh = [...silent].filter((id) => !this.#silent.has(id));

@@ -31,6 +31,12 @@ export interface Transport {
    */
   send(to: NodeId, frame: Frame): boolean;
   /**
+   * Reports that the heartbeats of a peer are overdue. The transport replaces the connection if it
+   * has stalled while the peer runs. May be called with every tick. A transport without connections
+   * that can stall lacks this method.
+   */
+  suspect?(peer: NodeId): void;
+  /**
    * Sends a snapshot. Resolves when the receiver has all of it, and rejects otherwise. Reads
    * `chunks` only as fast as the receiver accepts them. `signal` cancels the transfer. The result
    * is that of the receiver's `onSnapshot`.
@@ -398,6 +404,8 @@ export interface PeerStatus {
   readonly receivedBytes: number;
   readonly droppedFrames: number;
   readonly reconnects: number;
+  /** Number of those reconnects that reached the same process again. */
+  readonly breaks: number;
   /** Feature level that the peer has sent in its handshake. Null while it is not connected. */
   readonly featureLevel: FeatureLevel | null;
   /** See `Hello.loyaltyMs`. Null while the peer is not connected. */

@@ -48,6 +48,8 @@ export function peerCredentials(
  * HTTP/2 begins.
  */
 export class ProvingChannelCredentials extends ChannelCredentials {
+  /** Called with each new TCP connection. */
+  onSocket: (socket: Socket) => void = () => {};
   readonly #inner: ChannelCredentials;
   readonly #route: ProofRoute;
   readonly #credentials: PeerCredentials;
@@ -86,6 +88,7 @@ export class ProvingChannelCredentials extends ChannelCredentials {
 
   async #prepare(socket: Socket): Promise<Socket> {
     const { secretPolicy, tlsPolicy } = this.#credentials;
+    this.onSocket(socket);
     const secured =
       tlsPolicy === null ? socket : await secureAsDialler(socket, this.#route, tlsPolicy);
     if (secretPolicy !== null) {

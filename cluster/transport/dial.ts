@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import { Client, status, type ClientDuplexStream } from "@grpc/grpc-js";
 import type { Hello } from "../multiraft/transport.ts";
 import type { NodeId } from "../types.ts";
@@ -23,7 +24,12 @@ export interface DialHandlers {
    * Called when the peer has accepted the handshake. `release` ends the call and closes its
    * connection.
    */
-  onAccepted(call: ClientDuplexStream<Buffer, Buffer>, open: Open, release: () => void): void;
+  onAccepted(
+    call: ClientDuplexStream<Buffer, Buffer>,
+    open: Open,
+    release: () => void,
+    socket: Socket | null,
+  ): void;
   /**
    * Called when the attempt has failed. `isRefusal` is true if the peer is running and refused the
    * handshake. `detail` is the reason.
@@ -40,12 +46,10 @@ export function openClient(
   route: ProofRoute,
   credentials: PeerCredentials,
   limits: TransportLimits,
+  onSocket: (socket: Socket) => void = () => {},
 ): Client {
-  const { channel, secretPolicy, tlsPolicy } = credentials;
-  const proving =
-    secretPolicy === null && tlsPolicy === null
-      ? channel
-      : new ProvingChannelCredentials(route, credentials, limits.handshakeTimeoutMs);
+  const proving = new ProvingChannelCredentials(route, credentials, limits.handshakeTimeoutMs);
+  proving.onSocket = onSocket;
   // The prefix `dns:` keeps gRPC from reading a part of the address as another scheme. It also
   // works with IP addresses.
   return new Client(`dns:${address}`, proving, channelOptions(limits));
@@ -81,7 +85,10 @@ export function reasonOf(details: string): string {
 export function dial(options: DialOptions, handlers: DialHandlers): () => void {
   const { own, target, limits } = options;
   const route = { from: own.nodeId, to: target };
-  const client = openClient(options.address, route, options.credentials, limits);
+  let socket: Socket | null = null;
+  const client = openClient(options.address, route, options.credentials, limits, (opened) => {
+    socket = opened;
+  });
   const { path, requestSerialize, responseDeserialize } = peerMethods.stream;
   const call = client.makeBidiStreamRequest(
     path,
@@ -115,7 +122,7 @@ export function dial(options: DialOptions, handlers: DialHandlers): () => void {
     // status or the timer reports the failure.
     const open = readOpen(metadata);
     if (open !== null && settle()) {
-      handlers.onAccepted(call, open, release);
+      handlers.onAccepted(call, open, release, socket);
     }
   });
   call.on("error", () => {});

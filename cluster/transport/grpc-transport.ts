@@ -189,6 +189,10 @@ export class GrpcTransport implements Transport {
     return this.#links.get(to)?.send(frame) ?? false;
   }
 
+  suspect(peer: NodeId): void {
+    this.#links.get(peer)?.suspect();
+  }
+
   async sendSnapshot(
     to: NodeId,
     header: SnapshotHeader,
@@ -284,7 +288,8 @@ export class GrpcTransport implements Transport {
 
   #onStream(call: ServerDuplexStream<Buffer, Buffer>): void {
     const checked = this.#check(call);
-    const reason = checked.link?.accept(call, checked.open, () =>
+    const socket = this.#listener?.socketOf(call.getPeer()) ?? null;
+    const reason = checked.link?.accept(call, socket, checked.open, () =>
       call.sendMetadata(openMetadata(this.#options.own(), checked.open.hello.nodeId)),
     );
     const refused = checked.reason ?? reason ?? null;

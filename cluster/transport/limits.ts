@@ -39,6 +39,8 @@ export interface TransportLimits {
    */
   readonly keepaliveMs: number;
   readonly keepaliveTimeoutMs: number;
+  /** Interval of the probes that check a silent connection. See stall-check.ts. */
+  readonly stallProbeMs: number;
   /** Limits of the random pause between two attempts to connect to a peer. */
   readonly backoffMinMs: number;
   readonly backoffMaxMs: number;
@@ -71,6 +73,7 @@ export const defaultLimits: TransportLimits = {
   acceptedMax: 1_500,
   keepaliveMs: 10_000,
   keepaliveTimeoutMs: 5_000,
+  stallProbeMs: 250,
   backoffMinMs: 100,
   backoffMaxMs: 500,
   evidenceMs: 100,

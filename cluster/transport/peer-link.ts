@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { assert } from "../assert.ts";
 import type { Frame, Hello, Peer, PeerStatus } from "../multiraft/transport.ts";
@@ -12,6 +13,7 @@ import type { PeerFinder } from "./peer-finder.ts";
 import type { Open } from "./peer-proto.ts";
 import type { ProbeResult } from "./probe.ts";
 import { PeerStream, type StreamEnd, type StreamCall } from "./peer-stream.ts";
+import { findStall } from "./stall-check.ts";
 
 /** Options of the link to one peer. */
 export interface PeerLinkOptions {
@@ -67,7 +69,7 @@ export class PeerLink {
   #address: string;
   #stream: PeerStream | null = null;
   #isClosed = false;
-  /** Cancels the current pause, probe or handshake. Null if the link is connected or closed. */
+  /** Cancels the current pause, probe or handshake. Null if there is none. */
   #cancelAttempt: (() => void) | null = null;
   /** Whether this node has dialled the peer and waits for the answer to its handshake. */
   #isOpening = false;
@@ -91,6 +93,7 @@ export class PeerLink {
   #receivedBytes = 0;
   #droppedFrames = 0;
   #connections = 0;
+  #breaks = 0;
 
   constructor(options: PeerLinkOptions) {
     this.#options = options;
@@ -174,13 +177,41 @@ export class PeerLink {
   }
 
   /**
+   * Checks a stream on which heartbeats are overdue. If its connection has stalled, a new stream
+   * replaces it. The old one stays until then, because it may still recover.
+   */
+  suspect(): void {
+    const socket = this.#stream?.socket ?? null;
+    if (socket === null || this.#cancelAttempt !== null) {
+      return;
+    }
+    const abort = new AbortController();
+    this.#cancelAttempt = () => abort.abort();
+    const { finder, limits } = this.#options;
+    const check = { socket, address: this.#address, finder, limits, signal: abort.signal };
+    void findStall(check).then((address) => {
+      if (!abort.signal.aborted) {
+        this.#cancelAttempt = null;
+        if (address !== null) {
+          this.#dial(address);
+        }
+      }
+    });
+  }
+
+  /**
    * Handles a stream that the peer has opened. Returns the reason to refuse it as a sentence, or
    * null. An accepted stream becomes the stream of this link when the peer has confirmed it with an
    * empty frame.
    *
    * @param accept answers the handshake; called before anything else is done with the stream
    */
-  accept(call: ServerDuplexStream<Buffer, Buffer>, open: Open, accept: () => void): string | null {
+  accept(
+    call: ServerDuplexStream<Buffer, Buffer>,
+    socket: Socket | null,
+    open: Open,
+    accept: () => void,
+  ): string | null {
     const reason = this.#refusal(open);
     if (reason !== null) {
       this.#noteProblem(`refused the stream of the peer: ${reason}`);
@@ -204,7 +235,7 @@ export class PeerLink {
         hangUp();
       } else {
         this.#address = open.hello.peerAddress;
-        this.#connect(call, open.hello, () => {});
+        this.#connect(call, socket, open.hello, () => {});
       }
     });
     return null;
@@ -235,6 +266,7 @@ export class PeerLink {
       receivedBytes: this.#receivedBytes,
       droppedFrames: this.#droppedFrames,
       reconnects: Math.max(0, this.#connections - 1),
+      breaks: this.#breaks,
       featureLevel: this.#stream?.theirs.featureLevel ?? null,
       loyaltyMs: this.#stream?.theirs.loyaltyMs ?? null,
       problem: this.#problem,
@@ -265,7 +297,7 @@ export class PeerLink {
     return this.#options.verifyPeer(theirs);
   }
 
-  #connect(call: StreamCall, theirs: Hello, release: () => void): void {
+  #connect(call: StreamCall, socket: Socket | null, theirs: Hello, release: () => void): void {
     assert(!this.#isClosed, "a closed link connects to nobody");
     this.#cancelAttempt?.();
     this.#cancelAttempt = null;
@@ -275,9 +307,11 @@ export class PeerLink {
     this.#problem = null;
     this.#problems.clear();
     this.#connections++;
+    this.#breaks += Number(this.#incarnations.get(theirs.instanceId) === theirs.incarnation);
     this.#incarnations.set(theirs.instanceId, theirs.incarnation);
     const stream: PeerStream = new PeerStream({
       call,
+      socket,
       theirs,
       route: { from: this.#id, to: this.#ownId },
       limits: this.#options.limits,
@@ -307,7 +341,10 @@ export class PeerLink {
     const old = this.#stream;
     if (old !== null) {
       this.#stream = null;
-      void old.close({ reason: "replaced", detail: "a newer stream replaces this stream" });
+      // gRPC would keep a stalled connection until all of its data has been sent.
+      void old
+        .close({ reason: "replaced", detail: "a newer stream replaces this stream" })
+        .then(() => old.socket?.destroy());
       const isSameProcess =
         old.theirs.instanceId === theirs.instanceId &&
         old.theirs.incarnation === theirs.incarnation;
@@ -391,6 +428,11 @@ export class PeerLink {
   }
 
   #tryAgain(): void {
+    if (this.#stream !== null) {
+      // The attempt was to replace a stalled stream. `suspect` begins the next one.
+      this.#cancelAttempt = null;
+      return;
+    }
     // Quick attempts find out why a connection broke. If no connection broke, the longer pauses
     // apply at once.
     const isQuick = this.#outage !== null && this.#attempts < quickPausesMs.length;
@@ -406,12 +448,12 @@ export class PeerLink {
     const cancel = dial(
       { address, own: this.#options.own(), target: this.#id, credentials, limits },
       {
-        onAccepted: (call, open, release) => {
+        onAccepted: (call, open, release, socket) => {
           this.#isOpening = false;
           const reason = this.#refusal(open);
           if (reason === null) {
             call.write(confirmation);
-            this.#connect(call, open.hello, release);
+            this.#connect(call, socket, open.hello, release);
           } else {
             release();
             this.#fail(reason, true);
@@ -430,7 +472,9 @@ export class PeerLink {
   }
 
   #fail(problem: string, isRefusal: boolean): void {
-    this.#noteProblem(problem);
+    if (this.#stream === null) {
+      this.#noteProblem(problem);
+    }
     if (isRefusal) {
       this.#attempts = Math.max(this.#attempts, quickPausesMs.length);
     }

@@ -62,6 +62,12 @@ export class PeerListener {
     return promise;
   }
 
+  /** Returns the connection of a caller, whose address is written as gRPC's `getPeer` does. */
+  socketOf(caller: string): Socket | null {
+    const isIt = (each: Socket): boolean => `${each.remoteAddress}:${each.remotePort}` === caller;
+    return [...this.#sockets].find(isIt) ?? null;
+  }
+
   /** Stops listening and closes all accepted connections. */
   close(): void {
     this.#server.close();

@@ -1,3 +1,4 @@
+import type { Socket } from "node:net";
 import type { ClientDuplexStream, ServerDuplexStream } from "@grpc/grpc-js";
 import type { Frame, Hello } from "../multiraft/transport.ts";
 import { decodeFrame, encodeClose, type Close, type Received } from "./frame-codec.ts";
@@ -23,6 +24,8 @@ export type StreamEnd =
 /** Options of an open stream. */
 export interface PeerStreamOptions {
   readonly call: StreamCall;
+  /** The TCP connection of the call. Null if it has closed already. */
+  readonly socket: Socket | null;
   /** Identity that the peer sent in the handshake. */
   readonly theirs: Hello;
   /** Sender and receiver of the incoming frames: the peer and this node. */
@@ -41,6 +44,7 @@ export interface PeerStreamOptions {
  */
 export class PeerStream {
   readonly theirs: Hello;
+  readonly socket: Socket | null;
   readonly #options: PeerStreamOptions;
   #isOpen = true;
   #queuedBytes = 0;
@@ -50,6 +54,7 @@ export class PeerStream {
   constructor(options: PeerStreamOptions) {
     this.#options = options;
     this.theirs = options.theirs;
+    this.socket = options.socket;
     const { call } = options;
     // When a call ends, a client receives `status`, and a server receives the other events. Only
     // the first event counts.

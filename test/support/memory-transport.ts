@@ -254,6 +254,7 @@ export class MemoryTransport implements Transport {
         isConnected: connection !== undefined,
         queuedBytes: connection?.queuedBytes ?? 0,
         reconnects: Math.max(0, connections - 1),
+        breaks: 0,
         featureLevel: connection?.theirs.featureLevel ?? null,
         loyaltyMs: connection?.theirs.loyaltyMs ?? null,
         ...counters,

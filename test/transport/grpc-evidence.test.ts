@@ -2,10 +2,12 @@ import assert from "node:assert/strict";
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { test, type TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import type { PeerCredentials } from "../../cluster/transport/credentials.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { largeFrame, numberedFrame } from "../support/frames.ts";
-import { startGrpc } from "./grpc-harness.ts";
+import { newAuthority, secretCredentials, startGrpc, tlsCredentials } from "./grpc-harness.ts";
 import { connect, type TestNode } from "./harness.ts";
 import { startProxy } from "./proxy.ts";
 
@@ -109,6 +111,70 @@ test("a silent peer is lost after the keepalive timeout, and connects again", as
   assert.equal(n1.count("gone", n2), 0);
   proxy.swallow(false);
   await n1.untilConnected(n2);
+});
+
+/** Connects two nodes through proxies, without pings. n1 has dialled. */
+async function startProxied(t: TestContext, credentials?: PeerCredentials) {
+  const limits = { keepaliveMs: 3_600_000, stallProbeMs: 100 };
+  const n1 = await startGrpc(t, { id: "n1" }, limits, credentials);
+  const n2 = await startGrpc(t, { id: "n2" }, limits, credentials);
+  const proxy = await startProxy(t, n2.address);
+  n1.transport.setPeers([{ id: n2.id, address: proxy.address }]);
+  n2.transport.setPeers([{ id: n1.id, address: "127.0.0.1:1" }]);
+  await Promise.all([n1.untilConnected(n2), n2.untilConnected(n1)]);
+  return { n1, n2, proxy };
+}
+
+function keepSuspecting(t: TestContext, node: TestNode, peer: string): () => void {
+  const timer = setInterval(() => node.transport.suspect?.(NodeId(peer)), 10);
+  t.after(() => clearInterval(timer));
+  return () => clearInterval(timer);
+}
+
+const protections = {
+  "no protection": () => Promise.resolve(undefined),
+  "a secret": () => Promise.resolve(secretCredentials(["s"])),
+  TLS: async () => tlsCredentials(await newAuthority(), ["n1", "n2"]),
+};
+
+for (const [protection, credentials] of Object.entries(protections)) {
+  for (const end of ["dialler", "acceptor"]) {
+    test(`the ${end} replaces a stalled connection with ${protection}`, async (t) => {
+      const { n1, n2, proxy } = await startProxied(t, await credentials());
+      proxy.throttle(0);
+      const [own, peer] = end === "dialler" ? [n1, n2] : [n2, n1];
+      const stop = keepSuspecting(t, own, peer.id);
+      await own.until("the new stream", () => own.count("connected", peer) === 2);
+      stop();
+      await peer.until("the new stream", () => peer.count("connected", own) === 2);
+      assert.equal(own.count("gone", peer) + peer.count("gone", own), 0);
+      assert.equal(own.transport.status().get(peer.id)?.breaks, 1);
+    });
+  }
+
+  test(`a connection with ${protection} stays while large frames arrive slowly`, async (t) => {
+    const { n1, n2, proxy } = await startProxied(t, await credentials());
+    proxy.throttle(200);
+    for (const [own, peer] of [[n1, n2] as const, [n2, n1] as const]) {
+      own.transport.send(peer.id, largeFrame(0, 500_000));
+      keepSuspecting(t, own, peer.id);
+    }
+    await delay(1000);
+    assert.deepEqual([n1.count("connected", n2), n2.count("connected", n1)], [1, 1]);
+  });
+}
+
+test("a paused process keeps its connection, although it is suspected", async (t) => {
+  const node = await startGrpc(t, { id: "n5" }, { stallProbeMs: 20, probeTimeoutMs: 50 });
+  const child = await startProcess(t, "n9", node);
+  child.kill("SIGSTOP");
+  const stop = keepSuspecting(t, node, "n9");
+  await delay(500);
+  stop();
+  await delay(100);
+  child.kill("SIGCONT");
+  await delay(300);
+  assert.equal(node.transport.status().get(NodeId("n9"))?.reconnects, 0);
 });
 
 test("a lost peer is gone when its process ends later", async (t) => {

@@ -11,6 +11,8 @@ export interface Proxy {
   /** Resets all connections. */
   readonly cut: () => void;
   readonly swallow: (swallow: boolean) => void;
+  /** Limits the present connections to this many bytes every 10 ms. New ones have no limit. */
+  readonly throttle: (bytes: number) => void;
   /**
    * Returns the recorded bytes since the last call: `asked` from callers, `answered` from the node.
    */
@@ -57,6 +59,13 @@ export async function startProxy(t: TestContext, target: string): Promise<Proxy>
     cut,
     swallow: (swallow) => {
       isSwallowing = swallow;
+    },
+    throttle: (bytes) => {
+      const present = [...sockets].map((socket) => socket.pause());
+      const timer = setInterval(() => {
+        present.forEach((socket) => socket.read(Math.min(bytes, socket.readableLength)));
+      }, 10);
+      t.after(() => clearInterval(timer));
     },
     overheard: () => {
       const all = { asked: Buffer.concat(asked), answered: Buffer.concat(answered) };
