@@ -233,11 +233,15 @@ export class Replica {
     }
     const { unstagedStateMax } = this.#limits;
     const applyMax = this.#pace.entriesMax(this.machine.unstagedBytes, unstagedStateMax);
-    const ready = this.raft.ready(mayWrite, Math.min(applyMax, entriesMax));
+    const busyMax = this.machine.isBusy === true ? 1 : Infinity;
+    const ready = this.raft.ready(mayWrite, Math.min(applyMax, entriesMax, busyMax));
     if (ready.write !== null) {
       this.#write = ready.write;
     }
     this.#apply(ready);
+    if (this.machine.isBusy === true && this.raft.isLeader) {
+      this.machine.dueCommands(1, this.raft.term).forEach((command) => this.proposeDue(command));
+    }
     this.reads.answered(ready.reads, nowMs);
     this.reads.applied(this.machine.appliedIndex);
     return { messages: ready.messages, didWork: true };
@@ -266,6 +270,7 @@ export class Replica {
       this.#heldBytes < this.#limits.heldBytesMax &&
       !raft.isLeader &&
       !raft.isQuiesced &&
+      this.machine.isBusy !== true &&
       reads.pendingCount === 0 &&
       proposals.waitingCount === 0 &&
       !this.#isWatched();

@@ -39,6 +39,11 @@ export interface StateMachine<
    * type `command` contain commands.
    */
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[];
+  /**
+   * Whether each entry continues a long piece of work. A replica then applies one entry in each
+   * turn, and the leader asks for `dueCommands` after each.
+   */
+  readonly isBusy?: boolean;
   /** Reads the rows of entries before they are applied. Absent if the state is always small. */
   readonly ahead?: EntriesAhead;
   /** Adds all changes since the last `stage` to the batch, together with the applied index. */

@@ -1,5 +1,5 @@
 import { unreachable } from "../../cluster/assert.ts";
-import type { History } from "./history.ts";
+import { type History, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
 import { bytesOfVersion, namespaceLimits, type NamespaceRefusal } from "./requests.ts";
@@ -13,10 +13,13 @@ const sweptChangesMax = 500;
 
 /** Applies a command to the tables of a namespace. */
 export function applyCommand(tables: NamespaceTables, command: NamespaceCommand): NamespaceOutcome {
-  const { history, leases } = tables;
+  const { history, leases, deletion } = tables;
   const isOfLoad = command.type.startsWith("load") || command.type === "import_end";
   if (history.counters.isLoading && !isOfLoad) {
     return rejection("loading");
+  }
+  if (deletion.remainder !== null && command.type !== "grant" && command.type !== "renew") {
+    return rejection("busy");
   }
   if (command.type === "run") {
     return runRequest(tables, command.request, command.quotaBytes);
@@ -59,6 +62,7 @@ function apply(
       if (lease === null || (command.type === "expire" && lease.index !== command.index)) {
         return "lease_not_found";
       }
+      deleteKeysOf(tables, command.id);
       leases.end(command.id);
       return null;
     }
@@ -81,6 +85,18 @@ function apply(
   }
 }
 
+/** Deletes the keys of a lease in one revision. */
+function deleteKeysOf({ history, deletion, features }: NamespaceTables, lease: bigint): void {
+  const keys = history.countOfLease(lease);
+  if (keys > namespaceLimits.stepKeys && features.has("long_deletions")) {
+    history.counters.revision += 1;
+    deletion.begin({ changes: keys, lease, parts: [{ start: noValue, end: null, sub: 0, keys }] });
+  } else {
+    history.listOfLease(lease, noValue, keys).forEach((key) => history.write(key, null, 0n));
+    history.commit();
+  }
+}
+
 function grant(
   { history, leases }: NamespaceTables,
   command: CommandOf<"grant">,
@@ -97,7 +113,7 @@ function grant(
 }
 
 function load(
-  { history, leases }: NamespaceTables,
+  { history, leases, features }: NamespaceTables,
   command: CommandOf<"load">,
 ): NamespaceRefusal | null {
   const added = new Set(command.leases.map(({ id }) => id).filter((id) => !leases.get(id)));
@@ -112,7 +128,8 @@ function load(
       return "lease_not_found";
     }
   }
-  const excess = excessOf(history, command);
+  const keysMax = features.has("long_deletions") ? Infinity : namespaceLimits.touchedKeys;
+  const excess = excessOf(history, command, keysMax);
   if (excess !== null) {
     return excess;
   }
@@ -137,6 +154,7 @@ function drop({ history, leases }: NamespaceTables, { keys }: CommandOf<"load_dr
 function excessOf(
   history: History,
   { kvs, quotaBytes }: CommandOf<"load">,
+  keysOfLeaseMax: number,
 ): NamespaceRefusal | null {
   const keysOfLease = new Map<bigint, number>();
   let addedBytes = 0;
@@ -146,7 +164,7 @@ function excessOf(
       keysOfLease.set(kv.lease, (keysOfLease.get(kv.lease) ?? history.countOfLease(kv.lease)) + 1);
     }
   }
-  if ([...keysOfLease.values()].some((count) => count > namespaceLimits.touchedKeys)) {
+  if ([...keysOfLease.values()].some((count) => count > keysOfLeaseMax)) {
     return "too_many_keys";
   }
   const isFull = history.counters.usedBytes + addedBytes > (quotaBytes ?? Infinity);

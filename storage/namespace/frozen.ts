@@ -4,6 +4,7 @@ import { StateDigest } from "../state/digest.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
+import { isDeleted, remainderIn } from "./long-deletion.ts";
 import { idOfBytes } from "./message-codec.ts";
 import { bytesOfVersion, type KeyValue, type LeaseRecord } from "./requests.ts";
 import { changeField, headField, keyOfPosition, keyValueOf, leaseField } from "./rows.ts";
@@ -29,6 +30,7 @@ export async function* frozenRecords(
   expected: string,
 ): AsyncGenerator<NamespaceBlock> {
   const digest = new StateDigest();
+  const remainder = remainderIn(state);
   for await (const rows of rowsOf(state, stateTable.namespaceLeases, digest)) {
     const leases = rows.map(({ key, body }) => {
       return { id: idOfBytes(key), ttlSeconds: decodeWith(leaseField.read, body).ttlSeconds };
@@ -38,8 +40,9 @@ export async function* frozenRecords(
   for await (const rows of rowsOf(state, stateTable.namespaceHeads, digest)) {
     const kvs: KeyValue[] = [];
     let bytes = 0;
-    for (const head of rows.map(({ body }) => decodeWith(headField.read, body))) {
-      if (head.version === 0) {
+    for (const row of rows) {
+      const head = decodeWith(headField.read, row.body);
+      if (head.version === 0 || isDeleted(remainder, row.key, head.lease)) {
         continue;
       }
       const body = state.get(stateTable.namespaceChanges, keyOfPosition(head));

@@ -160,15 +160,37 @@ export class History {
 
   /** Adds a put to the revision that is being made. With a null value, it adds a deletion. */
   write(key: Uint8Array, value: Uint8Array | null, lease: bigint): void {
+    const at = { revision: this.counters.revision + 1, sub: this.#pending.length };
+    this.#pending.push(this.#advance(at, key, value, lease));
+  }
+
+  /** Like `write`, but stores the change at once, in a revision that the counters have already. */
+  writeAt(
+    at: Position,
+    isLast: boolean,
+    key: Uint8Array,
+    value: Uint8Array | null,
+    lease: bigint,
+  ): void {
+    const change = { ...this.#advance(at, key, value, lease), isLast };
+    this.#add(this.#store.absent(stateTable.namespaceChanges, keyOfPosition(at)), change);
+    this.onChange(change, at.revision);
+  }
+
+  /** Moves the head of a key to a new change, and returns that change. */
+  #advance(
+    { revision, sub }: Position,
+    key: Uint8Array,
+    value: Uint8Array | null,
+    lease: bigint,
+  ): Change {
     const row = this.#headRow(key);
     const previous = this.#headIn(row);
-    const revision = this.counters.revision + 1;
     const version = value === null ? 0 : (previous?.version ?? 0) + 1;
     const createRevision = version <= 1 ? version * revision : (previous?.createRevision ?? 0);
-    const sub = this.#pending.length;
     this.#setHead(row, key, previous, { revision, sub, createRevision, version, lease });
     value ??= noValue;
-    this.#pending.push({ key, value, createRevision, version, lease, previous, isLast: false });
+    return { key, value, createRevision, version, lease, previous, isLast: false };
   }
 
   /** Ends the revision that is being made, unless it has no change. Returns its size. */

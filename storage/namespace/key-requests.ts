@@ -1,5 +1,7 @@
+import type { ShardFeatures } from "../state/shard-features.ts";
 import { type History, noValue } from "./history.ts";
 import type { Leases } from "./leases.ts";
+import { contains, type RangeToDelete, type LongDeletion, without } from "./long-deletion.ts";
 import { type Rejection, rejection, type RequestCourse } from "./messages.ts";
 import {
   bytesOfVersion,
@@ -7,6 +9,7 @@ import {
   type KeyRequest,
   type KeyValue,
   namespaceLimits,
+  type NamespaceRange,
   type PutRequest,
   type NamespaceRefusal,
   type TxnRequest,
@@ -17,6 +20,8 @@ import { sweep } from "./sweep.ts";
 export interface NamespaceTables {
   readonly history: History;
   readonly leases: Leases;
+  readonly deletion: LongDeletion;
+  readonly features: ShardFeatures;
 }
 
 /** A request of the branches that run. */
@@ -47,6 +52,9 @@ export function runRequest(
   if (refusal !== null) {
     return rejection(refusal);
   }
+  if (plan.isLong) {
+    return { type: "verdict", revision, steps: beginLong(tables, plan.steps) };
+  }
   const steps = plan.steps.map((step) => run(history, step));
   // Writers share the work, so that a sweep cannot fall behind them.
   sweep(history, 2 * history.commit());
@@ -55,12 +63,9 @@ export function runRequest(
 
 function run(history: History, { request, holds }: Step): number {
   switch (request.type) {
-    case "put": {
-      const { key, value, lease } = request;
-      const kept = value === null || lease === null ? history.version(key, null, !value) : null;
-      history.write(key, value ?? kept?.value ?? noValue, lease ?? kept?.lease ?? 0n);
+    case "put":
+      history.write(request.key, ...contentOf(history, request));
       return 1;
-    }
     case "delete": {
       const keys = history.list(request, Infinity);
       keys.forEach((key) => history.write(key, null, 0n));
@@ -71,19 +76,70 @@ function run(history: History, { request, holds }: Step): number {
   }
 }
 
+/** Returns the value and the lease that a put gives its key. */
+function contentOf(history: History, { key, value, lease }: PutRequest): [Uint8Array, bigint] {
+  const kept = value === null || lease === null ? history.version(key, null, !value) : null;
+  return [value ?? kept?.value ?? noValue, lease ?? kept?.lease ?? 0n];
+}
+
+/** Like `run` for all steps, but only counts the keys to delete, and leaves them to later. */
+function beginLong({ history, deletion }: NamespaceTables, steps: readonly Step[]): number[] {
+  const parts: RangeToDelete[] = [];
+  const puts: [sub: number, PutRequest][] = [];
+  const taken: NamespaceRange[] = [];
+  let changes = 0;
+  const counts = steps.map(({ request, holds }) => {
+    const before = changes;
+    if (request.type === "put") {
+      puts.push([changes++, request]);
+    } else if (request.type === "delete") {
+      for (const piece of without(request, taken)) {
+        const keys = history.count(piece);
+        parts.push({ ...piece, sub: changes, keys });
+        taken.push(piece);
+        changes += keys;
+      }
+      taken.sort((a, b) => Buffer.compare(a.start, b.start));
+    }
+    return changes - before + Number(holds);
+  });
+  const revision = ++history.counters.revision;
+  for (const [sub, put] of puts) {
+    history.writeAt({ revision, sub }, sub === changes - 1, put.key, ...contentOf(history, put));
+  }
+  deletion.begin({ changes, lease: 0n, parts });
+  return counts;
+}
+
 /** The steps of a request, and the reasons against them. */
 class Plan {
   readonly steps: Step[] = [];
+  /** Whether the deletions take several log entries. */
+  readonly isLong: boolean;
   readonly #tables: NamespaceTables;
   #keysLeft: number = namespaceLimits.touchedKeys;
   #bytesLeft = comparedBytesMax;
   /** Number of keys that the puts add to each lease. */
   #joining: Map<bigint, number> | null = null;
   #addedBytes = 0;
+  /** Counts only with the feature `long_deletions`. */
+  #deletedKeys = 0;
 
   constructor(tables: NamespaceTables, request: KeyRequest) {
     this.#tables = tables;
     this.#add(request);
+    const isLarge = this.#deletedKeys > namespaceLimits.stepKeys;
+    this.isLong = isLarge && !this.#deletesOwnPut();
+    if (isLarge && !this.isLong) {
+      this.#keysLeft -= this.#deletedKeys;
+    }
+  }
+
+  /** A long deletion would take such a key in the wrong order. etcd's protocol forbids it. */
+  #deletesOwnPut(): boolean {
+    const requests = this.steps.map(({ request }) => request);
+    const deletions = requests.filter((each) => each.type === "delete");
+    return requests.some((it) => it.type === "put" && deletions.some((d) => contains(d, it.key)));
   }
 
   /** Returns the first refusal, in the order in which etcd finds them. */
@@ -120,7 +176,12 @@ class Plan {
     if (request.type === "txn") {
       (holds ? request.success : request.failure).forEach((each) => this.#add(each));
     } else if (request.type === "delete") {
-      this.#keysLeft -= this.#tables.history.count(request);
+      const keys = this.#tables.history.count(request);
+      if (this.#tables.features.has("long_deletions")) {
+        this.#deletedKeys += keys;
+      } else {
+        this.#keysLeft -= keys;
+      }
     }
   }
 
@@ -142,7 +203,7 @@ class Plan {
   }
 
   #refusalOfPut({ key, value, lease }: PutRequest): NamespaceRefusal | null {
-    const { history, leases } = this.#tables;
+    const { history, leases, features } = this.#tables;
     if (key.length > namespaceLimits.keyBytes) {
       return "key_too_long";
     }
@@ -157,7 +218,12 @@ class Plan {
       return "lease_not_found";
     }
     this.#addedBytes += bytesOfVersion({ key, value: value ?? before?.value ?? noValue });
-    if (lease === null || lease === 0n || lease === before?.lease) {
+    if (
+      lease === null ||
+      lease === 0n ||
+      lease === before?.lease ||
+      features.has("long_deletions")
+    ) {
       return null;
     }
     this.#joining ??= new Map();

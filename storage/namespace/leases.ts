@@ -3,7 +3,7 @@ import { decodeWith } from "../codec/wire-codec.ts";
 import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import { type History, noValue } from "./history.ts";
+import type { History } from "./history.ts";
 import { bytesOfId, idOfBytes } from "./message-codec.ts";
 import { leaseField, type LeaseRow } from "./rows.ts";
 
@@ -76,13 +76,10 @@ export class Leases {
     this.#start(id, lease);
   }
 
-  /** Ends a lease that exists, and deletes its keys in one revision. */
+  /** Ends a lease that exists. The caller deletes its keys. */
   end(id: bigint): void {
-    const history = this.#history;
-    history.listOfLease(id, noValue, Infinity).forEach((key) => history.write(key, null, 0n));
-    history.commit();
     this.#store.delete(this.#store.find(stateTable.namespaceLeases, bytesOfId(id)));
-    history.counters.leases -= 1;
+    this.#history.counters.leases -= 1;
     this.#stop(id);
   }
 

@@ -1,6 +1,8 @@
 import * as field from "../codec/fields.ts";
 import { Field, type Fields } from "../codec/fields.ts";
+import { CodecError } from "../codec/wire-codec.ts";
 import { readRequestId, writeRequestId } from "../commands/command-codec.ts";
+import { readFeatureLevel } from "../commands/record-codec.ts";
 import type {
   FencedStep,
   NamespaceAnswer,
@@ -24,7 +26,7 @@ import {
 
 const { bool, bytes, list, optional, struct, uint } = field;
 
-/** The first byte of every message. The envelopes of data shards begin with a lower one. */
+/** The first byte of a message. The envelopes of data shards begin with a lower one. */
 export const messageVersion = 64;
 
 /** Any number of a client. Beyond the safe integers it is cut, which changes no comparison. */
@@ -165,23 +167,32 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   },
 });
 
+/** The first byte of an envelope that has a level. */
+const leveledVersion = messageVersion + 1;
+
 /** A command as the log has it. */
-export const envelopeField: Field<NamespaceEnvelope> = field.versioned(
-  "a command of a namespace",
-  messageVersion,
-  new Field<NamespaceEnvelope>(
-    (writer, envelope) => {
-      writer.bool(envelope.request !== null);
-      if (envelope.request !== null) {
-        writeRequestId(writer, envelope.request);
-      }
-      command.write(writer, envelope.command);
-    },
-    (reader) => ({
-      request: reader.bool() ? readRequestId(reader) : null,
-      command: command.read(reader),
-    }),
-  ),
+export const envelopeField: Field<NamespaceEnvelope> = new Field<NamespaceEnvelope>(
+  (writer, envelope) => {
+    writer.u8(envelope.level === undefined ? messageVersion : leveledVersion);
+    if (envelope.level !== undefined) {
+      writer.varuint(envelope.level);
+    }
+    writer.bool(envelope.request !== null);
+    if (envelope.request !== null) {
+      writeRequestId(writer, envelope.request);
+    }
+    command.write(writer, envelope.command);
+  },
+  (reader) => {
+    const version = reader.u8();
+    if (version !== messageVersion && version !== leveledVersion) {
+      const code = version > leveledVersion ? "unsupported_version" : "malformed";
+      throw new CodecError(code, `a command of a namespace has the unknown version ${version}`);
+    }
+    const level = version === leveledVersion ? readFeatureLevel(reader) : undefined;
+    const request = reader.bool() ? readRequestId(reader) : null;
+    return { level, request, command: command.read(reader) };
+  },
 );
 
 const verdict = { code: 1, fields: { revision: uint, steps: list(uint) } };

@@ -1,3 +1,4 @@
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { RequestId } from "../commands/commands.ts";
 import type {
   NamespaceRange,
@@ -48,6 +49,8 @@ export type FencedStep =
 
 /** A command, with the id by which the shard recognises a retry. */
 export interface NamespaceEnvelope {
+  /** The level to which the shard rises first. Left out below that of `long_deletions`. */
+  readonly level?: FeatureLevel | undefined;
   readonly request: RequestId | null;
   readonly command: NamespaceCommand;
 }

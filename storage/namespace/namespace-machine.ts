@@ -26,18 +26,19 @@ import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { FilterPool } from "../state/known-rows.ts";
 import type { RowCache } from "../state/row-cache.ts";
-import { applyReadable } from "../state/shard-features.ts";
+import { applyReadable, ShardFeatures } from "../state/shard-features.ts";
 import { stateLimits } from "../state/state-limits.ts";
 import { StateStore } from "../state/state-store.ts";
 import { applyCommand } from "./commands.ts";
 import { History } from "./history.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import { Leases } from "./leases.ts";
+import { LongDeletion } from "./long-deletion.ts";
 import { envelopeField, messageVersion, outcomeField } from "./message-codec.ts";
 import type { NamespaceAnswer, NamespaceOutcome, NamespaceQuery } from "./messages.ts";
 import { answerQuery, statusOf } from "./queries.ts";
 import type { NamespaceStatus } from "./requests.ts";
-import { NamespaceUpkeep, type UpkeepOptions } from "./upkeep.ts";
+import { idle, NamespaceUpkeep, type UpkeepOptions } from "./upkeep.ts";
 
 /** Dependencies and settings of the state machine of a namespace. */
 export interface NamespaceMachineOptions extends UpkeepOptions {
@@ -51,15 +52,12 @@ export interface NamespaceMachineOptions extends UpkeepOptions {
   readonly isTimeStopped: () => boolean;
   /** Returns the stamp that this node would give a log entry now. */
   readonly stamp?: () => FeedStamp | undefined;
-  /** Called when the revision has changed. Must not throw, and must not use the machine. */
+  /** Called when `completeRevision` has changed. Must not throw, and must not use the machine. */
   readonly onRevision: (revision: number) => void;
 }
 
 /** Distance by which a recovery raises the revision, so that no lost revision is used again. */
 export const revisionJump = 1_000_000_000;
-
-/** A command that does nothing, because no lease has this id. */
-const idle = { type: "renew", id: 0n } as const;
 
 /** The outcome of a command that this process has applied. */
 export class AppliedNamespaceOutcome implements AppliedResult {
@@ -97,7 +95,12 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       options.filters,
     );
     const history = new History(this.#state);
-    this.#tables = { history, leases: new Leases(this.#state, history, options.clock) };
+    this.#tables = {
+      history,
+      leases: new Leases(this.#state, history, options.clock),
+      deletion: new LongDeletion(this.#state, history),
+      features: new ShardFeatures(this.#state),
+    };
     this.feed = new StoredFeed(this.#state, () => this.ownRevision);
     history.onChange = ({ key, createRevision, version, lease, value }, revision) => {
       if (this.feed.isOn) {
@@ -111,12 +114,21 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   get status(): NamespaceStatus {
-    return statusOf(this.#tables.history);
+    return statusOf(this.#tables);
   }
 
   /** The revision that the clients of the namespace see. */
   get ownRevision(): number {
     return this.#tables.history.counters.revision;
+  }
+
+  /** The revision that watches can read. It is below `ownRevision` during a long deletion. */
+  get completeRevision(): number {
+    return this.#tables.deletion.completeRevision;
+  }
+
+  get isBusy(): boolean {
+    return this.#tables.deletion.remainder !== null;
   }
 
   get appliedIndex(): LogIndex {
@@ -151,18 +163,19 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (entry.type !== "command") {
       return [];
     }
-    const before = this.ownRevision;
+    const before = this.completeRevision;
     this.#hasNewCounters = true;
     const wasLoading = this.#tables.history.counters.isLoading;
     const results = applyReadable(this.#options.shard, entry.index, () => {
       const { commands, stamp } = decodeEntryPayload(entry.payload);
       this.feed.begin(stamp);
+      this.#tables.deletion.step();
       return commands.map((bytes) => this.#run(bytes, entry));
     });
     this.feed.end(!wasLoading && !this.#tables.history.counters.isLoading);
-    if (this.ownRevision !== before) {
+    if (this.completeRevision !== before) {
       this.#upkeep.sample();
-      this.#options.onRevision(this.ownRevision);
+      this.#options.onRevision(this.completeRevision);
     }
     return results;
   }
@@ -188,8 +201,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#tables.history.reload();
       this.#tables.leases.restart();
       this.#windows.reload();
+      this.#tables.deletion.reload();
+      this.#tables.features.reload();
       this.feed.reload();
-      this.#options.onRevision(this.ownRevision);
+      this.#options.onRevision(this.completeRevision);
     }
   }
 
@@ -204,7 +219,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       leases.renewAll();
     }
     this.#wasTimeStopped = isStopped;
-    const due = isStopped ? [] : this.#upkeep.due(limit, this.appliedIndex);
+    const due = isStopped && !this.isBusy ? [] : this.#upkeep.due(limit, this.appliedIndex);
     const commands = due.length === 0 && this.feed.needsEntry(this.#options.stamp) ? [idle] : due;
     return commands.map((command) => encodeWith(envelopeField.write, { request: null, command }));
   }
@@ -240,10 +255,11 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   #run(bytes: Uint8Array, entry: Entry): AppliedResult {
-    if (bytes[0] !== messageVersion) {
+    if ((bytes[0] ?? 0) < messageVersion) {
       return new AppliedNamespaceOutcome(this.#revive(bytes, entry));
     }
-    const { request, command } = decodeWith(envelopeField.read, bytes);
+    const { level = 0, request, command } = decodeWith(envelopeField.read, bytes);
+    this.#tables.features.raiseTo(level);
     const known = request && this.#windows.begin(request, entry.index);
     if (known?.type === "answered") {
       return { encode: () => known.outcome };

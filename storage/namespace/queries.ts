@@ -1,6 +1,7 @@
 import { unreachable } from "../../cluster/assert.ts";
 import { type History, isOneKey, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
+import { isDeleted, overlap } from "./long-deletion.ts";
 import { type NamespaceAnswer, type NamespaceQuery, rejection } from "./messages.ts";
 import {
   bytesOfVersion,
@@ -23,10 +24,10 @@ const bytesMax = 1024 * 1024;
 const trailingMax = 100_000;
 
 /** Returns the counters of a namespace. */
-export function statusOf(history: History): NamespaceStatus {
+export function statusOf({ history, deletion }: NamespaceTables): NamespaceStatus {
   const { counters } = history;
   const { revision, compacted, usedBytes, leases, isLoading } = counters;
-  const keys = history.count({ start: noValue, end: null });
+  const keys = history.count({ start: noValue, end: null }) - deletion.keysLeft;
   const isSweeping = hasSweep(counters) || counters.swept < compacted;
   return { revision, compacted, usedBytes, keys, leases, isSweeping, isLoading };
 }
@@ -37,9 +38,12 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
   if (history.counters.isLoading && query.type !== "status" && query.type !== "loaded") {
     return rejection("loading");
   }
+  if (mustWait(tables, query)) {
+    return rejection("busy");
+  }
   switch (query.type) {
     case "status":
-      return { type: "status", ...statusOf(history) };
+      return { type: "status", ...statusOf(tables) };
     case "verdict":
       if (mayWrite(query.request)) {
         throw new Error("a query must not write");
@@ -55,7 +59,7 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
     case "growth":
       return growth(history, query);
     case "events":
-      return events(history, query);
+      return events(tables, query);
     case "lease":
       return lease(tables, query);
     case "renew": {
@@ -67,6 +71,16 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
     default:
       return unreachable(query);
   }
+}
+
+/** Returns whether a query needs rows that a long deletion has not written yet. */
+function mustWait({ deletion: { remainder } }: NamespaceTables, query: NamespaceQuery): boolean {
+  if (remainder === null) {
+    return false;
+  }
+  return query.type === "page"
+    ? remainder.parts.some((part) => overlap(part, query))
+    : query.type === "verdict" || (query.type === "growth" && query.last >= remainder.revision);
 }
 
 function page(history: History, query: QueryOf<"page">): NamespaceAnswer {
@@ -110,8 +124,9 @@ function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
   return { type: "growth", created, deleted, next };
 }
 
-function events(history: History, query: QueryOf<"events">): NamespaceAnswer {
-  const { revision, swept } = history.counters;
+function events({ history, deletion }: NamespaceTables, query: QueryOf<"events">): NamespaceAnswer {
+  const { swept } = history.counters;
+  const revision = deletion.completeRevision;
   const kept = Math.max(swept, history.counters.compacted - trailingMax);
   // An import brings the keys of its last revision, but not the deletions.
   const oldest = (query.from.revision <= kept ? history.endOfGap(kept) : null) ?? kept;
@@ -152,7 +167,8 @@ function walk(
   return at;
 }
 
-function lease({ history, leases }: NamespaceTables, query: QueryOf<"lease">): NamespaceAnswer {
+function lease(tables: NamespaceTables, query: QueryOf<"lease">): NamespaceAnswer {
+  const { history, leases, deletion } = tables;
   const { id, keysFrom } = query;
   const row = leases.get(id);
   const keys = keysFrom === null ? [] : history.listOfLease(id, keysFrom, rowsMax + 1);
@@ -161,7 +177,7 @@ function lease({ history, leases }: NamespaceTables, query: QueryOf<"lease">): N
     revision: history.counters.revision,
     ttlSeconds: row?.ttlSeconds ?? 0,
     remainingMs: row === null ? 0 : leases.remainingMs(id, row),
-    keys: keys.slice(0, rowsMax),
+    keys: keys.slice(0, rowsMax).filter((key) => !isDeleted(deletion.remainder, key, id)),
     next: keys[rowsMax] ?? null,
   };
 }

@@ -3,8 +3,13 @@
 /** Limits of every namespace. Replicas must agree on them, because they decide what is applied. */
 export const namespaceLimits = {
   keyBytes: 8 * 1024,
-  /** Keys that one transaction compares and deletes, and keys of one lease. */
+  /**
+   * Keys that one transaction compares. Without the feature `long_deletions`, the keys that it
+   * deletes count, too, and a lease may have as many.
+   */
   touchedKeys: 10_000,
+  /** With that feature, a deletion of more keys takes several log entries, with so many in each. */
+  stepKeys: 1000,
   leases: 200_000,
   ttlSecondsMin: 2,
   ttlSecondsMax: 9_000_000_000,
@@ -128,6 +133,8 @@ export const refusals = [
   "too_many_keys",
   "too_many_leases",
   "loading",
+  // A long deletion is in the way. Clients never get this, because their node asks again.
+  "busy",
 ] as const;
 
 /** One of `refusals`. */

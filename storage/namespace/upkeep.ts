@@ -24,6 +24,9 @@ const sweepDelayMs = 1000;
 /** Number of samples of the revision within the age of the history. */
 const samplesPerHistory = 10;
 
+/** A command that does nothing, because no lease has this id. */
+export const idle: NamespaceCommand = { type: "renew", id: 0n };
+
 /** Finds the commands that the leader of a namespace proposes by itself. */
 export class NamespaceUpkeep {
   readonly #tables: NamespaceTables;
@@ -61,11 +64,14 @@ export class NamespaceUpkeep {
   due(limit: number, index: number): readonly NamespaceCommand[] {
     const nowMs = this.#options.clock();
     const mayOffer = index !== this.#offered.index || nowMs - this.#offered.atMs >= reofferMs;
-    const commands = mayOffer ? this.#forHistory(nowMs) : [];
+    // Any entry continues a long deletion, which would refuse the other commands.
+    const isDeleting = this.#tables.deletion.remainder !== null;
+    const commands = !mayOffer ? [] : isDeleting ? [idle] : this.#forHistory(nowMs);
     if (commands.length > 0) {
       this.#offered = { atMs: nowMs, index };
     }
-    return [...commands, ...this.#expirations(limit - commands.length)].slice(0, limit);
+    const expirations = isDeleting ? [] : this.#expirations(limit - commands.length);
+    return [...commands, ...expirations].slice(0, limit);
   }
 
   #forHistory(nowMs: number): readonly NamespaceCommand[] {

@@ -96,8 +96,10 @@ export const stateTable = {
   namespaceLeases: 54,
   /** Number -> a page of the tree of the keys of leases. */
   namespaceLeaseKeys: 55,
-  /** The first revision that a recovery has skipped -> the next one. */
+  /** The first revision that a recovery has skipped, or that an import lacks -> the next one. */
   namespaceGaps: 56,
+  /** One row: the deletions that have no rows yet. Absent if there are none. */
+  namespaceDeletion: 57,
   /** Number -> some changes of one log entry. */
   feed: feedTable,
   /** One row: the bounds of the feed. Absent while the shard has none. */

@@ -280,6 +280,7 @@ test("failures have the status and the text by which clients of etcd decide to r
     too_many_keys: "8 flotilla",
     too_many_leases: "8 flotilla",
     loading: "14 flotilla",
+    busy: "14 flotilla",
   })) {
     assert.equal(shown(new Refused(reason)), expected);
   }

@@ -1,3 +1,4 @@
+import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import type { AppliedResult } from "../../../cluster/multiraft/state-machine.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { encodeWithSingleCopy } from "../../../storage/codec/single-copy.ts";
@@ -29,6 +30,7 @@ import type { NamespaceReplicas } from "./replicas.ts";
 export interface NamespaceShardOptions {
   readonly calls: NamespaceRouter;
   readonly replicas: NamespaceReplicas;
+  readonly featureLevel: () => FeatureLevel;
   /** Runs a function after the input and output that is waiting. */
   readonly schedule: (run: () => void) => void;
   readonly clock: () => number;
@@ -40,9 +42,6 @@ export type RequiredState = Partial<Omit<Question, "query">>;
 
 /** The first and the longest pause before a request that has found no room is repeated. */
 const pausesMs = { first: 10, max: 320 };
-
-const encodeCommand: Encoder<NamespaceCommand> = (command, request) =>
-  encodeWithSingleCopy(envelopeField.write, { request, command });
 
 function outcomeOf(result: AppliedResult): NamespaceOutcome | null {
   const isLocal = result instanceof AppliedNamespaceOutcome;
@@ -66,7 +65,11 @@ export class NamespaceShard {
     context: RequestContext,
     admit: (context: RequestContext) => RequestContext,
   ): Promise<Extract<NamespaceOutcome, { type: Type }>> {
-    const write = { command, admit, encode: encodeCommand, decode: outcomeOf };
+    const ofMap = this.#options.featureLevel();
+    const level = hasFeature(ofMap, "long_deletions") ? ofMap : undefined;
+    const encode: Encoder<NamespaceCommand> = (_, request) =>
+      encodeWithSingleCopy(envelopeField.write, { level, request, command });
+    const write = { command, admit, encode, decode: outcomeOf };
     let isHeld = false;
     // All attempts share the memory that the first one has got.
     const hold = (bytes: number): ServiceError | null => {
@@ -104,12 +107,23 @@ export class NamespaceShard {
     return answer as AnswerTo<Type>;
   }
 
-  /** Repeats a request that has found no room, and so has done nothing, until its deadline. */
-  async #patiently<T>(context: RequestContext, attempt: () => Promise<T>): Promise<T> {
+  /**
+   * Repeats a request until its deadline if it has found no room or a long deletion, and so has
+   * done nothing.
+   */
+  async #patiently<T extends NamespaceOutcome | NamespaceAnswer>(
+    context: RequestContext,
+    attempt: () => Promise<T>,
+  ): Promise<T> {
     const { clock, timers } = this.#options;
     for (let pauseMs = pausesMs.first; ; pauseMs = Math.min(2 * pauseMs, pausesMs.max)) {
       try {
-        return await attempt();
+        const result = await attempt();
+        if (result.type === "refused" && result.reason === "busy") {
+          const detail = "the namespace is still deleting many keys; nothing was done";
+          throw new ServiceError("overloaded", detail, { shard: this.id });
+        }
+        return result;
       } catch (error) {
         const code = error instanceof ServiceError ? error.code : null;
         const hasTime = clock() + 2 * pauseMs < context.deadlineMs && !context.signal?.aborted;

@@ -1,4 +1,4 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { isOneKey, noValue } from "../../../storage/namespace/history.ts";
@@ -6,6 +6,7 @@ import type {
   AnswerTo,
   NamespaceCommand,
   NamespaceOutcome,
+  RequestCourse,
 } from "../../../storage/namespace/messages.ts";
 import {
   type KeyAnswer,
@@ -51,7 +52,6 @@ import { Watches } from "./watches.ts";
 export interface OpenNamespaceOptions extends NamespaceShardOptions {
   readonly guard: Pick<Guard, "run" | "admit" | "confirm">;
   readonly openGrants: OpenGrants;
-  readonly featureLevel: () => FeatureLevel;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly random: () => number;
   readonly clock: () => number;
@@ -130,6 +130,9 @@ export class OpenNamespace implements Namespace {
       this.#checkDisk(parts.some(({ type }) => type === "put"));
       const command = { type: "run", request, quotaBytes: this.#record().quotaBytes } as const;
       const verdict = await this.#shard.send<"verdict">(command, context, admit);
+      if (verdict.steps.reduce((sum, step) => sum + step, 0) > namespaceLimits.stepKeys) {
+        await this.#awaitRows(verdict, context);
+      }
       const explain = (cause: unknown): ServiceError => {
         const detail = "the request has run, but the keys of its answer could not be read";
         return new ServiceError("outcome_unknown", detail, { cause, shard: this.shard });
@@ -143,6 +146,18 @@ export class OpenNamespace implements Namespace {
         throw explain(cause);
       }
     });
+  }
+
+  /**
+   * Waits for the rows of a long deletion, so that the client's next request need not. The deletion
+   * is certain, so this leaves a third of the time for the answer, and never rejects.
+   */
+  async #awaitRows({ revision }: RequestCourse, context: RequestContext): Promise<void> {
+    const deadlineMs = (this.#options.clock() + 2 * context.deadlineMs) / 3;
+    const request = { type: "txn", compares: [], success: [], failure: [] } as const;
+    await this.#shard
+      .ask({ type: "verdict", request }, { revisionMin: revision + 1 }, ownContext(deadlineMs))
+      .catch(() => {});
   }
 
   #noteRanges(answer: KeyAnswer<LongList>): void {
@@ -319,6 +334,11 @@ export class OpenNamespace implements Namespace {
     const keys = [...page.keys];
     while (page.next !== null) {
       page = await ask(page.next);
+      // The keys of a lease have no limit of their own.
+      const refusal = context.hold(page.keys.reduce((sum, key) => sum + key.length + 128, 0));
+      if (refusal !== null) {
+        throw refusal;
+      }
       keys.push(...page.keys);
     }
     const { revision, ttlSeconds: grantedSeconds, remainingMs } = page;

@@ -79,7 +79,8 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     if (query.type === "renew" || query.type === "lease" || query.type === "leases") {
       return this.#askLeader(shard, before, question, deadlineMs);
     }
-    const isBehind = before.ownRevision < revisionMin;
+    const reached = query.type === "events" ? before.completeRevision : before.ownRevision;
+    const isBehind = reached < revisionMin;
     if (isBehind && waitMs > 0) {
       await this.#wait(shard, revisionMin, Math.min(waitMs, (deadlineMs - clock()) / 2));
     } else if ((isConfirmed || isBehind) && !(await this.#confirm(shard, deadlineMs))) {

@@ -40,6 +40,7 @@ export class NamespaceHarness {
   machine: NamespaceMachine;
   nowMs = 0;
   term = 1;
+  level: number | undefined;
   historyMs = 0;
   quotaBytes = 2 ** 30;
 
@@ -70,7 +71,8 @@ export class NamespaceHarness {
   }
 
   send(command: NamespaceCommand, request: RequestId | null = null) {
-    const [outcome] = this.apply([encodeWith(envelopeField.write, { request, command })]);
+    const { level } = this;
+    const [outcome] = this.apply([encodeWith(envelopeField.write, { level, request, command })]);
     assert.ok(outcome);
     return outcome;
   }

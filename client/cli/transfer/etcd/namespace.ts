@@ -1,3 +1,4 @@
+import { hasFeature, newestFeatureLevel } from "../../../../cluster/feature-level.ts";
 import { namespaceDefaults } from "../../../../cluster/sharding/namespaces.ts";
 import {
   bytesOfVersion,
@@ -5,6 +6,7 @@ import {
   wrongSize,
 } from "../../../../storage/backup/namespace-records.ts";
 import type { Caller } from "../../../caller.ts";
+import { askCluster } from "../../../calls/cluster-view.ts";
 import { NamespaceAdmin } from "../../../calls/namespaces.ts";
 import { Exit, exitCodes } from "../../failure.ts";
 import type { Input } from "../../input.ts";
@@ -85,7 +87,11 @@ export class NamespaceImport {
 
   /** Reads all keys and leases, and throws unless the namespace can hold them. */
   async #check(snapshot: Snapshot): Promise<void> {
-    const needs = new Needs();
+    // If the level cannot be read, the namespace itself refuses a lease with too many keys.
+    const cluster = await askCluster(this.#caller).catch(() => null);
+    const needs = new Needs(
+      hasFeature(cluster?.feature_level ?? newestFeatureLevel, "long_deletions"),
+    );
     // A client may hold a lease that has no key yet.
     const ids = await snapshot.leaseIds();
     needs.checkLeases(ids.length);
@@ -151,6 +157,11 @@ const mebibyte = 1024 * 1024;
 export class Needs {
   #bytes = 0;
   readonly #keysOfLease = new Map<bigint, number>();
+  readonly #keysOfLeaseMax: number;
+
+  constructor(hasLargeLeases = false) {
+    this.#keysOfLeaseMax = hasLargeLeases ? Infinity : namespaceLimits.touchedKeys;
+  }
 
   /** Counts a key. Throws if it is too large, or one too many for its lease. */
   add(key: EtcdKey): void {
@@ -161,7 +172,7 @@ export class Needs {
     this.#bytes += bytesOfVersion(key);
     const count = (this.#keysOfLease.get(key.lease) ?? 0) + 1;
     this.#keysOfLease.set(key.lease, count);
-    if (key.lease !== 0n && count > namespaceLimits.touchedKeys) {
+    if (key.lease !== 0n && count > this.#keysOfLeaseMax) {
       const id = key.lease.toString(16).padStart(16, "0");
       throw refusal(
         `the lease ${id} has more than the ${namespaceLimits.touchedKeys} keys that a namespace accepts for one lease`,

@@ -119,7 +119,7 @@ export class FeedSource {
       }
       await pause(env.timers, restMs);
     }
-    throw new Error(`shard ${shard} has no majority that answers`);
+    throw new Error(`shard ${shard} has no majority that answers, or is deleting many keys`);
   }
 
   async #answer({ shard, after, from }: FeedRequest): Promise<FeedPage | null> {
@@ -129,7 +129,8 @@ export class FeedSource {
       (await localReads.confirm(shard, env.clock() + askMs).catch(() => false));
     const [data, namespace] = isCurrent ? [replicas.machine(shard), replicas.namespace(shard)] : [];
     const feed = (data ?? namespace)?.feed;
-    if (feed === undefined) {
+    // A segment must not end at a revision whose deletions are not all in the feed yet.
+    if (feed === undefined || (after === null && namespace?.isBusy === true)) {
       return null;
     }
     const { revision = 0, keys = 0, isLoading = false } = namespace?.status ?? {};
