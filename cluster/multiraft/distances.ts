@@ -1,4 +1,5 @@
 import type { NodeId } from "../types.ts";
+import type { PeerStatus } from "./transport.ts";
 
 /** The round trips from one node to the peers that it can reach, in milliseconds. */
 export type RoundTrips = Readonly<Record<NodeId, number>>;
@@ -7,18 +8,28 @@ export type RoundTrips = Readonly<Record<NodeId, number>>;
 const periodMs = 5000;
 /** Number of measurements from which a distance is known. A starting node answers late. */
 const measurementsMin = 16;
+/** Traffic of a link in a period from which every frame may have waited behind others. */
+const crowdedLinkBytes = 10 * 1024 * 1024;
+/** A round trip that is too short to matter, whatever part of it was waiting. */
+const nearMs = 5;
+
+type Traffic = Pick<PeerStatus, "sentBytes" | "receivedBytes">;
 
 /** The shortest round trips to a peer in the present period and in the one before. */
 interface Distance {
   count: number;
   presentMs: number;
   lastMs: number;
+  /** Traffic of the link up to the end of the last period. */
+  bytes: number;
+  /** Whether all periods so far have been too busy for a measurement. */
+  isDoubtful: boolean;
 }
 
 /**
  * Estimates how far away the peers are, apart from how busy anybody is. A distance is the shortest
- * round trip of two periods. A saturated node handles every answer late, so its period does not
- * end, and its distances do not grow.
+ * round trip of two periods. On a busy node, machine or link, every answer can be late. Then the
+ * distance may shrink, but does not grow. If it was never measured otherwise, it is not known.
  */
 export class Distances {
   readonly #peers = new Map<NodeId, Distance>();
@@ -31,27 +42,42 @@ export class Distances {
     }
     const known = this.#peers.get(peer);
     if (known === undefined) {
-      this.#peers.set(peer, { count: 1, presentMs: roundTripMs, lastMs: Infinity });
+      this.#peers.set(peer, {
+        count: 1,
+        presentMs: roundTripMs,
+        lastMs: Infinity,
+        bytes: 0,
+        isDoubtful: false,
+      });
     } else {
       known.count += 1;
       known.presentMs = Math.min(known.presentMs, roundTripMs);
     }
   }
 
-  /** Ends the period when it is due, and forgets the peers that have sent nothing in it. */
-  tick(nowMs: number, isSaturated: () => boolean): void {
+  /**
+   * Ends the period when it is due, and forgets the peers that have sent nothing in it.
+   *
+   * @param waitMs returns the longest round trip that the load of this node can explain
+   */
+  tick(nowMs: number, waitMs: () => number, links: () => ReadonlyMap<NodeId, Traffic>): void {
     if (nowMs < this.#periodEndMs) {
       return;
     }
     this.#periodEndMs = nowMs + periodMs;
-    if (isSaturated()) {
-      return;
-    }
-    for (const [peer, { count, presentMs }] of this.#peers) {
-      if (presentMs === Infinity) {
+    const [explainedMs, traffic] = [waitMs(), links()];
+    for (const [peer, known] of this.#peers) {
+      const { sentBytes = 0, receivedBytes = 0 } = traffic.get(peer) ?? {};
+      const isCrowded = sentBytes + receivedBytes - known.bytes >= crowdedLinkBytes;
+      known.bytes = sentBytes + receivedBytes;
+      if (isCrowded || (explainedMs > 0 && known.presentMs <= explainedMs)) {
+        known.isDoubtful ||= known.lastMs === Infinity;
+        known.lastMs = Math.min(known.lastMs, known.presentMs);
+        known.presentMs = Infinity;
+      } else if (known.presentMs === Infinity) {
         this.#peers.delete(peer);
       } else {
-        this.#peers.set(peer, { count, presentMs: Infinity, lastMs: presentMs });
+        Object.assign(known, { presentMs: Infinity, lastMs: known.presentMs, isDoubtful: false });
       }
     }
   }
@@ -61,6 +87,7 @@ export class Distances {
     return Object.fromEntries(
       [...this.#peers]
         .filter(([peer, { count }]) => count >= measurementsMin && isReachable(peer))
+        .filter(([, it]) => !it.isDoubtful || Math.min(it.presentMs, it.lastMs) <= nearMs)
         .map(([peer, it]) => [peer, Math.round(10 * Math.min(it.presentMs, it.lastMs)) / 10]),
     );
   }

@@ -77,6 +77,8 @@ const crowded = 0.1;
 const hotShardProcessors = 2;
 /** Part of the requests that a saturated node hands over at a time. */
 const handedOverShare = 0.25;
+/** Longest delay of every answer on a node that is busy, but not saturated. */
+const busyWaitMs = 25;
 /** A leader is too far away if another voter reaches a majority sooner by both of these. */
 const margin = { ms: 5, share: 0.25 };
 
@@ -105,8 +107,18 @@ export function planLeaderships(view: LeadershipView): LeadershipPlan | null {
   return near(view, own) ?? (isStrained ? spread(view, own) : gather(view, own));
 }
 
+/** Returns the longest delay of every round trip that the load of a node can explain. */
+export function waitMsOf(load: LeaderLoad | null): number {
+  if (load === null) {
+    return 0;
+  }
+  // A node that waits for a processor looks idle.
+  const isSlowed = load.eventLoop > roomy || load.idleProcessors < spareProcessors;
+  return hasSaturatedLoop(load) ? Infinity : isSlowed ? busyWaitMs : 0;
+}
+
 /** Returns whether the event loop of a node has no time left. False if the load is not known. */
-export function hasSaturatedLoop(load: LeaderLoad | null): boolean {
+function hasSaturatedLoop(load: LeaderLoad | null): boolean {
   return load !== null && load.eventLoop >= saturated;
 }
 
@@ -151,7 +163,8 @@ function near(view: LeadershipView, { roundTripsMs = {} }: LeaderLoad): Leadersh
   const transfers = view.led().flatMap((group) => {
     const { shard, voters } = group;
     const ownMs = majorityMs(nodeId, voters, (id) => (id === nodeId ? roundTripsMs : undefined));
-    const mayGain = ownMs > margin.ms || voters.some((id) => zoneRankOf(id) < rank);
+    const isFar = ownMs > margin.ms && ownMs < Infinity;
+    const mayGain = isFar || voters.some((id) => zoneRankOf(id) < rank);
     const to = mayGain ? nearer(group, view) : undefined;
     return to === undefined ? [] : [{ shard, to }];
   });

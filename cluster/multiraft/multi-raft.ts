@@ -4,7 +4,7 @@ import { DigestCheck } from "./digest-check.ts";
 import { Distances, majorityMs, type RoundTrips } from "./distances.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
-import { hasSaturatedLoop } from "./leadership.ts";
+import { waitMsOf } from "./leadership.ts";
 import type { DesiredReplicas, MultiRaftOptions, NewReplica } from "./options.ts";
 import { emptyShard } from "./options.ts";
 import { Peers } from "./peers.ts";
@@ -398,8 +398,12 @@ export class MultiRaft {
       this.#turn.fail(failure);
       return;
     }
-    const { clock, loadOf, nodeId } = this.#options;
-    this.#distances.tick(clock(), () => hasSaturatedLoop(loadOf(nodeId)));
+    const { clock, loadOf, nodeId, transport } = this.#options;
+    this.#distances.tick(
+      clock(),
+      () => waitMsOf(loadOf(nodeId)),
+      () => transport.status(),
+    );
     this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
@@ -423,6 +427,11 @@ export class MultiRaft {
       .map((voters) => majorityMs(nodeId, voters, (id) => (id === nodeId ? roundTripsMs : {})));
     const longestMs = Math.max(...times);
     return { roundTripsMs, majorityMs: Number.isFinite(longestMs) ? longestMs : null };
+  }
+
+  /** Returns for how long the oldest write in flight has been waiting for the disk. */
+  writeAgeMs(): number {
+    return this.#turn.writeAgeMs(this.#options.clock());
   }
 
   isConnected(peer: NodeId): boolean {

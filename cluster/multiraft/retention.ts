@@ -28,6 +28,14 @@ const entryBytes = 160;
  * for this number of further entries. This wait repeats while an active follower lacks it.
  */
 const entriesAfterOversized = 256;
+/** Smallest distance of two marks, and their largest number. Old marks are thinned out. */
+const marks = { stepBytes: 64 * 1024, countMax: 64 };
+
+/** The value of `totalBytes` after the entry at an index. */
+interface Mark {
+  readonly index: number;
+  readonly bytes: number;
+}
 
 /**
  * Decides how many applied log entries a replica keeps, so that a follower that is slightly behind
@@ -45,6 +53,9 @@ export class LogRetention {
   #holds: readonly LogHold[] = [];
   #segmentEnd = LogIndex(0);
   #compactable = LogIndex(0);
+  /** The first mark is that of the entry before the first one that was applied. */
+  #marks: Mark[] = [];
+  #appliedIndex = 0;
 
   constructor(limits: RetentionLimits) {
     this.#limits = limits;
@@ -68,6 +79,24 @@ export class LogRetention {
     return this.#totalBytes;
   }
 
+  /**
+   * Estimates the size of the applied entries after `index`, also of compacted ones. Returns null
+   * if some of them are from before the start of this process or before its last snapshot.
+   */
+  bytesAfter(index: LogIndex): number | null {
+    if (index >= this.#appliedIndex) {
+      return 0;
+    }
+    const at = this.#marks.findLastIndex((mark) => mark.index <= index);
+    const before = this.#marks[at];
+    if (before === undefined) {
+      return null;
+    }
+    const after = this.#marks[at + 1] ?? { index: this.#appliedIndex, bytes: this.#totalBytes };
+    const share = (index - before.index) / (after.index - before.index);
+    return Math.round(this.#totalBytes - before.bytes - share * (after.bytes - before.bytes));
+  }
+
   /** Allows the compaction of the applied entries up to `index`, except for those of holds. */
   release(index: LogIndex): void {
     this.#compactable = index > this.#compactable ? index : this.#compactable;
@@ -87,6 +116,8 @@ export class LogRetention {
   }
 
   applied(entry: Entry): void {
+    this.#mark(entry.index - 1);
+    this.#appliedIndex = entry.index;
     this.#bytes += entry.payload.length;
     this.#entries += 1;
     this.#totalBytes += entry.payload.length + entryBytes;
@@ -103,8 +134,24 @@ export class LogRetention {
     }
   }
 
+  #mark(index: number): void {
+    if (this.#totalBytes - (this.#marks.at(-1)?.bytes ?? -Infinity) < marks.stepBytes) {
+      return;
+    }
+    this.#marks.push({ index, bytes: this.#totalBytes });
+    if (this.#marks.length > marks.countMax) {
+      // Sizes between two marks are estimates. Drop the mark whose gap is smallest for its age.
+      const gaps = this.#marks.map(({ bytes }, at, all) => {
+        const gap = (all[at + 1]?.bytes ?? Infinity) - (all[at - 1]?.bytes ?? -Infinity);
+        return gap / (this.#totalBytes - bytes + 1);
+      });
+      this.#marks.splice(gaps.indexOf(Math.min(...gaps)), 1);
+    }
+  }
+
   /** Starts a new segment after a snapshot has replaced the log. */
   reset(): void {
+    this.#marks = [];
     this.#bytes = 0;
     this.#entries = 0;
     this.#segmentEnd = LogIndex(0);

@@ -46,3 +46,24 @@ test("a huge entry is kept while a follower lacks it", () => {
     assert.equal(retention.compactableIndex, index > 512 ? 1 : 0);
   }
 });
+
+test("the size of the entries after an index is known long after their compaction", () => {
+  const retention = new LogRetention({ retainedBytes: () => 1000, retainedEntries: 10 });
+  const sizeOf = (index: number): number => (index > 20_000 && index <= 24_000 ? 65_536 : 100);
+  for (let index = 11; index <= 25_000; index += 1) {
+    apply(retention, index, sizeOf(index));
+  }
+  for (const [index, megabytes] of [
+    [10, 268],
+    [20_000, 263],
+    [23_000, 66],
+  ] as const) {
+    const ratio = (retention.bytesAfter(LogIndex(index)) ?? 0) / (megabytes * 1e6);
+    assert.ok(ratio > 0.8 && ratio < 1.2, `${ratio} after ${index}`);
+  }
+  assert.equal(retention.bytesAfter(LogIndex(25_000)), 0);
+  assert.equal(retention.bytesAfter(LogIndex(9)), null);
+  retention.reset();
+  apply(retention, 30_001, 1);
+  assert.equal(retention.bytesAfter(LogIndex(25_000)), null);
+});

@@ -97,6 +97,18 @@ test("a saturated leader does not take its late answers for a distance", async (
   await cluster.until(() => leadersOf(cluster) === "n2", settleMs);
 });
 
+test("a leader on a busy machine does not take its late answers for a distance", async () => {
+  const cluster = await start();
+  await cluster.pass(5000);
+  for (const { id } of cluster.machines) {
+    cluster.loads.set(id, { eventLoop: id === "n1" ? 0.7 : 0.3, idleProcessors: 0 });
+  }
+  cluster.network.distances.set(NodeId("n1"), 8);
+  await staysCalm(cluster);
+  cluster.network.distances.set(NodeId("n1"), 35);
+  await cluster.until(() => leadersOf(cluster) === "n2", settleMs);
+});
+
 test("a saturated leader spreads no work to a far node", async () => {
   const cluster = await start();
   cluster.network.distances.set(NodeId("n2"), 35);
