@@ -112,6 +112,8 @@ export const featureLevels = {
   import_gaps: 6,
   /** A namespace deletes any number of keys, in several log entries. A lease may have as many. */
   long_deletions: 6,
+  /** A leader announces its lease, and followers wait for its end even if the leader seems gone. */
+  announced_leases: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

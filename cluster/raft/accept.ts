@@ -56,6 +56,9 @@ export function acceptHeartbeat(core: Core, message: Heartbeat): void {
   const { log } = core;
   hearLeader(core, message.from);
   noteReportedCommit(core, message.commit + message.ahead);
+  if (message.round >= (core.contact.leaseRound ?? 0)) {
+    core.contact.leaseRound = message.takesLease === true ? message.round : null;
+  }
   if (core.isQuarantined) {
     if (!isInstalling(core)) {
       refuseInQuarantine(core, message);
@@ -151,6 +154,23 @@ export function isWellFormed(message: AppendEntries): boolean {
     term = entry.term;
   }
   return term <= message.term;
+}
+
+/**
+ * Returns whether the log of a current leader differs from entries that this replica has committed.
+ * R6 rules that out, unless a majority has lost what it had acknowledged.
+ */
+export function isContradicted(core: Core, message: AppendEntries): boolean {
+  const { log } = core;
+  const { prevIndex, prevTerm, entries } = message;
+  if (message.term < core.term || prevIndex > log.commitIndex) {
+    return false;
+  }
+  // R3: if the last shared entry is equal, all earlier ones are.
+  const index = LogIndex(Math.min(log.commitIndex, prevIndex + entries.length));
+  const theirs = entries[index - prevIndex - 1]?.term ?? prevTerm;
+  const own = log.termAt(index);
+  return own === null ? theirs > log.compactedTerm : theirs !== own;
 }
 
 type Asked = AppendEntries | Heartbeat | InstallSnapshot;

@@ -97,7 +97,7 @@ export interface ElectionTimer {
 /**
  * The last contact with a leader. After this contact, a replica does not help to replace the leader
  * for `electionTicks` (R12). There are two exceptions: the leader asks for an election itself, or
- * it is known to be gone.
+ * it seems to be gone and has no lease.
  *
  * Check-quorum and leases rely on this rule. A change of role or term does not reset the contact,
  * because it does not end the leader's lease.
@@ -107,6 +107,11 @@ export interface LeaderContact {
   ticks: number;
   isGone: boolean;
   fastAttempts: number;
+  /**
+   * The latest round from which a leader may have a lease, or null if none has. It is 0 if that
+   * round was in an earlier term, or before a restart.
+   */
+  leaseRound: number | null;
 }
 
 /** The write that the host is working on, and the state that becomes durable with it. */
@@ -150,6 +155,7 @@ export function createCore(options: RaftOptions, restored: RestoredState): Core 
       ticks: hardState.term > 0 ? 0 : options.electionTicks,
       isGone: false,
       fastAttempts: 0,
+      leaseRound: hardState.term > 0 ? 0 : null,
     },
     // Random, so that a late answer to a read from before a restart does not match a new read.
     nextReadNumber: Math.floor(options.random() * 2 ** 32) * 2 ** 20,
@@ -225,6 +231,7 @@ export function raiseTerm(core: Core, term: Term): void {
     core.term = term;
     core.vote = null;
     core.promises = [];
+    core.contact.leaseRound &&= 0;
   }
 }
 
@@ -244,7 +251,7 @@ export function armElectionTimer(core: Core): void {
     const jitterTicks = (options.fastElectionJitterTicks + 1) * attempts;
     const delayTicks = Math.floor(options.random() * jitterTicks);
     const firstTicks = isHeir(core) ? 1 : 2 + delayTicks;
-    election.timeout = attempts === 1 ? firstTicks : attempts + delayTicks;
+    election.timeout = boundTicks(core) + (attempts === 1 ? firstTicks : attempts + delayTicks);
   } else {
     election.timeout =
       options.electionTicks + Math.floor(options.random() * options.electionJitterTicks);
@@ -288,10 +295,16 @@ export function noteReportedCommit(core: Core, commit: number): void {
  * leader may rely on that. A leader is bound to itself.
  */
 export function isBoundToLeader(core: Core): boolean {
-  if (core.role.type === "leader") {
-    return true;
-  }
-  return !core.contact.isGone && core.contact.ticks < core.options.electionTicks;
+  return core.role.type === "leader" || boundTicks(core) > 0;
+}
+
+/**
+ * Returns for how many more ticks a follower is bound. Evidence that the leader is gone can be
+ * wrong, as behind a firewall that rejects packets. So it does not count against a lease.
+ */
+function boundTicks({ contact, options }: Core): number {
+  const isFree = contact.isGone && contact.leaseRound === null;
+  return isFree ? 0 : Math.max(0, options.electionTicks - contact.ticks);
 }
 
 /**

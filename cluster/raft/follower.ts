@@ -35,7 +35,7 @@ export function tickElection(core: Core, ticks: number): void {
 
 /**
  * Handles evidence that the leader's process is gone. This replica campaigns soon, and may vote for
- * other candidates at once.
+ * other candidates at once. If the leader may have a lease, both wait for its end.
  */
 export function noteLeaderGone(core: Core): void {
   if (!core.contact.isGone) {

@@ -58,6 +58,7 @@ export function becomeLeader(core: Core): void {
     quorumCheckElapsed: 0,
     transfer: null,
     isLeaseForfeited: false,
+    leaseWantedUntil: 0,
     lossRound: -1,
     isDirty: true,
   };

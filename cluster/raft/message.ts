@@ -144,6 +144,11 @@ export interface Heartbeat extends Envelope {
    * then stops its ticks, too.
    */
   readonly quiesce: boolean;
+  /**
+   * True if the leader takes a lease from this round. The follower then stays bound to it even if
+   * it seems to be gone (R12). A heartbeat without it says that the leader has no lease.
+   */
+  readonly takesLease?: boolean;
 }
 
 /**

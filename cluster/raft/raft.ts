@@ -9,7 +9,7 @@ import {
   sendPreVote,
   stepCandidate,
 } from "./candidate.ts";
-import { isWellFormed } from "./accept.ts";
+import { isContradicted, isWellFormed } from "./accept.ts";
 import {
   becomeFollower,
   createCore,
@@ -30,7 +30,7 @@ import {
 import { askForSnapshot, forceAlone, withoutPast } from "./force.ts";
 import { askWhoKnows, isMissed, noteInformed, noteRemoval } from "./leave.ts";
 import { cancelTransfer, registerRead, startTransfer, stepLeader, tickLeader } from "./leader.ts";
-import type { CommitNotice, Message } from "./message.ts";
+import type { AppendEntries, CommitNotice, Message } from "./message.ts";
 import { committedEntriesMax } from "./log.ts";
 import { checkRaftOptions } from "./options.ts";
 import type { RaftOptions, RestoredState } from "./options.ts";
@@ -186,6 +186,11 @@ export class Raft {
     core.ticksToHold = Math.max(0, core.ticksToHold - 1);
   }
 
+  /** Returns whether the sender lacks committed entries. Such a message must not be handled. */
+  isContradictedBy(message: AppendEntries): boolean {
+    return isContradicted(this.#core, message);
+  }
+
   /** Handles a message from another replica. */
   step(message: Message): void {
     const core = this.#core;
@@ -302,14 +307,19 @@ export class Raft {
 
   /**
    * R12: returns the read index at once if the leader's lease is valid, otherwise null. Leases rely
-   * on bounded clock drift: see README.md.
+   * on bounded clock drift: see README.md. A lease delays the failover, so a leader takes one only
+   * for two election timeouts after a call of this method.
    *
    * @param overdueTicks number of ticks that have passed since the last call of `tick()`. After a
    *   pause, the host may handle a read before it calls `tick()`.
    */
   leaseRead(overdueTicks: number): LogIndex | null {
     const { role, options, clock, isQuiesced, log } = this.#core;
-    if (role.type !== "leader" || isQuiesced || !hasCommittedInTerm(this.#core, role)) {
+    if (role.type !== "leader") {
+      return null;
+    }
+    role.leaseWantedUntil = clock + 2 * options.electionTicks;
+    if (isQuiesced || !hasCommittedInTerm(this.#core, role)) {
       return null;
     }
     const { leaseStart } = role.reads;
@@ -417,7 +427,6 @@ export class Raft {
       return false;
     }
     sendHeartbeats(core, role, true);
-    role.reads.dropLease();
     core.isQuiesced = true;
     return true;
   }

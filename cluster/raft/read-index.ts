@@ -57,7 +57,7 @@ export class ReadRounds {
 
   /**
    * Time on the leader's clock at which the latest confirmed round started. Null before the first
-   * confirmed round, and after a pause.
+   * confirmed round, and after `dropLease`.
    */
   get leaseStart(): number | null {
     return this.#leaseStart;
@@ -106,10 +106,7 @@ export class ReadRounds {
     return count === 0 ? [] : this.#asked.splice(0, count);
   }
 
-  /**
-   * Ends the lease after a pause of the process. Only a round that starts after the pause renews
-   * it.
-   */
+  /** Ends the lease. Only a round that starts later renews it. */
   dropLease(): void {
     this.#leaseStart = null;
     this.#starts = [];

@@ -115,8 +115,8 @@ export function flush(core: Core, leader: Leader, tellsCommit: boolean): void {
 }
 
 /**
- * Starts a heartbeat round. The answers extend the lease, and confirm the reads that were
- * registered before the round.
+ * Starts a heartbeat round. The answers confirm the reads that were registered before the round,
+ * and extend the lease if one is wanted.
  */
 export function startRound(core: Core, leader: Leader): void {
   const { log } = core;
@@ -127,8 +127,15 @@ export function startRound(core: Core, leader: Leader): void {
   confirmRounds(core, leader);
 }
 
-/** Sends each member a heartbeat with the number of the latest round. */
+/**
+ * Sends each member a heartbeat with the number of the latest round. R12: unless the heartbeat
+ * announces a lease, the leader gives up the one that it has.
+ */
 export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): void {
+  const takesLease = !quiesce && core.clock < leader.leaseWantedUntil;
+  if (!takesLease) {
+    leader.reads.dropLease();
+  }
   for (const [member, progress] of leader.progress) {
     // After `matchIndex`, a member may have entries that differ from the leader's. It must not
     // commit them.
@@ -142,6 +149,7 @@ export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): vo
       ahead: core.log.commitIndex - commit,
       round: leader.reads.latest,
       quiesce,
+      ...(takesLease && { takesLease }),
     });
   }
 }

@@ -85,6 +85,8 @@ export interface Leader {
    * lease.
    */
   isLeaseForfeited: boolean;
+  /** Time on the leader's clock until which its rounds take a lease. Lease reads extend it. */
+  leaseWantedUntil: number;
   /** Latest heartbeat round at the time when a voter last reported a lost log, or -1. */
   lossRound: number;
   /** Whether something has changed, so that the next `ready()` may have to send messages. */

@@ -158,11 +158,12 @@ export function toMessage(
       return { type: "AppendEntriesResponse", from, to, term, result };
     }
     case "heartbeat": {
-      const { quiesce } = wire.heartbeat;
+      const { quiesce, takesLease } = wire.heartbeat;
       const commit = toIndex(wire.heartbeat.commit);
       const ahead = toNumber(wire.heartbeat.ahead);
       const round = toNumber(wire.heartbeat.round);
-      return { type: "Heartbeat", from, to, term, commit, ahead, round, quiesce };
+      const lease = takesLease === true && { takesLease };
+      return { type: "Heartbeat", from, to, term, commit, ahead, round, quiesce, ...lease };
     }
     case "heartbeatResponse": {
       const round = toNumber(wire.heartbeatResponse.round);

@@ -23,7 +23,7 @@ export function printMessage(message: Message): string {
     case "AppendEntriesResponse":
       return `${head} ${printResult(message.result)}`;
     case "Heartbeat":
-      return `${head} commit=${message.commit}${message.ahead > 0 ? `+${message.ahead}` : ""} round=${message.round}${message.quiesce ? " quiesce" : ""}`;
+      return `${head} commit=${message.commit}${message.ahead > 0 ? `+${message.ahead}` : ""} round=${message.round}${message.quiesce ? " quiesce" : ""}${message.takesLease ? " lease" : ""}`;
     case "CommitNotice":
       return `${head} commit=${message.commit}`;
     case "HeartbeatResponse":

@@ -653,6 +653,7 @@ test("two ticks at once count as two, and more as a pause of one tick", () => {
 describe("a lease", () => {
   function withLease(): Raft {
     const raft = leading();
+    raft.leaseRead(0);
     pass(raft, 1);
     feed(raft, answered(1));
     assert.equal(raft.leaseRead(0), null, "the first entry of the term is not committed");
@@ -677,9 +678,20 @@ describe("a lease", () => {
 
   test("does not begin with the answer to a round that has not started", () => {
     const raft = leading();
+    raft.leaseRead(0);
     feed(raft, acceptedBy(b, 1), answered(1));
     pass(raft, 1);
     assert.equal(raft.leaseRead(0), null);
+  });
+
+  test("does not begin with a round that has not announced it", () => {
+    const raft = leading();
+    pass(raft, 1);
+    feed(raft, acceptedBy(b, 1), answered(1));
+    assert.equal(raft.leaseRead(0), null);
+    pass(raft, 1);
+    feed(raft, answered(2));
+    assert.equal(raft.leaseRead(0), 1);
   });
 });
 

@@ -120,8 +120,7 @@ export interface WorkloadScenario {
   /** Fraction of operations that are reads. */
   readonly readRate: number;
   /**
-   * Fraction of reads that use leases. It is 0 if clocks are too inaccurate for leases, or if nodes
-   * may get wrong reports that a process has ended.
+   * Fraction of reads that use leases. It is 0 if clocks are too inaccurate for leases.
    */
   readonly leaseRate: number;
   /** Probability that clients pause for `silenceMax` before their next operation. */
@@ -142,7 +141,7 @@ export function drawScenario(seed: number): Scenario {
   const driftKind = random.pick(["none", "small", "small", "wild"] as const);
   const hasFalseEvidence = random.chance(0.25);
   const isSleepy = random.chance(0.25);
-  const mayLease = driftKind !== "wild" && !hasFalseEvidence;
+  const mayLease = driftKind !== "wild";
   return {
     seed,
     nodes: nodes.slice(0, universe),
