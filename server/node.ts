@@ -410,7 +410,7 @@ export class Node {
     }
     return new GrpcTransport({
       listenAddress: formatAddress(listenHost(peerHost), peerPort),
-      own: () => this.#cluster.member.hello(),
+      own: (peer) => this.#cluster.member.hello(peer),
       verifyPeer: (peer) => this.#cluster.member.objectionTo(peer),
       onProblem: (peer, problem) => this.#outages.notConnected(peer, problem),
       onRefused: (reason, problem) => {

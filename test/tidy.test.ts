@@ -22,6 +22,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/snapshot-stream.ts": "a snapshot that has stalled",
   "cluster/transport/socket-messages.ts":
     "a caller that is silent, or does not prove itself in time",
+  "storage/directory/positions.ts": "many frames are noted with one write",
   "storage/directory/file-witness.ts": "many turns are noted with one write",
   "cluster/daemon/line-output.ts": "tries again when a slow reader may have room",
   "cluster/daemon/service-manager.ts": "looks at the state that systemd shows",

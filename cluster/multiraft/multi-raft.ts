@@ -41,6 +41,7 @@ export class MultiRaft {
   readonly #desired = new Map<ShardId, DesiredReplicas>();
   readonly #heartbeats: Heartbeats;
   #epoch = 0;
+  #isHeld = false;
   #isStopping = false;
   #isStopped = false;
 
@@ -71,7 +72,7 @@ export class MultiRaft {
       desired: (replica) => this.#desired.get(replica.shard) ?? null,
       mark: (replica) => this.#turn.mark(replica),
       remove: (replica) => this.discard(replica.shard),
-      quarantine: (replica) => this.#quarantine(replica),
+      quarantine: ({ shard }) => this.quarantine(shard),
       writeAgeMs: (nowMs) => this.#turn.writeAgeMs(nowMs),
       get isStopping() {
         return self.#isStopping;
@@ -87,7 +88,7 @@ export class MultiRaft {
         this.#turn.schedule();
       },
       wake: (replica) => this.#wake(replica),
-      quarantine: (replica) => this.#quarantine(replica),
+      quarantine: ({ shard }) => this.quarantine(shard),
     });
     this.links = this.#makeLinks();
     this.#heartbeats = this.#makeHeartbeats();
@@ -250,7 +251,7 @@ export class MultiRaft {
     if (replica === undefined || this.#isStopped) {
       return this.#isStopped ? "stopped" : "no_replica";
     }
-    if (!replica.raft.isLeader || replica.isOutOfService) {
+    if (!replica.raft.isLeader || replica.isOutOfService || this.#isHeld) {
       return "not_leader";
     }
     if (!replica.propose(command, done, logged, weight)) {
@@ -266,7 +267,7 @@ export class MultiRaft {
    */
   read(shard: ShardId, done: ReadDone): Refusal | null {
     const replica = this.#replicas.get(shard);
-    if (replica === undefined || replica.isOutOfService || this.#isStopped) {
+    if (replica === undefined || replica.isOutOfService || this.#isHeld || this.#isStopped) {
       return this.#isStopped ? "stopped" : "no_replica";
     }
     if (!replica.read(done)) {
@@ -297,6 +298,9 @@ export class MultiRaft {
   }
 
   onFrame(from: NodeId, frame: Frame): void {
+    if (this.#isHeld) {
+      return;
+    }
     const nowMs = this.#options.clock();
     this.#turn.raiseFloor(frame.floor);
     this.#peers.heard(from, this.#housekeeping.now);
@@ -315,7 +319,7 @@ export class MultiRaft {
       this.#heartbeats.greet(from);
     }
     this.#distances.measured(from, roundTripMs);
-    this.#options.events.onPeerFrame(from, roundTripMs);
+    this.#options.events.onPeerFrame(from, roundTripMs, frame.turn);
     for (const digest of frame.digests) {
       this.#digests.heard(from, digest);
     }
@@ -327,10 +331,14 @@ export class MultiRaft {
       if (replica === undefined || this.#housekeeping.drops(replica, message, frame.epoch)) {
         continue;
       }
-      replica.raft.step(message);
       if (message.type === "AppendEntries") {
+        if (replica.raft.isContradictedBy(message)) {
+          this.#options.events.onContradicted?.(shard, from);
+          continue;
+        }
         replica.idleTicks = 0;
       }
+      replica.raft.step(message);
       if (replica.raft.isQuiesced) {
         this.#turn.mark(replica);
       } else {
@@ -386,9 +394,17 @@ export class MultiRaft {
     this.#options.events.onPeerDisconnected(peer, evidence);
   }
 
+  /** Held groups serve nobody and ignore all frames, and their time stands still. */
+  hold(isHeld: boolean): void {
+    this.#isHeld = isHeld;
+    for (const replica of this.#replicas.values()) {
+      replica.isHeld = isHeld;
+    }
+  }
+
   /** Advances time by the ticks since the last call. More than 2 mean a pause of the process. */
   tick(elapsedTicks: number): void {
-    if (this.#isStopped) {
+    if (this.#isStopped || this.#isHeld) {
       return;
     }
     const { failure } = this.#options.store;
@@ -501,9 +517,12 @@ export class MultiRaft {
    * Replaces a replica with an empty replica in quarantine, in a single batch. Its leader then
    * sends it a snapshot.
    */
-  #quarantine(replica: Replica): void {
-    const { configuration, term } = replica.raft;
-    this.replace({ shard: replica.shard, configuration, isQuarantined: true, term });
+  quarantine(shard: ShardId): void {
+    const raft = this.#replicas.get(shard)?.raft;
+    if (raft !== undefined) {
+      const { configuration, term } = raft;
+      this.replace({ shard, configuration, isQuarantined: true, term });
+    }
   }
 
   /** Creates an empty replica. The same batch deletes the present replica, if there is one. */
@@ -542,6 +561,7 @@ export class MultiRaft {
       onFailed: (error) => this.#turn.fail(error),
       onInstalled: () => this.#options.events.onSnapshot(recovered.shard, "install", null, null),
     });
+    replica.isHeld = this.#isHeld;
     this.#turn.raiseFloor(machine.revision);
     this.#replicas.set(recovered.shard, replica);
     this.#housekeeping.prefer(replica);

@@ -161,9 +161,11 @@ export interface MultiRaftEvents {
   onPeerSilent(peer: NodeId): void;
   /**
    * Called for each frame from `peer`. `roundTripMs` is null if the frame does not acknowledge an
-   * earlier frame of this node.
+   * earlier frame of this node. `turn` is that of the frame.
    */
-  onPeerFrame(peer: NodeId, roundTripMs: number | null): void;
+  onPeerFrame(peer: NodeId, roundTripMs: number | null, turn?: number): void;
+  /** Called when a leader lacks entries that the replica on this node has committed. */
+  onContradicted?: (shard: ShardId, leader: NodeId) => void;
   /** Called after a group was handled. Its indexes may have changed. */
   onProgress?: (shard: ShardId) => void;
   /** Called when a batch was written. */

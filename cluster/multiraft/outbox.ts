@@ -34,6 +34,7 @@ export interface FrameHeader {
   readonly nowMs: number;
   readonly isStopping: boolean;
   readonly isDiskLow: boolean;
+  readonly turn: number;
 }
 
 /**
@@ -43,6 +44,8 @@ export interface FrameHeader {
 export class Outbox {
   /** See `Frame.needsLongLog`. */
   needsLongLog = false;
+  /** The time from which `Frame.unconfirmedMs` counts. Infinity if this node leads no group. */
+  confirmedMs = Infinity;
   /** Returns `Frame.mayPause` for a peer. */
   letsPause: (peer: NodeId) => boolean = () => false;
   readonly #boxes = new Map<NodeId, PeerBox>();
@@ -137,6 +140,8 @@ export class Outbox {
         isStopping: header.isStopping,
         isDiskLow: header.isDiskLow,
         needsLongLog: this.needsLongLog,
+        turn: header.turn,
+        unconfirmedMs: Math.ceil(Math.max(0, header.nowMs - this.confirmedMs)),
         sentMs: header.nowMs,
         echoMs: echo === null ? 0 : echo.sentMs + header.nowMs - echo.arrivedMs,
         ...(this.letsPause(to) && { mayPause: true }),

@@ -110,6 +110,8 @@ export class Replica {
   isWanted = true;
   /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */
   isSuperseded = false;
+  /** See `MultiRaft.hold`. */
+  isHeld = false;
   /** Number of ticks since the last command, read or log entry. */
   idleTicks = 0;
   /** Number of recent commands and reads. See `HandOvers.check`. */
@@ -473,7 +475,8 @@ export class Replica {
    */
   get takesPart(): boolean {
     const mayBeReplaced = this.isSuperseded || (!this.isWanted && this.raft.leader === null);
-    return !this.raft.isQuarantined && !this.#isOutOfService && this.isMember && !mayBeReplaced;
+    const isOff = this.#isOutOfService || this.isHeld;
+    return !this.raft.isQuarantined && !isOff && this.isMember && !mayBeReplaced;
   }
 
   /** Whether this replica is a member of its group, as far as it knows. */

@@ -28,6 +28,8 @@ export interface LogStore {
    * the node must not acknowledge anything.
    */
   readonly failure: Error | null;
+  /** Number of the newest turn that is on disk. It grows with each batch, also across restarts. */
+  readonly durableTurn: number;
   /** Returns an empty batch. Only one batch is filled and written at a time. */
   batch(): TurnBatch;
   /** Returns an empty batch of the state. Only one is filled and written at a time. */

@@ -137,6 +137,25 @@ export interface Hello {
   readonly loyaltyMs: number;
   /** Role that the node was started with. The cluster map decides which role a member has. */
   readonly role?: "voter" | "reader";
+  /** See `DiskPosition.rewinds`. Omitted if it is 0. */
+  readonly rewinds?: number;
+  /** The latest position at which the sender has seen the receiver, if any. */
+  readonly seen?: DiskPosition;
+  /** True while the sender knows that its data directory is an old copy, and takes no part. */
+  readonly isOldCopy?: boolean;
+}
+
+/** One start of a process on a data directory. */
+export interface Start {
+  readonly instanceId: string;
+  /** Number of times that the directory has returned to its cluster as an old copy. */
+  readonly rewinds: number;
+  readonly incarnation: number;
+}
+
+/** A state of a data directory: the number of the turn that was durable during one start. */
+export interface DiskPosition extends Start {
+  readonly turn: number;
 }
 
 /** Message with which a node introduces itself before it is connected. */
@@ -187,6 +206,8 @@ export interface HelloResponse {
   readonly completeShards?: readonly ShardId[];
   /** Nodes without which the answering node's side has committed writes or has been recovered. */
   readonly leftBehind?: readonly NodeId[];
+  /** The encoded cluster map of the answering node. Only an old copy gets it. */
+  readonly map?: Uint8Array;
 }
 
 /** First map of a new cluster, which one node proposes to the others. */
@@ -255,6 +276,13 @@ export interface Frame {
   readonly mayPause?: boolean;
   /** Nodes that have just fallen silent for the sender. The receiver checks them itself. */
   readonly suspects?: readonly NodeId[];
+  /** Number of the sender's newest durable turn. Releases up to 0.4.0 omit it. */
+  readonly turn?: number;
+  /**
+   * Time since a majority has last followed the sender, in the one of its groups where that is
+   * longest ago. Omitted if it leads none. See staleness/freshness.ts.
+   */
+  readonly unconfirmedMs?: number;
   /**
    * Time at which the frame was sent, by the sender's monotonic clock. The receiver adds the time
    * until its next frame and returns the sum as `echoMs`, so that the sender can measure the round
@@ -410,6 +438,8 @@ export interface PeerStatus {
   readonly featureLevel: FeatureLevel | null;
   /** See `Hello.loyaltyMs`. Null while the peer is not connected. */
   readonly loyaltyMs: number | null;
+  /** The start of the peer that is connected. Undefined while there is none. */
+  readonly start?: Start | undefined;
   /** Reason why there is no connection, as a sentence for operators. Null while there is one. */
   readonly problem: string | null;
 }

@@ -420,12 +420,13 @@ export class TurnLoop {
 
   /** Sends the messages in the outbox. */
   flush(): void {
-    const { transport, clock, space, events } = this.#host.options;
+    const { transport, clock, space, events, store } = this.#host.options;
     const header = {
       floor: this.#floor,
       epoch: this.#host.epoch,
       isStopping: this.#host.isStopping,
       isDiskLow: space() !== "ok",
+      turn: store.durableTurn,
       nowMs: clock(),
     };
     for (const { to, request } of this.outbox.flush(transport, header)) {

@@ -73,6 +73,8 @@ interface WireFrame extends Pick<
   readonly leads: readonly { readonly shard: ShardId; readonly term: Uint64 }[];
   readonly mayPause: boolean;
   readonly suspects: readonly string[];
+  readonly turn: Uint64;
+  readonly unconfirmedMs: number;
 }
 
 interface WireRequest extends Omit<ForwardRequest, "id" | "kind" | "epoch"> {
@@ -149,6 +151,7 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
       messages.push({ shard: each.shard, message });
     }
   }
+  const turn = toNumber(wire.turn);
   const frame: Frame = {
     messages,
     requests: wire.requests.map(toRequest),
@@ -164,6 +167,8 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     echoMs: toMilliseconds(wire.echoMs),
     ...(wire.mayPause && { mayPause: true }),
     ...(wire.suspects.length > 0 && { suspects: wire.suspects.map(toNodeId) }),
+    ...(turn > 0 && { turn }),
+    ...(wire.unconfirmedMs > 0 && { unconfirmedMs: wire.unconfirmedMs }),
   };
   return { type: "frame", frame };
 }

@@ -51,7 +51,7 @@ export interface GrpcTransportOptions {
   /** Address to listen on, as `host:port`. Port 0 selects a free port. */
   readonly listenAddress: string;
   /** Returns the current identity of this node. While it has no cluster id, streams are refused. */
-  readonly own: () => Hello;
+  readonly own: (peer?: NodeId) => Hello;
   /**
    * Additional check of a peer that connects or sends a snapshot. Returns the reason to refuse it,
    * or null. Connected peers are checked again by each `setPeers`.
@@ -274,7 +274,7 @@ export class GrpcTransport implements Transport {
     const { id } = peer;
     return new PeerLink({
       peer,
-      own: this.#options.own,
+      own: () => this.#options.own(peer.id),
       verifyPeer: this.#options.verifyPeer ?? (() => null),
       credentials: this.#credentials,
       finder: this.#finder,
@@ -290,7 +290,9 @@ export class GrpcTransport implements Transport {
     const checked = this.#check(call);
     const socket = this.#listener?.socketOf(call.getPeer()) ?? null;
     const reason = checked.link?.accept(call, socket, checked.open, () =>
-      call.sendMetadata(openMetadata(this.#options.own(), checked.open.hello.nodeId)),
+      call.sendMetadata(
+        openMetadata(this.#options.own(checked.open.hello.nodeId), checked.open.hello.nodeId),
+      ),
     );
     const refused = checked.reason ?? reason ?? null;
     if (refused !== null) {

@@ -1,5 +1,5 @@
 import { Metadata } from "@grpc/grpc-js";
-import type { Hello } from "../multiraft/transport.ts";
+import type { Hello, Start } from "../multiraft/transport.ts";
 import type { NodeId } from "../types.ts";
 import { decodeOpen, encodeOpen, type Open } from "./peer-proto.ts";
 import { WireError } from "./wire.ts";
@@ -32,6 +32,19 @@ export function readOpen(metadata: Metadata): Open | null {
     }
     throw error;
   }
+}
+
+/** Returns the start of a process from its identity. */
+export function startOf({ instanceId, rewinds = 0, incarnation }: Hello): Start {
+  return { instanceId, rewinds, incarnation };
+}
+
+/** Returns why to refuse a process if a later start of its instance has connected, or null. */
+export function outdated(theirs: Hello, latest: Start | undefined): string | null {
+  const { rewinds, incarnation } = startOf(theirs);
+  return latest !== undefined && (rewinds - latest.rewinds || incarnation - latest.incarnation) < 0
+    ? `incarnation ${incarnation} of ${theirs.nodeId} is outdated: incarnation ${latest.incarnation} has already connected`
+    : null;
 }
 
 /**

@@ -1,13 +1,13 @@
 import type { Socket } from "node:net";
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { assert } from "../assert.ts";
-import type { Frame, Hello, Peer, PeerStatus } from "../multiraft/transport.ts";
+import type { Frame, Hello, Peer, PeerStatus, Start } from "../multiraft/transport.ts";
 import type { UnreachableEvidence } from "../raft/ready.ts";
 import type { NodeId } from "../types.ts";
 import type { PeerCredentials } from "./credentials.ts";
 import { dial, obstacle } from "./dial.ts";
 import { encodeFrame, type Close } from "./frame-codec.ts";
-import { refusal } from "./handshake.ts";
+import { outdated, refusal, startOf } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
 import type { PeerFinder } from "./peer-finder.ts";
 import type { Open } from "./peer-proto.ts";
@@ -79,8 +79,8 @@ export class PeerLink {
    */
   #attempts = 0;
   #outage: Outage | null = null;
-  /** Latest incarnation of each instance that has connected, by instance id. */
-  readonly #incarnations = new Map<string, number>();
+  /** Latest start of each instance that has connected, by instance id. */
+  readonly #starts = new Map<string, Start>();
   #problem: string | null = null;
   /**
    * Last problem at each address. Attempts alternate between the addresses, which may have
@@ -269,6 +269,7 @@ export class PeerLink {
       breaks: this.#breaks,
       featureLevel: this.#stream?.theirs.featureLevel ?? null,
       loyaltyMs: this.#stream?.theirs.loyaltyMs ?? null,
+      start: this.#stream === null ? undefined : startOf(this.#stream.theirs),
       problem: this.#problem,
     };
   }
@@ -290,11 +291,9 @@ export class PeerLink {
     if (theirs.nodeId !== this.#id) {
       return `${theirs.nodeId} answers at the address of ${this.#id}`;
     }
-    const latest = this.#incarnations.get(theirs.instanceId) ?? 0;
-    if (theirs.incarnation < latest) {
-      return `incarnation ${theirs.incarnation} of ${this.#id} is outdated: incarnation ${latest} has already connected`;
-    }
-    return this.#options.verifyPeer(theirs);
+    return (
+      this.#options.verifyPeer(theirs) ?? outdated(theirs, this.#starts.get(theirs.instanceId))
+    );
   }
 
   #connect(call: StreamCall, socket: Socket | null, theirs: Hello, release: () => void): void {
@@ -307,8 +306,8 @@ export class PeerLink {
     this.#problem = null;
     this.#problems.clear();
     this.#connections++;
-    this.#breaks += Number(this.#incarnations.get(theirs.instanceId) === theirs.incarnation);
-    this.#incarnations.set(theirs.instanceId, theirs.incarnation);
+    this.#breaks += Number(this.#starts.get(theirs.instanceId)?.incarnation === theirs.incarnation);
+    this.#starts.set(theirs.instanceId, startOf(theirs));
     const stream: PeerStream = new PeerStream({
       call,
       socket,

@@ -6,6 +6,7 @@ import type {
   HelloRequest,
   HelloResponse,
   FoundingProposal,
+  DiskPosition,
   SnapshotHeader,
 } from "../multiraft/transport.ts";
 import { type NodeId, ShardId } from "../types.ts";
@@ -36,7 +37,11 @@ export interface SnapshotResult {
 
 type TextsByNode = Readonly<Record<string, string>>;
 
-interface WireIdentity extends Decoded<Omit<Hello, "founders" | "featureLevel" | "role">> {
+interface WireIdentity extends Decoded<
+  Omit<Hello, "founders" | "featureLevel" | "role" | "rewinds" | "seen">
+> {
+  readonly rewinds: Uint64;
+  readonly seen: Decoded<DiskPosition> | null;
   readonly machine: string;
   readonly role: string;
   readonly founders: TextsByNode;
@@ -67,6 +72,7 @@ interface WireHelloResponse {
   readonly members: TextsByNode;
   readonly recordedAs: string | null;
   readonly leftBehind: readonly string[];
+  readonly map: Uint8Array;
 }
 
 interface WireChunk {
@@ -149,6 +155,7 @@ function toHello(identity: WireIdentity | null): Hello {
   if (wire.instanceId === "") {
     throw new WireError("an identity has no instance id");
   }
+  const rewinds = toNumber(wire.rewinds);
   return {
     nodeId: toNodeId(wire.nodeId),
     instanceId: toText(wire.instanceId),
@@ -164,6 +171,18 @@ function toHello(identity: WireIdentity | null): Hello {
     recordedEpoch: toNumber(wire.recordedEpoch),
     loyaltyMs: toNumber(wire.loyaltyMs),
     ...(wire.role === "voter" || wire.role === "reader" ? { role: wire.role } : {}),
+    ...(rewinds > 0 && { rewinds }),
+    ...(wire.seen !== null && { seen: toPosition(wire.seen) }),
+    ...(wire.isOldCopy === true && { isOldCopy: true }),
+  };
+}
+
+function toPosition(wire: Decoded<DiskPosition>): DiskPosition {
+  return {
+    instanceId: toText(wire.instanceId),
+    rewinds: toNumber(wire.rewinds),
+    incarnation: toNumber(wire.incarnation),
+    turn: toNumber(wire.turn),
   };
 }
 
@@ -216,6 +235,7 @@ function toHelloResponse(wire: WireHelloResponse): HelloResponse {
     ...(wire.leftBehind.length > 0
       ? { leftBehind: wire.leftBehind.map((id) => toNodeId(id)) }
       : {}),
+    ...(wire.map.length > 0 && { map: toBytes(wire.map) }),
     ...(wire.completeShards
       ? { completeShards: wire.completeShards.shards.map((id) => ShardId(id)) }
       : {}),

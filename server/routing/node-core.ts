@@ -1,7 +1,7 @@
 import type { EventEmitter } from "node:events";
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest, Start } from "../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
@@ -92,8 +92,11 @@ export interface NodeSignals {
   jobs: [];
   restore: [mark: RestoreMark, before: RestoreMark | null];
   request: [from: NodeId, request: ForwardRequest];
-  /** Something has arrived from a peer. */
-  heard: [peer: NodeId];
+  connected: [peer: NodeId, start: Start];
+  /** Something has arrived from a peer. See `Frame.turn`. */
+  heard: [peer: NodeId, turn: number | undefined];
+  /** See `MultiRaftEvents.onContradicted`. */
+  contradicted: [shard: ShardId, leader: NodeId];
   /** A replica on this node differs from its majority, and has stopped serving. */
   wrongReplica: [];
   tick: [elapsedTicks: number];

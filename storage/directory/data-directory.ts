@@ -24,15 +24,17 @@ import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts
 import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
 import { DiskSpace, measureSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
+import { PositionFiles } from "./positions.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
 import { allKeys, StoreDamage } from "./store-damage.ts";
 
 /**
  * Each start increases the incarnation by a random number from 1 to this maximum. So if two
  * processes start with copies of one directory, one of them almost certainly has a larger
- * incarnation, and peers accept only this process.
+ * incarnation, and peers accept only this process. Nor does an old copy repeat an incarnation, and
+ * with it the ids of requests.
  */
-const incarnationStepMax = 1000;
+const incarnationStepMax = 1_000_000;
 
 /** Options for opening a data directory. */
 export interface DataDirectoryOptions {
@@ -66,6 +68,7 @@ export interface DataDirectoryOptions {
  * - `log/`: LevelDB with the Raft logs.
  * - `payloads/`: large entries and values, to which both databases point.
  * - `witness`: the number of a turn that was durable.
+ * - `starts`, `seen`: the past of this directory, and how far each peer has come.
  * - `reserve`: space that is freed when the disk is full.
  * - `damaged/`: exists only while replicas are restored after damage.
  */
@@ -77,6 +80,7 @@ export class DataDirectory {
   readonly levels: Record<"state" | "log", LevelDatabase>;
   readonly payloads: PayloadStore;
   readonly witness: FileWitness;
+  readonly positions: PositionFiles;
   readonly damage: StoreDamage;
   readonly space: DiskSpace;
   readonly #path: string;
@@ -90,6 +94,7 @@ export class DataDirectory {
     levels: Record<"state" | "log", LevelDatabase>,
     payloads: PayloadStore,
     witness: FileWitness,
+    positions: PositionFiles,
     damage: StoreDamage,
     space: DiskSpace,
   ) {
@@ -101,6 +106,7 @@ export class DataDirectory {
     this.database = payloads.state;
     this.log = payloads.log;
     this.witness = witness;
+    this.positions = positions;
     this.damage = damage;
   }
 
@@ -159,7 +165,8 @@ export class DataDirectory {
       const levels = { state, log };
       const payloads = await openPayloads(options, levels, space, damage);
       const witness = await openWitness(path);
-      return new DataDirectory(path, identity, levels, payloads, witness, damage, space);
+      const positions = await PositionFiles.open(path);
+      return new DataDirectory(path, identity, levels, payloads, witness, positions, damage, space);
     } catch (error) {
       await log?.close();
       await state.close();
@@ -201,6 +208,7 @@ export class DataDirectory {
     await this.log.close();
     await this.database.close();
     await this.witness.close();
+    await this.positions.close();
   }
 }
 

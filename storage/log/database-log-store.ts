@@ -38,6 +38,7 @@ const journalBytesDefault = 64 * 1024 * 1024;
  */
 export class DatabaseLogStore implements LogStore {
   readonly longLog: DatabaseLongLog;
+  durableTurn = 0;
   readonly #databases: Databases;
   readonly #witness: Witness | null;
   readonly #janitor: Janitor;
@@ -111,6 +112,7 @@ export class DatabaseLogStore implements LogStore {
     for (const [shard, ranges] of recovery.retained) {
       this.#retained.set(shard, ranges);
     }
+    this.durableTurn = recovery.writer.turn;
     this.#witness?.note(recovery.writer.turn);
     recovery.garbage.forEach((range) => this.#janitor.schedule(range));
     return recovery.shards;
@@ -168,6 +170,7 @@ export class DatabaseLogStore implements LogStore {
   ): Promise<void> {
     const writer = this.#recovered();
     await writer.writeTurn(changes, intent);
+    this.durableTurn = writer.turn;
     this.#witness?.note(writer.turn);
     garbage.forEach((range) => this.#janitor.schedule(range));
   }

@@ -1,5 +1,6 @@
 import { assert } from "../../cluster/assert.ts";
 import type { Frame } from "../../cluster/multiraft/transport.ts";
+import type { UnreachableEvidence } from "../../cluster/raft/ready.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { MemoryTransport } from "./memory-transport.ts";
 
@@ -43,15 +44,15 @@ export class MemoryNetwork {
   }
 
   /**
-   * Breaks the connection between two running nodes. Each node reports the other node as `lost`.
+   * Breaks the connection between two running nodes. Each reports the other with `evidence`.
    * They connect again unless `cut` separates them.
    */
-  reset(one: NodeId, other: NodeId): void {
+  reset(one: NodeId, other: NodeId, evidence: UnreachableEvidence = "lost"): void {
     this.#options.onReset?.();
     for (const transport of this.#listeners.values()) {
       const id = transport.identity().nodeId;
       if (id === one || id === other) {
-        transport.drop(id === one ? other : one, "lost");
+        transport.drop(id === one ? other : one, evidence);
       }
     }
     this.reconsider();

@@ -6,13 +6,14 @@ import type {
   Peer,
   PeerStatus,
   SnapshotHeader,
+  Start,
   Transport,
   TransportHandlers,
 } from "../../cluster/multiraft/transport.ts";
 import type { UnreachableEvidence } from "../../cluster/raft/ready.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/transport/frame-codec.ts";
-import { refusal } from "../../cluster/transport/handshake.ts";
+import { outdated, refusal, startOf } from "../../cluster/transport/handshake.ts";
 import { systemTimers, type Timers } from "../../server/base/runtime/timers.ts";
 import type { MemoryNetwork } from "./memory-network.ts";
 
@@ -23,7 +24,7 @@ export interface MemoryTransportOptions {
   readonly place?: NodeId;
   /** Timers of the process to which this transport belongs. Default: `systemTimers`. */
   readonly timers?: Timers;
-  readonly own: () => Hello;
+  readonly own: (peer?: NodeId) => Hello;
   readonly verifyPeer?: (theirs: Hello) => string | null;
   readonly onProblem?: (peer: NodeId | null, problem: string) => void;
   readonly queueBytesMax?: number;
@@ -60,7 +61,7 @@ export class MemoryTransport implements Transport {
   readonly #network: MemoryNetwork;
   readonly #connections = new Map<NodeId, Connection>();
   readonly #counters = new Map<NodeId, Counters>();
-  readonly #incarnations = new Map<string, number>();
+  readonly #starts = new Map<string, Start>();
   /**
    * For each snapshot transfer of this node, a function that ends the transfer for the other node.
    * Called when this node is killed.
@@ -236,8 +237,8 @@ export class MemoryTransport implements Transport {
   }
 
   /** Returns the identity of this node. Used by the network. */
-  identity(): Hello {
-    return this.#options.own();
+  identity(peer?: NodeId): Hello {
+    return this.#options.own(peer);
   }
 
   /** Returns 0, because the network accepts every frame at once. */
@@ -257,6 +258,7 @@ export class MemoryTransport implements Transport {
         breaks: 0,
         featureLevel: connection?.theirs.featureLevel ?? null,
         loyaltyMs: connection?.theirs.loyaltyMs ?? null,
+        start: connection && startOf(connection.theirs),
         ...counters,
       };
       return [id, status];
@@ -279,7 +281,7 @@ export class MemoryTransport implements Transport {
     if (peer === undefined || this.#connections.has(to) || !this.#isRunning()) {
       return;
     }
-    const own = this.identity();
+    const own = this.identity(to);
     const remote = this.#find(peer);
     if (
       remote === null ||
@@ -289,7 +291,7 @@ export class MemoryTransport implements Transport {
       this.#noteProblem(to, "connection refused");
       return;
     }
-    const theirs = remote.identity();
+    const theirs = remote.identity(own.nodeId);
     const reason = remote.#refusal(own, to) ?? this.#refusal(theirs, own.nodeId);
     if (reason !== null) {
       this.#noteProblem(to, reason);
@@ -328,7 +330,7 @@ export class MemoryTransport implements Transport {
       );
     }
     this.#connections.set(id, { remote, link, theirs, queuedBytes: 0 });
-    this.#incarnations.set(theirs.instanceId, theirs.incarnation);
+    this.#starts.set(theirs.instanceId, startOf(theirs));
     const counters = this.#count(id);
     counters.connections++;
     counters.problem = null;
@@ -381,11 +383,9 @@ export class MemoryTransport implements Transport {
     if (!this.#peers.has(theirs.nodeId)) {
       return `${theirs.nodeId} is not among the peers of this node`;
     }
-    const latest = this.#incarnations.get(theirs.instanceId) ?? 0;
-    if (theirs.incarnation < latest) {
-      return `incarnation ${theirs.incarnation} of ${theirs.nodeId} is outdated: incarnation ${latest} has already connected`;
-    }
-    return this.#options.verifyPeer?.(theirs) ?? null;
+    return (
+      this.#options.verifyPeer?.(theirs) ?? outdated(theirs, this.#starts.get(theirs.instanceId))
+    );
   }
 
   #count(peer: NodeId): Counters {

@@ -38,6 +38,8 @@ export type ClusterEventKind =
   | "node_connected"
   /** The cluster map records a new node, or a new data directory of a node. */
   | "node_joined"
+  /** The data directory of this node is an old copy, so the node does not vote for now. */
+  | "old_copy_found"
   /** Shards cannot elect a leader, because too many of their voters run without their data. */
   | "majority_lost"
   /** Nodes have kept a majority despite their ban, so two sides run with different data. */

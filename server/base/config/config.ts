@@ -88,6 +88,11 @@ const table = {
     allowed: "the instance id of a data directory",
     check: (written) => /^[\w-]{1,64}$/.test(written),
   }),
+  acceptOldCopy: toggle({
+    section: node,
+    help: "Go on although nodes run on older copies of their data directories, and give up the writes that these lack. Use it for one start, after you have put all nodes back on purpose",
+    default: false,
+  }),
   httpHost: text({
     section: node,
     help: "Address or host name to listen on for clients; 0.0.0.0 for all of IPv4, :: for all of IPv6 and IPv4",

@@ -1,10 +1,12 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
+import { StoreFailure } from "../../../storage/disk/failure.ts";
 import type { Split } from "../../control/recovery/split.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
+import type { OldCopy } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { copyText, furtherIds, isCopyOf, whatForbids } from "./standing.ts";
 
@@ -18,6 +20,7 @@ export interface LookoutOptions {
   readonly joins: readonly string[];
   readonly addresses: AddressBook;
   readonly split: Split;
+  readonly oldCopy: OldCopy;
   readonly isConnected: (id: NodeId) => boolean;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
   readonly log: Log;
@@ -25,7 +28,7 @@ export interface LookoutOptions {
   readonly timers: Timers;
   readonly isStopped: () => boolean;
   /** Called when the node must stop. */
-  readonly onRefusal: (refusal: MembershipRefusal) => void;
+  readonly onRefusal: (refusal: Error) => void;
 }
 
 /** Maximum time for which a starting node waits for the answers of its peers. */
@@ -104,7 +107,7 @@ export class Lookout {
     this.#isBusy = true;
     this.#look()
       .catch((error: unknown) => {
-        if (error instanceof MembershipRefusal) {
+        if (error instanceof MembershipRefusal || error instanceof StoreFailure) {
           onRefusal(error);
         }
       })
@@ -116,10 +119,13 @@ export class Lookout {
 
   async #look(): Promise<void> {
     const { hello, map, others, joins, addresses, split, isConnected, ask, clock } = this.#options;
+    const { oldCopy } = this.#options;
     const own = hello();
     const places = [
       ...others,
-      ...(map()?.nodes ?? []).map(({ id, peerAddress }) => [id, peerAddress] as const),
+      ...((oldCopy.map ?? map())?.nodes ?? []).map(
+        ({ id, peerAddress }) => [id, peerAddress] as const,
+      ),
     ].filter(([id]) => id !== own.nodeId);
     const missing = places.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
@@ -130,6 +136,9 @@ export class Lookout {
     const responses = await Promise.all(
       [...targets].map(async (address) => {
         const response = await ask(address, request).catch(() => null);
+        if (response?.hello.clusterId === own.clusterId) {
+          oldCopy.check(response.hello);
+        }
         if (response !== null && isCopyOf(own, response) && !isConnected(response.hello.nodeId)) {
           isCopied = true;
           this.#copySinceMs ??= clock();
@@ -163,5 +172,6 @@ export class Lookout {
     if (reason !== null) {
       throw new MembershipRefusal(reason);
     }
+    await oldCopy.consider(members, own);
   }
 }

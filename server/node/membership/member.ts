@@ -1,6 +1,7 @@
 import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { encodeMap } from "../../../cluster/sharding/map-json.ts";
 import { type NodeId } from "../../../cluster/types.ts";
 import { CensusTaker, completeShardsOf } from "../../control/recovery/census/census.ts";
 import { Diagnosis } from "../../control/recovery/census/diagnosis.ts";
@@ -15,6 +16,7 @@ import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
 import { levelObjection, roleObjection } from "./level-check.ts";
 import { Lookout } from "./lookout.ts";
+import { OldCopy } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { whatMapForbids } from "./standing.ts";
 
@@ -30,6 +32,7 @@ const censusTimeoutMs = 3000;
 export class Member {
   readonly diagnosis: Diagnosis;
   readonly split: Split;
+  readonly oldCopy: OldCopy;
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore;
   readonly #firstStart: FirstStart;
@@ -67,10 +70,11 @@ export class Member {
       isStopped,
       ...surroundings,
     });
-    const onRefusal = (refusal: MembershipRefusal): void => events.onFatal(refusal);
+    this.oldCopy = new OldCopy(core, node, () => addresses.reconnect());
     this.split = this.#makeSplit();
     this.#lookout = new Lookout({
       split: this.split,
+      oldCopy: this.oldCopy,
       hello,
       map,
       others,
@@ -78,7 +82,7 @@ export class Member {
       addresses,
       isConnected,
       isStopped,
-      onRefusal,
+      onRefusal: (refusal) => events.onFatal(refusal),
       ...surroundings,
     });
     const copies = { taker: this.#makeTaker(), map, jobs: () => meta.jobs, log, clock };
@@ -140,6 +144,7 @@ export class Member {
    * Must be called after the groups have started.
    */
   async enter(): Promise<boolean> {
+    await this.oldCopy.start();
     this.#hasReplicas = true;
     if (this.#node.home.identity.clusterId !== null) {
       await this.#lookout.lookAtStart();
@@ -153,8 +158,8 @@ export class Member {
     return this.#firstStart.absentFounders;
   }
 
-  /** Returns the identity that this node sends to others. */
-  hello(): Hello {
+  /** Returns the identity that this node sends to others, or to one peer. */
+  hello(to?: NodeId): Hello {
     const { home, config, addresses } = this.#node;
     const { nodeId, instanceId, clusterId, founders, incarnation } = home.identity;
     const { peer, http } = addresses();
@@ -172,6 +177,7 @@ export class Member {
       recordedEpoch: this.#recordedEpoch(),
       loyaltyMs: loyaltyMs(config),
       ...(config.role === null ? {} : { role: config.role }),
+      ...this.oldCopy.helloFor(to),
     };
   }
 
@@ -198,20 +204,24 @@ export class Member {
     };
     const nodes = map?.nodes ?? [];
     return {
-      hello: this.hello(),
+      hello: this.hello(nodeId),
       accepted: founding.accepted,
       objection: objection ?? this.#joinRequests.objectionTo(instanceId),
       record,
       members: new Map(nodes.map(({ id, peerAddress }) => [id, peerAddress])),
       recordedAs: nodes.find((node) => node.instanceId === instanceId)?.id ?? null,
-      completeShards: completeShardsOf(multiRaft, this.#node.config.nodeId),
+      completeShards: this.oldCopy.isWaiting
+        ? []
+        : completeShardsOf(multiRaft, this.#node.config.nodeId),
       leftBehind: this.split.leftBehind(),
+      ...(map !== null && request.hello.isOldCopy === true && { map: encodeMap(map) }),
     };
   }
 
   /** Returns why a peer must be refused, or null. */
   objectionTo(peer: Hello): string | null {
-    return objectionTo(peer, this.#core.meta.map ?? this.#firstMap());
+    const map = this.#core.meta.map ?? this.#firstMap();
+    return objectionTo(peer, map) ?? this.oldCopy.objectionTo(peer);
   }
 
   /** Stops the node if a new cluster map does not allow it to run. */

@@ -41,9 +41,14 @@ export class AddressBook {
     const isNews = [...members].some(([id, address]) => this.#learned.get(id) !== address);
     if (isNews) {
       this.#learned = members;
-      if (this.#isOpen) {
-        this.connect();
-      }
+      this.reconnect();
+    }
+  }
+
+  /** Checks all peers again and dials the missing ones, if this node has begun to connect. */
+  reconnect(): void {
+    if (this.#isOpen) {
+      this.connect();
     }
   }
 

@@ -42,7 +42,11 @@ export function raftEventsOf(options: ClusterNodeOptions, parts: RaftListeners):
     onRequest: (from, request) => signals.emit("request", from, request),
     onResponse: (_from, response) => forwarder().onResponse(response),
     onPeerConnected: (peer) => {
-      leaseLimit.connected(peer, transport.status().get(peer)?.loyaltyMs ?? 0);
+      const { loyaltyMs, start } = transport.status().get(peer) ?? {};
+      leaseLimit.connected(peer, loyaltyMs ?? 0);
+      if (start !== undefined) {
+        signals.emit("connected", peer, start);
+      }
       events.onPeerConnected?.(peer);
       log.debug({ peer }, "peer connected");
     },
@@ -52,8 +56,9 @@ export function raftEventsOf(options: ClusterNodeOptions, parts: RaftListeners):
       log.debug({ peer, evidence }, "peer disconnected");
     },
     onPeerSilent: (peer) => forwarder().onPeerLost(peer),
-    onPeerFrame: (peer, roundTripMs) => {
-      signals.emit("heard", peer);
+    onContradicted: (shard, leader) => signals.emit("contradicted", shard, leader),
+    onPeerFrame: (peer, roundTripMs, turn) => {
+      signals.emit("heard", peer, turn);
       events.onPeerFrame(peer, roundTripMs);
     },
     onProgress: (shard) => tracing?.progressed(shard),

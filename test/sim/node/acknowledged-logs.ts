@@ -51,7 +51,7 @@ export class AcknowledgedLogs {
 
   /** Compares the logs of all replicas with their acknowledgements. */
   look(machines: readonly Machine[], isObserved: (replica: Replica) => boolean): void {
-    for (const { id, place, process } of machines) {
+    for (const { id, place, process, disk } of machines) {
       for (const { shard, raft } of [...(process?.node.multiRaft.replicas() ?? [])].filter(
         isObserved,
       )) {
@@ -59,7 +59,7 @@ export class AcknowledgedLogs {
         // A recovery is about to start this shard without any data.
         const startsEmpty = raft.lastIndex === 0 && raft.configuration.learners.includes(id);
         check(
-          raft.isQuarantined || startsEmpty || raft.lastIndex >= index,
+          raft.isQuarantined || startsEmpty || disk.isOldCopy || raft.lastIndex >= index,
           "keeps-acknowledged",
           () =>
             `${place} has shard ${shard} up to ${raft.lastIndex}, and had acknowledged ${index}`,

@@ -3,6 +3,8 @@ import {
   type Membership,
   noMembership,
 } from "../../../storage/directory/identity-file.ts";
+import type { DiskPosition } from "../../../cluster/multiraft/transport.ts";
+import type { Positions, Starts } from "../../../storage/directory/positions.ts";
 import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/applied-record.ts";
@@ -69,11 +71,17 @@ export class Disk {
   #witness = 0;
   #witnessCached = 0;
   #wipes = 0;
+  /** The content of the files `starts` and `seen`. */
+  starts: Starts | null = null;
+  seen = new Map<NodeId, DiskPosition>();
   /**
    * Number that each start of a process adds to the incarnation in the identity file. Copies of a
    * disk add different numbers, because real nodes add a random number.
    */
-  #incarnationStep = 1;
+  incarnationStep = 1;
+  #rollBacks = 0;
+  /** The rewinds of the directory at its last `rollBack`. */
+  #rewindsBefore = -1;
   #damagedKeys: readonly KeyRange[] = [];
   /** Whether `rot` was called since the disk was empty. */
   hasRotted = false;
@@ -98,7 +106,7 @@ export class Disk {
       incarnation: 0,
       ...noMembership,
     };
-    this.#identity = { ...identity, incarnation: identity.incarnation + this.#incarnationStep };
+    this.#identity = { ...identity, incarnation: identity.incarnation + this.incarnationStep };
     this.#older = this.#image.freeze();
     this.#stateSlowness = this.#options.random.pick([0.2, 1, 1, 5]);
     return new SimulatedHome(this, loop, this.#identity);
@@ -184,11 +192,29 @@ export class Disk {
     }
     copy.#payloads = this.#payloads.copy();
     copy.#identity = this.#identity;
+    [copy.starts, copy.seen] = [this.starts, new Map(this.seen)];
     copy.hasRotted = this.hasRotted;
-    copy.#incarnationStep = this.#incarnationStep + 1;
+    copy.incarnationStep = this.incarnationStep + 1;
+    copy.#damagedKeys = this.#damagedKeys;
     copy.#witness = this.#witness;
     copy.#witnessCached = this.#witness;
     return copy;
+  }
+
+  /** Returns to the data of an earlier `copy`. No process may be using the disk. */
+  rollBack(copy: Disk): void {
+    [this.#image, this.#payloads, this.#identity] = [copy.#image, copy.#payloads, copy.#identity];
+    [this.#witness, this.#witnessCached] = [copy.#witness, copy.#witness];
+    [this.starts, this.seen, this.#damagedKeys] = [copy.starts, copy.seen, copy.#damagedKeys];
+    this.#older = this.#image.freeze();
+    this.#rollBacks += 1;
+    this.incarnationStep = 1009 ** this.#rollBacks;
+    this.#rewindsBefore = copy.starts?.rewinds ?? 0;
+  }
+
+  /** Whether the disk was rolled back, and its node has not made up for that yet. */
+  get isOldCopy(): boolean {
+    return (this.starts?.rewinds ?? 0) <= this.#rewindsBefore;
   }
 
   /** Returns an empty disk for a second process with the same node id. */
@@ -204,6 +230,8 @@ export class Disk {
     this.#older = this.#image.freeze();
     this.#payloads = new PayloadDisk();
     this.#identity = null;
+    [this.starts, this.seen] = [null, new Map()];
+    this.#rewindsBefore = -1;
     this.#witness = 0;
     this.#witnessCached = 0;
     this.#damagedKeys = [];
@@ -421,6 +449,7 @@ export class SimulatedHome implements NodeHome {
   readonly log: Database;
   readonly payloads: PayloadStore;
   readonly witness: Witness;
+  readonly positions: Positions;
   readonly damage: HomeDamage;
   readonly #disk: Disk;
   readonly #loop: ProcessLoop;
@@ -436,6 +465,13 @@ export class SimulatedHome implements NodeHome {
     this.witness = {
       sequence: disk.witness,
       note: (sequence) => disk.noteWitness(sequence),
+    };
+    const { starts, seen } = disk;
+    this.positions = {
+      starts,
+      seen,
+      saveStarts: (newer) => this.#write(() => (disk.starts = newer)),
+      note: (peer, position) => void (position ? seen.set(peer, position) : seen.delete(peer)),
     };
     this.damage = {
       ...noDamage,

@@ -138,9 +138,8 @@ export class IdentityFaults {
       note("no directory to return");
       return;
     }
-    // The cluster accepts this directory until another directory has replaced it. So the directory
-    // must contain everything that its earlier processes have acknowledged, because Flotilla cannot
-    // detect an old copy.
+    // The cluster accepts this directory until another directory has replaced it. It contains
+    // everything that its earlier processes have acknowledged; `oldCopy` is the fault for the rest.
     const { machine, disk, featureLevel } = this.#lost;
     this.#startDouble(machine, disk, featureLevel);
   }

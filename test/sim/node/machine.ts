@@ -180,7 +180,7 @@ export class Machine {
       address: this.#options.address,
       place: this.place,
       timers: loop,
-      own: () => node.member.hello(),
+      own: (peer) => node.member.hello(peer),
       verifyPeer: (peer) => {
         const objection = node.member.objectionTo(peer);
         if (objection === null) {

@@ -1,5 +1,6 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
+import { hasPassed } from "../../../server/node/membership/old-copy.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { Asking } from "./asking.ts";
@@ -125,6 +126,10 @@ export class Nemesis {
     note(`fault ${kind} ${machine.id}`);
     if (kind === "drain" || kind === "oldDirectory" || kind === "changeAddresses") {
       identityFaults.inject(kind, machine);
+    } else if (kind === "rejectLeader") {
+      this.#reject(machine);
+    } else if (kind === "oldCopy") {
+      this.#rollBackLater(machine);
     } else if (isJobFault(kind)) {
       this.#options.jobFaults.inject(kind, machine);
     } else {
@@ -132,7 +137,11 @@ export class Nemesis {
     }
   }
 
-  #inject(kind: NodeFault, machine: Machine, other: Machine): void {
+  #inject(
+    kind: Exclude<NodeFault, "rejectLeader" | "oldCopy">,
+    machine: Machine,
+    other: Machine,
+  ): void {
     const { random, machines, network, time } = this.#options;
     switch (kind) {
       case "kill":
@@ -317,6 +326,43 @@ export class Nemesis {
     }
   }
 
+  /** Puts a machine behind a firewall that rejects packets, so that it seems to be dead. */
+  #reject(machine: Machine): void {
+    const { machines, network, time, random } = this.#options;
+    const forMs = random.next() * random.pick([300, 2000]);
+    for (const { id } of machines.filter((other) => other !== machine)) {
+      network.reject(machine.id, id);
+      time.after(forMs, () => network.mend(machine.id, id));
+    }
+  }
+
+  /**
+   * Copies a disk, and puts the copy back later. A majority of nodes that cannot tell the copy
+   * apart may lose writes, so each other node must have seen a later state.
+   */
+  #rollBackLater(machine: Machine): void {
+    const { machines, time, random, count } = this.#options;
+    const { disk, id, process } = machine;
+    if (process === null || disk.isOldCopy) {
+      return;
+    }
+    const [copy, { durableTurn }] = [disk.copy(), process.node.replicas.store];
+    time.after(200 + random.next() * 1500, () => {
+      const isKnown = machines.every((other) => {
+        const seen = other.disk.seen.get(id);
+        const isLater = seen && copy.starts && !hasPassed(copy.starts, durableTurn + 1, seen);
+        return other === machine || isLater === true;
+      });
+      const isSame = disk.identity?.instanceId === copy.identity?.instanceId;
+      if (!this.#isOver && isKnown && isSame && this.#mayLoseData(machine, "oldCopy")) {
+        count("faults", "oldCopy put back");
+        machine.end("killed");
+        disk.rollBack(copy);
+        this.restartLater(machine);
+      }
+    });
+  }
+
   /**
    * Cuts one direction between two machines for a random time. Sometimes the connection is also
    * closed, as by a keepalive timeout.
@@ -335,21 +381,30 @@ export class Nemesis {
   }
 
   /**
-   * Destroys the data of one machine. The cluster promises to survive the loss of a minority. So no
-   * other machine may lose data until all replicas of this machine have recovered and vote again.
-   * Does nothing if a shard has fewer than three voters.
+   * Returns whether a machine may lose data now, and notes that it does. The cluster promises to
+   * survive the loss of a minority. So no other machine may lose data until all replicas of this
+   * machine have recovered and vote again. None may if a shard has fewer than three voters.
    */
-  #damage(machine: Machine, kind: "rot" | "wipe" | "impostor"): void {
+  #mayLoseData(machine: Machine, kind: NodeFault): boolean {
     const { scenario, machines, note, identityFaults, mayDamage } = this.#options;
     const mayLose = scenario.replicationFactor >= 3 && machines.length >= 3 && mayDamage();
     const isSound =
       !identityFaults.isContested && (!this.#damaged || this.#hasRecovered(this.#damaged));
     if (!mayLose || !isSound || !machines.every((each) => each.isUp) || !this.#areAllVoting()) {
       note(`no ${kind}: somebody may not afford it`);
-      return;
+      return false;
     }
     this.#damaged = machine;
     machine.isDamaged = true;
+    return true;
+  }
+
+  /** Destroys the data of one machine, if the cluster can afford that. */
+  #damage(machine: Machine, kind: "rot" | "wipe" | "impostor"): void {
+    const { identityFaults } = this.#options;
+    if (!this.#mayLoseData(machine, kind)) {
+      return;
+    }
     if (kind === "impostor") {
       identityFaults.startImpostor(machine);
       return;
@@ -386,7 +441,7 @@ export class Nemesis {
   #hasRecovered(machine: Machine): boolean {
     const node = machine.process?.node;
     const map = node?.meta.map;
-    if (node === undefined || map === null || map === undefined) {
+    if (node === undefined || map === null || map === undefined || machine.disk.isOldCopy) {
       return false;
     }
     return map.shards

@@ -64,6 +64,16 @@ export class Network {
     this.memory.cut(from, to);
   }
 
+  /**
+   * Separates two running nodes like a firewall that rejects packets. Each takes the other's
+   * process for dead.
+   */
+  reject(one: NodeId, other: NodeId): void {
+    this.cut(one, other);
+    this.cut(other, one);
+    this.memory.reset(one, other, "gone");
+  }
+
   mend(one: NodeId, other: NodeId): void {
     this.#cuts.delete(`${one} ${other}`);
     this.#cuts.delete(`${other} ${one}`);

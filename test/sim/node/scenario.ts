@@ -43,6 +43,8 @@ export const faultKinds = [
   "undrain",
   "cancelJob",
   "lateStep",
+  "rejectLeader",
+  "oldCopy",
 ] as const;
 
 /**
@@ -143,6 +145,8 @@ export function drawScenario(seed: number): Scenario {
       downgrade: oldNodes > 0 && levels.chance(0.3) ? 1 : 0,
       stallLeader: new Prng(seed ^ 0x57a1).pick([0, 0, 1, 6]),
       stopTogether: new Prng(seed ^ 0x5709).pick([0, 0, 0, 1, 4]),
+      rejectLeader: new Prng(seed ^ 0x4e1).pick([0, 0, 1, 5]),
+      oldCopy: new Prng(seed ^ 0x01dc).pick([0, 0, 2, 5]),
       ...drawIdentityFaults(seed),
       ...drawJobFaults(seed),
     },
@@ -263,7 +267,9 @@ type LaterFault =
   | "upgrade"
   | "downgrade"
   | "stallLeader"
-  | "stopTogether";
+  | "stopTogether"
+  | "rejectLeader"
+  | "oldCopy";
 
 function drawFaults(random: Prng, nodes: number): Omit<Scenario["weights"], LaterFault> {
   const draw = (share: number): number => (random.chance(share) ? random.between(1, 6) : 0);

@@ -1,0 +1,124 @@
+import { constants } from "node:fs";
+import { type FileHandle, open, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import type { DiskPosition } from "../../cluster/multiraft/transport.ts";
+import type { NodeId } from "../../cluster/types.ts";
+import { crc32c } from "../disk/checksum.ts";
+import { storeFailure } from "../disk/failure.ts";
+import { writeDurably } from "./durable-file.ts";
+
+/** The past of a data directory. An old copy lacks the end of it. */
+export interface Starts {
+  readonly instanceId: string;
+  /** See `DiskPosition.rewinds`. */
+  readonly rewinds: number;
+  /** The latest starts, the oldest first, each with the last turn that it found on disk. */
+  readonly list: readonly (readonly [incarnation: number, turn: number])[];
+  /** A position that a peer has seen and that this directory lacks, or null. */
+  readonly missed: DiskPosition | null;
+}
+
+/** The files with which nodes recognise an old copy of a data directory. */
+export interface Positions {
+  /** The starts as they were when the directory was opened. Null if none are recorded. */
+  readonly starts: Starts | null;
+  /** Replaces the starts durably. One call may be in progress at a time. */
+  saveStarts(starts: Starts): Promise<void>;
+  /** The latest position at which this node has seen each peer. */
+  readonly seen: ReadonlyMap<NodeId, DiskPosition>;
+  /** Changes `seen`, and the disk soon afterwards. Null forgets the peer. Never fails. */
+  note(peer: NodeId, position: DiskPosition | null): void;
+}
+
+/** Pause between two writes of `seen`. Under load, every frame changes it. */
+const pauseMs = 50;
+const writesPerSync = 20;
+
+/**
+ * Keeps the files `starts` and `seen`. Each line is JSON with its own checksum, and a damaged line
+ * counts as missing. Releases up to 0.4.0 leave both files alone.
+ */
+export class PositionFiles implements Positions {
+  readonly starts: Starts | null;
+  readonly seen: Map<NodeId, DiskPosition>;
+  readonly #startsPath: string;
+  readonly #file: FileHandle;
+  #isChanged = false;
+  #writing: Promise<void> | null = null;
+  #isClosed = false;
+
+  private constructor(startsPath: string, starts: string, file: FileHandle, seen: string) {
+    this.#startsPath = startsPath;
+    this.#file = file;
+    this.starts = parse<Starts>(starts)[0] ?? null;
+    // After a crash, older lines may follow the newest ones.
+    this.seen = new Map(parse<[NodeId, DiskPosition]>(seen).reverse());
+  }
+
+  /** Reads both files. Rejects with a StoreFailure. */
+  static async open(directory: string): Promise<PositionFiles> {
+    const startsPath = join(directory, "starts");
+    try {
+      const starts = await readFile(startsPath, { encoding: "utf8", flag: "a+" });
+      const file = await open(join(directory, "seen"), constants.O_RDWR | constants.O_CREAT);
+      return new PositionFiles(startsPath, starts, file, await file.readFile("utf8"));
+    } catch (error) {
+      throw storeFailure(`reading the files starts and seen in ${directory}`, error);
+    }
+  }
+
+  saveStarts(starts: Starts): Promise<void> {
+    return writeDurably(this.#startsPath, lineOf(starts)).catch((error: unknown) => {
+      throw storeFailure(`writing ${this.#startsPath}`, error);
+    });
+  }
+
+  note(peer: NodeId, position: DiskPosition | null): void {
+    if (position === null) {
+      this.seen.delete(peer);
+    } else {
+      this.seen.set(peer, position);
+    }
+    this.#isChanged = true;
+    if (!this.#isClosed) {
+      this.#writing ??= this.#writeAll();
+    }
+  }
+
+  /** Syncs and closes the files. Can be called more than once. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#writing;
+    await this.#file.close();
+  }
+
+  /**
+   * Overwrites `seen` in place until it is up to date, because that needs no sync to survive the
+   * process. After a failed write, the file has earlier positions, which are still true.
+   */
+  async #writeAll(): Promise<void> {
+    for (let count = 1; this.#isChanged; count++) {
+      this.#isChanged = false;
+      const bytes = Buffer.from([...this.seen].map(lineOf).join(""));
+      await this.#file.write(bytes, 0, bytes.length, 0).catch(() => {});
+      await sleep(pauseMs);
+      if (!this.#isChanged || count % writesPerSync === 0) {
+        await this.#file.datasync().catch(() => {});
+      }
+    }
+    this.#writing = null;
+  }
+}
+
+function lineOf(value: object): string {
+  const json = JSON.stringify(value);
+  return `${crc32c(Buffer.from(json))} ${json}\n`;
+}
+
+function parse<T>(text: string): T[] {
+  return text.split("\n").flatMap((line) => {
+    const json = line.slice(line.indexOf(" ") + 1);
+    return line === `${crc32c(Buffer.from(json))} ${json}` ? [JSON.parse(json) as T] : [];
+  });
+}

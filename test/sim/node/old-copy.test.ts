@@ -1,0 +1,195 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { NodeId } from "../../../cluster/types.ts";
+import type { ServiceError } from "../../../server/base/api/errors.ts";
+import { make } from "../../support/shard-harness.ts";
+import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
+import { text } from "./simulated-door.ts";
+
+const key = Buffer.from("k");
+const timeoutMs = 30_000;
+
+/** A cluster with the value "old", and functions that stop, copy and start its nodes. */
+async function start(count = 3, replicationFactor = count) {
+  const cluster = await ScriptedCluster.start(count, { shards: 1, replicationFactor });
+  const notes: string[] = [];
+  cluster.onNote = (note) => notes.push(note);
+  const scene = {
+    cluster,
+    hasLogged: (pattern: RegExp) => notes.some((note) => pattern.test(note)),
+    write: (name: string, value: string) =>
+      cluster.run(
+        name,
+        (node) => node.router.execute(key, make.put("k", value), cluster.context(name), null),
+        timeoutMs,
+      ),
+    read: (name: string, type: "linearizable" | "stale" = "linearizable") =>
+      cluster.run(
+        name,
+        (node) =>
+          node.router.query(key, { type: "get", key }, { type }, cluster.context(name)).then(
+            ({ value }) => (value.type === "get" && value.record ? text(value.record.value) : ""),
+            (error: unknown) => (error as ServiceError).code,
+          ),
+        timeoutMs,
+      ),
+    stop: (...names: string[]) => names.forEach((name) => cluster.machine(name).end("killed")),
+    run: async (...names: string[]) => {
+      await Promise.all(names.map((name) => cluster.machine(name).start()));
+      await cluster.pass(100);
+    },
+    /** Copies a disk. The result stops the node, and puts the copy back. */
+    snapshot: (name: string) => {
+      const { disk } = cluster.machine(name);
+      const copy = disk.copy();
+      return () => (scene.stop(name), disk.rollBack(copy));
+    },
+    accept: () => cluster.machines.forEach((each) => each.configure({ acceptOldCopy: true })),
+    /** Waits until all nodes vote in all shards, and returns the value that each one has. */
+    values: async () => {
+      const isWhole = () =>
+        cluster.machines.every(isSettled) &&
+        cluster.nodes.every(({ multiRaft }) =>
+          [...multiRaft.replicas()].every(
+            ({ takesPart, raft }) => takesPart && raft.configuration.voters.length === count,
+          ),
+        );
+      await cluster.until(isWhole, timeoutMs);
+      await cluster.pass(1000);
+      const values = [];
+      for (const { id } of cluster.machines) {
+        values.push(await scene.read(id, "stale"));
+      }
+      return values.join();
+    },
+  };
+  await scene.write("n1", "old");
+  await cluster.pass(1000);
+  return scene;
+}
+
+for (const later of ["start", "turn"]) {
+  test(`an old copy forms no majority with a node that has seen a later ${later} of it`, async () => {
+    const { cluster, snapshot, stop, run, write, read, values, hasLogged } = await start();
+    const rollBack = snapshot("n2");
+    if (later === "start") {
+      stop("n2");
+      await run("n2");
+    } else {
+      await write("n1", "old");
+    }
+    await cluster.pass(1000);
+    stop("n3");
+    await write("n1", "new");
+    stop("n1");
+    rollBack();
+    // Starts and turns of the copy must not make up for those that it lacks.
+    for (let starts = 0; starts < 20; starts++) {
+      await run("n2");
+      stop("n2");
+    }
+    await run("n2", "n3");
+    await cluster.pass(10_000);
+    assert.equal(await read("n3"), "no_leader");
+    assert.equal(await read("n2", "stale"), "no_leader");
+    assert.ok(hasLogged(/^n2 this data directory is an old copy.*shards 0, 1 .*--accept-old-copy/));
+    await run("n1");
+    assert.equal(await values(), "new,new,new");
+  });
+}
+
+test("an old copy remembers that it is old when its witness is gone", async () => {
+  const { cluster, snapshot, stop, run, write, read } = await start();
+  const rollBack = snapshot("n2");
+  stop("n3");
+  await write("n1", "new");
+  rollBack();
+  await run("n2");
+  await cluster.pass(1000);
+  stop("n1", "n2");
+  await run("n2", "n3");
+  await cluster.pass(10_000);
+  assert.equal(await read("n3"), "no_leader");
+});
+
+test("an old copy returns to running nodes that have met later starts, also twice", async () => {
+  const { cluster, snapshot, stop, run, write, values } = await start();
+  for (const [at, rollBack] of [snapshot("n2"), snapshot("n2")].entries()) {
+    stop("n2");
+    cluster.machine("n2").disk.incarnationStep = 1e9;
+    await run("n2");
+    await write("n2", `v${at}`);
+    rollBack();
+    await run("n2");
+    await cluster.pass(1000);
+    assert.equal(await values(), `v${at},v${at},v${at}`);
+  }
+});
+
+test("the old copy of one of two voters catches up from the other one", async () => {
+  const { cluster, snapshot, run, write, values } = await start(2);
+  const rollBack = snapshot("n2");
+  await write("n1", "new");
+  rollBack();
+  await run("n2");
+  await cluster.pass(1000);
+  assert.equal(await values(), "new,new");
+});
+
+test("nodes that were put back to different moments wait for the operator's word", async () => {
+  const { cluster, snapshot, stop, run, write, read, values, accept } = await start();
+  const early = [snapshot("n2"), snapshot("n3")];
+  await write("n1", "middle");
+  await cluster.pass(1000);
+  const late = snapshot("n1");
+  await write("n1", "new");
+  [...early, late].forEach((rollBack) => rollBack());
+  await run("n1", "n2", "n3");
+  await cluster.pass(10_000);
+  assert.equal(await read("n1"), "no_leader");
+  stop("n1", "n2", "n3");
+  accept();
+  await run("n1", "n2", "n3");
+  assert.match(await values(), /^(old|middle),\1,\1$/);
+});
+
+test("copies of one moment need no word", async () => {
+  const { snapshot, run, write, values, hasLogged } = await start();
+  const copies = ["n1", "n2", "n3"].map(snapshot);
+  await write("n1", "new");
+  copies.forEach((rollBack) => rollBack());
+  await run("n1", "n2", "n3");
+  assert.equal(await values(), "old,old,old");
+  assert.equal(hasLogged(/old copy/), false);
+});
+
+test("a node that returns with a write that the others lack stops, and keeps it", async () => {
+  const { cluster, snapshot, stop, run, write, values, accept } = await start();
+  const rollBack = snapshot("n2");
+  stop("n3");
+  await write("n1", "acknowledged");
+  await cluster.pass(2000);
+  stop("n1");
+  rollBack();
+  await run("n2", "n3");
+  await write("n3", "other");
+  await run("n1");
+  await cluster.until(() => cluster.refusals.length > 0, timeoutMs);
+  assert.match(cluster.refusals[0] ?? "", /^n1: n1 has acknowledged writes of shard 1 that its/);
+  stop("n1", "n2");
+  accept();
+  await run("n1", "n2");
+  await cluster.pass(1000);
+  assert.equal(await values(), "other,other,other");
+});
+
+test("a process that has gone back with its memory stops", async () => {
+  const { cluster } = await start();
+  const [n1, n2] = [NodeId("n1"), NodeId("n2")];
+  const { seen } = cluster.machine(n1).disk;
+  const position = seen.get(n2) ?? assert.fail();
+  seen.set(n2, { ...position, turn: position.turn + 10 });
+  cluster.network.memory.reset(n1, n2);
+  await cluster.until(() => cluster.refusals.length > 0, timeoutMs);
+  assert.match(cluster.refusals[0] ?? "", /^n2: the process of n2 has gone back/);
+});
