@@ -420,7 +420,7 @@ export class MultiRaft {
       () => waitMsOf(loadOf(nodeId)),
       () => transport.status(),
     );
-    this.freshness.tick();
+    this.#turn.outbox.confirmedMs = this.freshness.tick();
     this.#digests.tick(elapsedTicks);
     this.#housekeeping.tick(elapsedTicks);
     this.links.tick();

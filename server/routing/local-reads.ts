@@ -1,3 +1,4 @@
+import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
@@ -221,12 +222,23 @@ export class LocalReads {
   }
 
   #mayAnswerNow(replica: Replica, consistency: Consistency): boolean {
+    // A leader reports no age, but behind a firewall that rejects packets it is replaced at once.
+    const limitMs = maxStalenessOf(consistency);
+    const { freshness } = this.#options.multiRaft;
+    if (limitMs < Infinity && replica.raft.isLeader && freshness.provenAgeMs(replica) > limitMs) {
+      return false;
+    }
     switch (consistency.type) {
       case "stale":
         return true;
       case "linearizable":
         return false;
       case "lease": {
+        // Followers of earlier releases do not wait for the end of a lease.
+        const level = this.#options.machine(replica.shard)?.featureLevel ?? firstFeatureLevel;
+        if (!hasFeature(level, "announced_leases")) {
+          return false;
+        }
         const index = replica.raft.leaseRead(this.#options.overdueTicks());
         return index !== null && replica.machine.appliedIndex >= index;
       }

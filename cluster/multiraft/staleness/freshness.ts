@@ -30,6 +30,9 @@ interface Evidence {
  * A follower notes the commit indexes that its leader announces. Its state is as old as the newest
  * announcement that it has applied. A leader's state is as old as the last answers of a majority.
  * Idle groups send no messages, so the frames between their nodes count instead.
+ *
+ * A leader may have been replaced without knowing it. Unless leader and follower are a majority by
+ * themselves, an announcement is therefore only as recent as the leader's last majority.
  */
 export class Freshness {
   readonly #options: MultiRaftOptions;
@@ -37,6 +40,8 @@ export class Freshness {
   readonly #evidence = new WeakMap<Replica, Evidence>();
   /** For each peer, the time on this node's clock at which it sent its newest frame. */
   readonly #sentMs = new Map<NodeId, number>();
+  /** For each peer, a time at which a majority still followed it in all groups that it leads. */
+  readonly #followedMs = new Map<NodeId, number>();
   /** For each peer, a lower bound of this node's clock minus the peer's clock. */
   readonly #offsetMs = new Map<NodeId, number>();
 
@@ -53,6 +58,7 @@ export class Freshness {
     // The time of arrival would hide that a frame has waited in a queue, or during a pause.
     const atMs = Math.min(nowMs, frame.sentMs + (this.#offsetMs.get(from) ?? Infinity));
     this.#sentMs.set(from, atMs);
+    this.#followedMs.set(from, atMs - (frame.unconfirmedMs ?? 0));
     for (const { shard, term } of frame.leads) {
       const replica = this.#replicas.get(shard);
       if (replica?.raft.term === term) {
@@ -62,27 +68,50 @@ export class Freshness {
     for (const { shard, message } of frame.messages) {
       const replica = this.#replicas.get(shard);
       if (replica?.raft.term === message.term) {
-        note(this.#evidenceOf(replica), message, atMs);
+        note(this.#evidenceOf(replica), message, atMs, this.#trustedMs(replica, from));
       }
     }
   }
 
-  /** Keeps the evidence that would be lost when a group wakes or a leader steps down. */
-  tick(): void {
-    const nowMs = this.#options.clock();
-    for (const replica of this.#replicas.values()) {
-      this.#update(replica, nowMs);
-    }
+  /** Returns the latest time at which no other node can have replaced a follower's leader. */
+  #trustedMs({ raft }: Replica, leader: NodeId): number {
+    const { voters, votersOutgoing } = raft.configuration;
+    const count = Number(voters.includes(leader)) + Number(voters.includes(raft.id));
+    const areMajority = 2 * count > voters.length && votersOutgoing.length === 0;
+    return (areMajority ? this.#sentMs : this.#followedMs).get(leader) ?? -Infinity;
   }
 
   /**
-   * Returns the age of a replica's state in milliseconds. Returns 0 for a leader that no other node
-   * can have replaced yet, and Infinity if the state has not been complete since the start.
+   * Keeps the evidence that would be lost when a group wakes or a leader steps down. Returns a time
+   * at which a majority still followed this node in all groups that it leads.
+   */
+  tick(): number {
+    const nowMs = this.#options.clock();
+    let followedMs = Infinity;
+    for (const replica of this.#replicas.values()) {
+      this.#update(replica, nowMs);
+      if (replica.raft.isLeader) {
+        const atMs = this.#confirmedMs(replica, this.#evidenceOf(replica), nowMs);
+        // A leader without answers has committed nothing, so its announcements do not count yet.
+        followedMs = atMs === -Infinity ? followedMs : Math.min(followedMs, atMs);
+      }
+    }
+    return followedMs;
+  }
+
+  /** Returns the time in milliseconds since a replica's state was last known to be complete. */
+  provenAgeMs(replica: Replica): number {
+    const nowMs = this.#options.clock();
+    return nowMs - this.#update(replica, nowMs);
+  }
+
+  /**
+   * Returns the age of a replica's state in milliseconds. Returns 0 for a leader whose followers
+   * have not timed out yet, and Infinity if the state has not been complete since the start.
    */
   ageMs(replica: Replica): number {
-    const { clock, raft, limits } = this.#options;
-    const nowMs = clock();
-    const ageMs = nowMs - this.#update(replica, nowMs);
+    const { raft, limits } = this.#options;
+    const ageMs = this.provenAgeMs(replica);
     const safeTicks = Math.min(limits.silentPeerTicks, raft.electionTicks - raft.leaseMarginTicks);
     const isCurrent = replica.raft.isLeader && ageMs < safeTicks * limits.tickMs;
     return isCurrent ? 0 : Math.max(1, Math.ceil(ageMs));
@@ -122,13 +151,14 @@ export class Freshness {
    * Returns the latest time at which the group of a follower was known to be idle. Frames of the
    * leader's node prove this only while that node repeats that it leads.
    */
-  #idleMs({ raft }: Replica, { ledMs }: Evidence): number {
+  #idleMs(replica: Replica, { ledMs }: Evidence): number {
+    const { raft } = replica;
     if (!raft.isQuiesced || raft.leader === null) {
       return -Infinity;
     }
     const { electionTicks, heartbeatTicks } = this.#options.raft;
     const repeatMs = (electionTicks + heartbeatTicks) * this.#options.limits.tickMs;
-    return Math.min(this.#sentMs.get(raft.leader) ?? -Infinity, ledMs + repeatMs);
+    return Math.min(this.#trustedMs(replica, raft.leader), ledMs + repeatMs);
   }
 
   #evidenceOf(replica: Replica): Evidence {
@@ -141,12 +171,12 @@ export class Freshness {
   }
 }
 
-/** Records a message of the current term, which was sent at `atMs`. */
-function note(evidence: Evidence, message: Message, atMs: number): void {
+/** Records a message of the current term, which was sent at `atMs`. See also `#trustedMs`. */
+function note(evidence: Evidence, message: Message, atMs: number, trustedMs: number): void {
   if (message.type === "AppendEntries" || message.type === "Heartbeat") {
     const index = message.commit + (message.type === "Heartbeat" ? message.ahead : 0);
     evidence.ledMs = atMs;
-    addMark(evidence.marks, { index, term: message.term, atMs });
+    addMark(evidence.marks, { index, term: message.term, atMs: trustedMs });
   } else if (message.type === "AppendEntriesResponse" || message.type === "HeartbeatResponse") {
     evidence.followedMs.set(message.from, atMs);
   }
