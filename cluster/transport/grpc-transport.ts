@@ -347,7 +347,10 @@ export class GrpcTransport implements Transport {
     if (reason === null && open !== null && link !== undefined) {
       return { reason, open, link };
     }
-    const problem = reason ?? `${open?.hello.nodeId ?? "it"} is not among the peers of this node`;
+    // An old copy may not know the only nodes that can tell it so.
+    const objection = reason ?? (open && this.#options.verifyPeer?.(open.hello));
+    const problem =
+      objection ?? `${open?.hello.nodeId ?? "it"} is not among the peers of this node`;
     this.#noteStranger("identity", `${open?.hello.nodeId ?? "unknown"}: ${problem}`);
     return { reason: problem, open: null, link: null };
   }

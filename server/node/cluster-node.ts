@@ -56,7 +56,7 @@ const handOverPauseMs = 20;
 export function buildNode(options: ClusterNodeOptions): ClusterNode {
   const core = buildCore(options);
   const { env, meta, router, signals, namespaceReplicas } = core;
-  const member = new Member(core, options, core.addresses);
+  const member = new Member(core, options);
   const archiver = new Archiver(core, {
     storeOf: options.archive ?? null,
     onArchived: (marks) => (core.replicas.stamps.archived = marks),

@@ -85,7 +85,7 @@ test("a node stops when a newer map records another instance, or none", () => {
 test("a node that does not support the cluster's feature level stops, and peers refuse it", () => {
   const raised = change(founded, { type: "raiseFeatureLevel", featureLevel: newestFeatureLevel });
   const old = hello(n2, { featureLevel: firstFeatureLevel });
-  const reason = /feature level 5, but n2 supports only level 1: start n2 with the same release/;
+  const reason = /feature level 6, but n2 supports only level 1: start n2 with the same release/;
   assert.match(objectionTo(old, raised) ?? "", reason);
   assert.match(whatMapForbids(old, 0, raised) ?? "", reason);
   // The peers refuse this node, so it never receives the new map. It learns the feature level from
@@ -137,7 +137,7 @@ test("its own processes do not hide from a node that it was once started alone",
     ...{ hello: () => hello(n1), map: () => pair, others: new Map([[n2, "n2:1"]]), joins: [] },
     ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
     ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
-    ...{ clock: () => 0, timers: systemTimers },
+    ...{ oldCopy: { places: [], check: () => {} }, clock: () => 0, timers: systemTimers },
   });
   await assert.rejects(lookout.lookAtStart(), /once started alone.* whole directory/);
 });

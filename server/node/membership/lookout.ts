@@ -12,7 +12,7 @@ import { copyText, furtherIds, isCopyOf, whatForbids } from "./standing.ts";
 
 /** The dependencies of the lookout. */
 export interface LookoutOptions {
-  readonly hello: () => Hello;
+  readonly hello: (to?: NodeId) => Hello;
   readonly map: () => ClusterMap | null;
   /** Peer addresses of the other nodes in `--initial-cluster`. */
   readonly others: ReadonlyMap<NodeId, string>;
@@ -123,9 +123,8 @@ export class Lookout {
     const own = hello();
     const places = [
       ...others,
-      ...((oldCopy.map ?? map())?.nodes ?? []).map(
-        ({ id, peerAddress }) => [id, peerAddress] as const,
-      ),
+      ...oldCopy.places,
+      ...(map()?.nodes ?? []).map(({ id, peerAddress }) => [id, peerAddress] as const),
     ].filter(([id]) => id !== own.nodeId);
     const missing = places.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
@@ -135,7 +134,8 @@ export class Lookout {
     let isCopied = false;
     const responses = await Promise.all(
       [...targets].map(async (address) => {
-        const response = await ask(address, request).catch(() => null);
+        const [id] = missing.find((place) => place[1] === address) ?? [];
+        const response = await ask(address, { ...request, hello: hello(id) }).catch(() => null);
         if (response?.hello.clusterId === own.clusterId) {
           oldCopy.check(response.hello);
         }

@@ -8,7 +8,6 @@ import { Diagnosis } from "../../control/recovery/census/diagnosis.ts";
 import { Split } from "../../control/recovery/split.ts";
 import { loyaltyMs } from "../../routing/lease-limit.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import type { AddressBook } from "../replicas/address-book.ts";
 import { JoinRequests } from "./join-requests.ts";
 import { Announcer } from "./announcer.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
@@ -16,7 +15,7 @@ import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
 import { levelObjection, roleObjection } from "./level-check.ts";
 import { Lookout } from "./lookout.ts";
-import { OldCopy } from "./old-copy.ts";
+import { OldCopy, type Wiring } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { whatMapForbids } from "./standing.ts";
 
@@ -34,7 +33,7 @@ export class Member {
   readonly split: Split;
   readonly oldCopy: OldCopy;
   readonly #node: ClusterNodeOptions;
-  readonly #core: NodeCore;
+  readonly #core: NodeCore & Wiring;
   readonly #firstStart: FirstStart;
   readonly #joinRequests: JoinRequests;
   readonly #announcer: Announcer;
@@ -46,14 +45,14 @@ export class Member {
   /** The feature level of the last map, or Infinity before the first. */
   #featureLevel = Infinity;
 
-  constructor(core: NodeCore, node: ClusterNodeOptions, addresses: AddressBook) {
+  constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
     const { config, home, transport, log, clock, timers, events } = node;
-    const { env, meta, replicas, signals, leaderOf } = core;
+    const { env, meta, replicas, signals, leaderOf, addresses } = core;
     const { multiRaft } = replicas;
     const others = new Map([...config.initialCluster].filter(([id]) => id !== config.nodeId));
-    const hello = (): Hello => this.hello();
+    const hello = (to?: NodeId): Hello => this.hello(to);
     const map = (): ClusterMap | null => meta.map;
     const isConnected = (id: NodeId): boolean => multiRaft.isConnected(id);
     const ask = (address: string, request: HelloRequest): Promise<HelloResponse> =>
@@ -70,7 +69,7 @@ export class Member {
       isStopped,
       ...surroundings,
     });
-    this.oldCopy = new OldCopy(core, node, () => addresses.reconnect());
+    this.oldCopy = new OldCopy(core, node);
     this.split = this.#makeSplit();
     this.#lookout = new Lookout({
       split: this.split,
@@ -195,6 +194,7 @@ export class Member {
     this.#joinRequests.consider(request);
     const [{ map }, { multiRaft }] = [this.#core.meta, this.#core.replicas];
     const { nodeId, instanceId } = request.hello;
+    this.#heardFrom(request.hello);
     const record = map && {
       epoch: map.epoch,
       featureLevel: map.featureLevel,
@@ -216,6 +216,20 @@ export class Member {
       leftBehind: this.split.leftBehind(),
       ...(map !== null && request.hello.isOldCopy === true && { map: encodeMap(map) }),
     };
+  }
+
+  /** Handles the hello of a node that this node may not know, because its map is old or lost. */
+  #heardFrom(peer: Hello): void {
+    const { clusterId, nodeId } = this.#node.home.identity;
+    // A second process with the id of a connected peer may belong to a clone of the cluster.
+    const isDouble =
+      peer.nodeId === nodeId || this.#core.replicas.multiRaft.isReachable(peer.nodeId);
+    if (clusterId !== null && peer.clusterId === clusterId && !isDouble) {
+      this.oldCopy.check(peer);
+      if (this.#core.meta.newestMap === null && peer.seen !== undefined) {
+        this.#core.addresses.meet(peer.nodeId, peer.peerAddress);
+      }
+    }
   }
 
   /** Returns why a peer must be refused, or null. */

@@ -7,11 +7,13 @@ import type {
 } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { decodeMap } from "../../../cluster/sharding/map-json.ts";
-import type { NodeId, ShardId } from "../../../cluster/types.ts";
+import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Starts } from "../../../storage/directory/positions.ts";
 import { Census } from "../../control/recovery/census/census.ts";
 import { shardNames } from "../../control/recovery/census/last-copy.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
+import type { AddressBook } from "../replicas/address-book.ts";
+import type { MapReconciler } from "../replicas/map-reconciler.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { isCopyOf } from "./standing.ts";
@@ -26,6 +28,12 @@ const seenMax = 256;
  */
 const waitTimeouts = 3;
 
+/** The parts of a node that know its peers. */
+export interface Wiring {
+  readonly addresses: AddressBook;
+  readonly reconciler: MapReconciler;
+}
+
 /**
  * Recognises that this data directory is an old copy, and brings it back into the cluster.
  *
@@ -35,12 +43,10 @@ const waitTimeouts = 3;
  * Only then does it replace them by empty ones. README.md has the reasons.
  */
 export class OldCopy {
-  /** The newest cluster map that peers have sent during the wait, or null. */
-  map: ClusterMap | null = null;
+  /** Peer addresses that this node has learned during the wait. Its own map may lack them. */
+  readonly places = new Map<NodeId, string>();
   readonly #node: ClusterNodeOptions;
-  readonly #core: NodeCore;
-  /** Closes the connections to all peers that this node refuses now, and dials the others. */
-  readonly #reconnect: () => void;
+  readonly #core: NodeCore & Wiring;
   #starts: Starts;
   #isStartSaved = false;
   #saving: Promise<void> = Promise.resolve();
@@ -51,10 +57,9 @@ export class OldCopy {
   #isProcessOld = false;
   #complaint = "";
 
-  constructor(core: NodeCore, node: ClusterNodeOptions, reconnect: () => void) {
+  constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
-    this.#reconnect = reconnect;
     const { instanceId } = node.home.identity;
     const { starts } = node.home.positions;
     this.#starts =
@@ -111,7 +116,7 @@ export class OldCopy {
   }
 
   /** Checks what a peer has seen of this node. */
-  check({ nodeId: peer, seen }: Hello): void {
+  check({ nodeId: peer, peerAddress, seen }: Hello): void {
     const { home, log, events } = this.#node;
     const { missed } = this.#starts;
     if (
@@ -120,6 +125,7 @@ export class OldCopy {
     ) {
       return;
     }
+    this.places.set(peer, peerAddress);
     this.#isProcessOld ||= this.#peers.has(peer) || seen.incarnation === home.identity.incarnation;
     if (missed === null || seen.rewinds > missed.rewinds) {
       this.#starts = { ...this.#starts, missed: seen };
@@ -139,7 +145,7 @@ export class OldCopy {
     this.#sinceMs = clock();
     this.#core.replicas.multiRaft.hold(true);
     // The transport may be in the middle of a handshake.
-    schedule(this.#reconnect);
+    schedule(() => this.#core.addresses.reconnect());
   }
 
   /** Ends the wait if the answers of the peers allow it. Rejects if the node must stop. */
@@ -157,8 +163,9 @@ export class OldCopy {
         `the process of ${own.nodeId} has gone back to an earlier state, as after the rollback of a virtual machine: start it again`,
       );
     }
-    this.map = newestMap(this.map ?? this.#core.meta.newestMap, answers);
-    const { restorable, needed } = sortReplicas(multiRaft, this.map, new Census(answers));
+    const map = newestMap(this.#core.meta.newestMap, answers);
+    map?.nodes.forEach(({ id, peerAddress }) => this.places.set(id, peerAddress));
+    const { restorable, needed } = sortReplicas(multiRaft, map, new Census(answers));
     const isEarly = clock() - this.#sinceMs < waitTimeouts * config.electionTicks * config.tickMs;
     if (isEarly && [...multiRaft.replicas()].some(({ raft }) => !raft.isQuarantined)) {
       return;
@@ -171,9 +178,13 @@ export class OldCopy {
     await multiRaft.created();
     await this.#save({ rewinds: missed.rewinds + 1, missed: null });
     log.warn({ restored: restorable, accepted: needed }, "the old copy takes part again");
-    [this.map, this.#complaint] = [null, ""];
+    this.#complaint = "";
+    this.places.clear();
     multiRaft.hold(false);
-    this.#reconnect();
+    if (map !== null && restorable.includes(metaShard)) {
+      this.#core.reconciler.follow(map);
+    }
+    this.#core.addresses.reconnect();
   }
 
   #complain(needed: readonly ShardId[]): void {

@@ -45,6 +45,11 @@ export class AddressBook {
     }
   }
 
+  /** Adds the address of a member that has called this node. */
+  meet(id: NodeId, address: string): void {
+    this.learn(new Map(this.#learned).set(id, address));
+  }
+
   /** Checks all peers again and dials the missing ones, if this node has begun to connect. */
   reconnect(): void {
     if (this.#isOpen) {

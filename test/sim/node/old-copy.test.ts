@@ -51,7 +51,8 @@ async function start(count = 3, replicationFactor = count) {
         cluster.machines.every(isSettled) &&
         cluster.nodes.every(({ multiRaft }) =>
           [...multiRaft.replicas()].every(
-            ({ takesPart, raft }) => takesPart && raft.configuration.voters.length === count,
+            ({ takesPart, raft }) =>
+              takesPart && raft.configuration.voters.length === replicationFactor,
           ),
         );
       await cluster.until(isWhole, timeoutMs);
@@ -193,3 +194,28 @@ test("a process that has gone back with its memory stops", async () => {
   await cluster.until(() => cluster.refusals.length > 0, timeoutMs);
   assert.match(cluster.refusals[0] ?? "", /^n2: the process of n2 has gone back/);
 });
+
+for (const isRestarted of [false, true]) {
+  test(`a copy from before the others joined does not serve alone${isRestarted ? ", also after a restart without a map" : ""}`, async () => {
+    const { cluster, snapshot, stop, run, write, read, values } = await start(1, 3);
+    const rollBack = snapshot("n1");
+    for (const name of ["n2", "n3"]) {
+      cluster.add(name, "n1");
+      await run(name);
+    }
+    await cluster.pass(10_000);
+    await values();
+    await write("n1", "new");
+    rollBack();
+    await cluster.pass(1000);
+    await run("n1");
+    await cluster.pass(2500);
+    assert.notEqual(await read("n1"), "old");
+    if (isRestarted) {
+      await cluster.until(() => !cluster.machine("n1").disk.isOldCopy, timeoutMs);
+      stop("n1");
+      await run("n1");
+    }
+    assert.equal(await values(), "new,new,new");
+  });
+}
