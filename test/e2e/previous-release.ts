@@ -13,6 +13,9 @@ export interface Release {
 /** The previous release, 0.4.0. */
 export const previousRelease: Release = { commit: "4b5ac6a5", featureLevel: 5 };
 
+/** Release 0.3.0, whose machines run only one process. */
+export const releaseWithoutMachines: Release = { commit: "35b31dbc", featureLevel: 4 };
+
 /** Release 0.2.0, whose nodes report no findings. */
 export const releaseWithoutHealth: Release = { commit: "71e48ee9", featureLevel: 3 };
 

@@ -13,7 +13,7 @@ import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { Writers } from "../support/writers.ts";
-import { previousRelease, unpackRelease } from "./previous-release.ts";
+import { releaseWithoutMachines, unpackRelease } from "./previous-release.ts";
 import { type Host, newHost } from "./supervised-machine.ts";
 
 const options = { timeout: 4 * limits.jobMs, skip: process.platform !== "linux" };
@@ -159,7 +159,7 @@ test(
   "beside the previous release, new processes wait for the upgrade",
   options,
   async (context) => {
-    const main = await unpackRelease(previousRelease, await temporaryDirectory(context));
+    const main = await unpackRelease(releaseWithoutMachines, await temporaryDirectory(context));
     if (main === null) {
       context.skip("this copy lacks the commit of the previous release");
       return;

@@ -31,9 +31,10 @@ test("a frame has all that waits for its peer once, and refused requests come ba
   const outbox = new Outbox();
   const frames: unknown[] = [];
   const transport = { send: (to, frame) => frames.push([to, frame]) > 1 };
-  const state = { floor: 3, epoch: 4, isStopping: true, isDiskLow: false };
+  const state = { floor: 3, epoch: 4, isStopping: true, isDiskLow: false, turn: 9 };
   const [request, response] = [1, 2].map((size) => ({ payload: new Uint8Array(size) }));
   outbox.needsLongLog = true;
+  outbox.confirmedMs = 150;
   outbox.addMessage(1, { to: "a" });
   outbox.addRequest("a", request);
   outbox.addResponse("a", response);
@@ -56,8 +57,8 @@ test("a frame has all that waits for its peer once, and refused requests come ba
     leads: ["first", "second"],
   };
   assert.deepEqual(frames, [
-    ["a", { ...empty, ...waiting, sentMs: 100, echoMs: 5010 }],
-    ["a", { ...empty, digests: ["digest"], sentMs: 200, echoMs: 0 }],
+    ["a", { ...empty, ...waiting, sentMs: 100, echoMs: 5010, unconfirmedMs: 0 }],
+    ["a", { ...empty, digests: ["digest"], sentMs: 200, echoMs: 0, unconfirmedMs: 50 }],
   ]);
 });
 

@@ -36,7 +36,7 @@ export interface NemesisOptions {
 }
 
 /** Faults that this class injects itself. */
-type NodeFault = Exclude<FaultKind, PlainIdentityFault | JobFault>;
+type NodeFault = Exclude<FaultKind, PlainIdentityFault | JobFault | "rejectLeader" | "oldCopy">;
 
 /**
  * Injects one random fault after another, until `heal` is called. The weights of the scenario
@@ -137,11 +137,7 @@ export class Nemesis {
     }
   }
 
-  #inject(
-    kind: Exclude<NodeFault, "rejectLeader" | "oldCopy">,
-    machine: Machine,
-    other: Machine,
-  ): void {
+  #inject(kind: NodeFault, machine: Machine, other: Machine): void {
     const { random, machines, network, time } = this.#options;
     switch (kind) {
       case "kill":
@@ -385,7 +381,7 @@ export class Nemesis {
    * survive the loss of a minority. So no other machine may lose data until all replicas of this
    * machine have recovered and vote again. None may if a shard has fewer than three voters.
    */
-  #mayLoseData(machine: Machine, kind: NodeFault): boolean {
+  #mayLoseData(machine: Machine, kind: FaultKind): boolean {
     const { scenario, machines, note, identityFaults, mayDamage } = this.#options;
     const mayLose = scenario.replicationFactor >= 3 && machines.length >= 3 && mayDamage();
     const isSound =

@@ -170,7 +170,7 @@ export function drawScenario(seed: number): Scenario {
       "changing",
     ]),
     oldNodes,
-    oldLevel: new Prng(seed ^ 0x01d).pick([firstFeatureLevel, 2, newestFeatureLevel - 1]),
+    oldLevel: new Prng(seed ^ 0x01d).pick([firstFeatureLevel, 2, 4, newestFeatureLevel - 1]),
     replaceAfterMs: new Prng(seed ^ 0xdead).pick([300_000, 300_000, 3000, 1000]),
   };
 }
