@@ -1,7 +1,7 @@
 import type { Caller } from "./caller.ts";
 import type { PutOptions } from "./calls/options.ts";
 import { logError } from "./connection.ts";
-import { FlotillaError, hasCode } from "./errors.ts";
+import { afterChange, FlotillaError, hasCode } from "./errors.ts";
 import { isStreamed } from "./large/source.ts";
 import { after, milliseconds, now, type Duration, type Timer } from "./time.ts";
 import { encodeValue, keyBytes, type Value } from "./values.ts";
@@ -149,6 +149,6 @@ export async function announceAll(
   const upkeep = { ttlMs, renew, remove: () => send("DELETE", ttlMs) };
   // An earlier run of this program may have left the group behind. Delete its old keys.
   await upkeep.remove();
-  await renew();
+  await renew().catch((error: unknown) => Promise.reject(afterChange(error)));
   return new Announcement(upkeep);
 }

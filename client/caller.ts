@@ -228,13 +228,13 @@ export class Caller {
     let failure: Failure | null = null;
     // A final answer to a repeated write is also the answer to the earlier attempts.
     const errorOf = (last: Failure): Error =>
-      isUnknown && !isFinal(last)
+      isUnknown && !(hasKey && isFinal(last))
         ? new OutcomeUnknownError(last, hasKey ? idempotencyKey : null)
         : new NotDoneError(last);
     const throwIfEnded = (): void => {
       signal?.throwIfAborted();
       if (closing.aborted) {
-        throw isWrite ? errorOf(closed) : new NotDoneError(closed);
+        throw errorOf(closed);
       }
     };
     for (let attempt = 0; ;) {

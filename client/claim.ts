@@ -2,7 +2,7 @@ import type { Caller } from "./caller.ts";
 import { lockKey } from "./calls/key-names.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
-import { FlotillaError, hasCode, moreInformative } from "./errors.ts";
+import { afterChange, FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import type { Fence } from "./operations.ts";
 import { milliseconds, now, sleep, type Duration } from "./time.ts";
 import { keyBytes, textOf } from "./values.ts";
@@ -70,9 +70,38 @@ export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
 
 /**
  * Asks for a claim until `ask` succeeds or the wait is over. Returns the result with the time until
- * which nobody else can have the claim. If it rejects, the claim may have been granted.
+ * which nobody else can have the claim.
+ *
+ * @param undo runs after a failure. It gives back what may have been granted, and resolves to
+ *   whether a node has confirmed that.
  */
 export async function waitForClaim<Result extends { readonly claim: Claim }>(
+  caller: Caller,
+  options: ClaimOptions,
+  ask: (how: Ask) => Promise<Result>,
+  undo: (error: unknown, mayHold: boolean) => Promise<boolean>,
+): Promise<Result & { readonly validUntilMs: number }> {
+  let mayHold = false;
+  const noted = async (how: Ask): Promise<Result> => {
+    const before = mayHold;
+    mayHold = true;
+    return ask(how).catch((error: unknown) => {
+      // `locked` also answers the earlier requests of this owner.
+      mayHold = !hasCode(error, "locked") && (before || !(error instanceof NotDoneError));
+      throw error;
+    });
+  };
+  try {
+    return await waitAndReport(caller, options, noted);
+  } catch (error) {
+    if (!(await undo(error, mayHold)) && mayHold) {
+      throw afterChange(error);
+    }
+    throw hasCode(error, "closed") ? new NotDoneError(error) : error;
+  }
+}
+
+async function waitAndReport<Result extends { readonly claim: Claim }>(
   caller: Caller,
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
@@ -180,28 +209,31 @@ export async function renew(
 }
 
 /**
- * Releases a claim, or leaves the queue for it. Ignores errors: if no node can be reached, the
- * claim expires after its time to live.
+ * Releases a claim, or leaves the queue for it. Resolves to false if no node confirms that. The
+ * claim then expires after its time to live.
  */
 export async function leave(
   caller: Caller,
   claim: Omit<Claim, "token"> & { readonly token?: string },
   timeout: number,
-): Promise<void> {
+): Promise<boolean> {
   const { owner, token } = claim;
   const name = lockKey(claim);
   const path = lockPath(name, { owner, token });
   const request = { method: "DELETE", path, kind: "repeatable", key: keyBytes(name) } as const;
   const how = { attemptMs: timeout / 4, isCleanUp: true, isUrgent: true };
   const leaving = caller.call({ ...request, ...how }, { timeout });
-  await caller.beforeClose(leaving).catch((_error: unknown) => {});
+  return caller.beforeClose(leaving).then(
+    () => true,
+    (error: unknown) => hasCode(error, "lock_lost"),
+  );
 }
 
 /**
- * Releases the claims of an owner below a prefix, whose names were lost with their answers. Ignores
- * errors like `leave`.
+ * Releases the claims of an owner below a prefix, whose names were lost with their answers.
+ * Resolves like `leave`.
  */
-export async function leaveAll(caller: Caller, prefix: string, owner: string): Promise<void> {
+export async function leaveAll(caller: Caller, prefix: string, owner: string): Promise<boolean> {
   const endMs = now() + leaveMsMin;
   const how = {
     kind: "repeatable",
@@ -210,6 +242,7 @@ export async function leaveAll(caller: Caller, prefix: string, owner: string): P
     isUrgent: true,
   } as const;
   let cursor: string | undefined;
+  let isConfirmed = true;
   do {
     const path = pathWith(paths.locks, { prefix, cursor });
     const page = await caller
@@ -217,11 +250,13 @@ export async function leaveAll(caller: Caller, prefix: string, owner: string): P
       .then(({ body }) => parseDocument(body))
       .catch((_error: unknown) => null);
     const own = listOf(page?.["items"]).filter((item) => holderOf(item)?.owner === owner);
-    await Promise.all(
+    const left = await Promise.all(
       own
         .map(keyOf)
         .map((name) => leave(caller, { name: textOf(name), nameBytes: name, owner }, leaveMsMin)),
     );
+    isConfirmed &&= page !== null && left.every(Boolean);
     cursor = page?.["more"] === true ? text(page["next_cursor"]) : undefined;
   } while (cursor !== undefined && now() < endMs);
+  return isConfirmed && cursor === undefined;
 }

@@ -79,11 +79,17 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is F
 
 /**
  * Returns whether an error depends on the state of the key. The cluster gives the same answer to
- * all attempts of a write, so such an error is also the result of the earlier attempts. Any other
- * error concerns only the attempt that it answers.
+ * all attempts with one idempotency key, so such an error is also the result of the earlier ones.
+ * Any other error concerns only the attempt that it answers.
  */
-export function isFinal({ code }: Failure): boolean {
-  return ["not_found", "precondition_failed", "lock_lost", "not_a_number"].includes(code);
+export function isFinal({ code, problem }: Pick<Failure, "code" | "problem">): boolean {
+  const isOfKey = ["not_found", "precondition_failed", "lock_lost", "not_a_number"].includes(code);
+  return isOfKey && (problem?.["applied"] ?? "no") === "no";
+}
+
+/** Returns the error of a call whose step has failed after an earlier one has changed something. */
+export function afterChange(error: unknown): unknown {
+  return error instanceof NotDoneError ? new OutcomeUnknownError(error, null) : error;
 }
 
 /** Errors that tell something about one node, but not why the cluster cannot serve the request. */

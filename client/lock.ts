@@ -176,27 +176,23 @@ async function acquireOrLeave(caller: Caller, name: string, options: LockOptions
   const ttlMs = ttlOf(options);
   const body = jsonBody(lockJson({ owner, ttlMs, value }));
   const key = keyBytes(name);
-  try {
-    const { claim, validUntilMs } = await waitForClaim(
-      caller,
-      options,
-      async ({ waitMs, isLast, call }) => {
-        // `stay` keeps the place in the queue until the next request.
-        const path = lockPath(name, { wait: `${waitMs}ms`, stay: !isLast });
-        const request = { method: "POST", path, kind: "repeatable", key, waitMs, ...body } as const;
-        const answer = await caller.call({ ...request, isUrgent: true }, call);
-        return { claim: { name, owner, token: text(parseDocument(answer.body)["token"]) } };
-      },
-    );
-    return new Lock(caller, claim, ttlMs, validUntilMs);
-  } catch (error) {
+  const { claim, validUntilMs } = await waitForClaim(
+    caller,
+    options,
+    async ({ waitMs, isLast, call }) => {
+      // `stay` keeps the place in the queue until the next request.
+      const path = lockPath(name, { wait: `${waitMs}ms`, stay: !isLast });
+      const request = { method: "POST", path, kind: "repeatable", key, waitMs, ...body } as const;
+      const answer = await caller.call({ ...request, isUrgent: true }, call);
+      return { claim: { name, owner, token: text(parseDocument(answer.body)["token"]) } };
+    },
     // The place in the queue may remain, or the lock was granted and the answer was lost. Wait
     // for the result, because the program may end as soon as this call has.
-    if (caller.endpoints.hasAnswered || !hasCode(error, "unreachable")) {
-      await leave(caller, { name, owner }, leaveMsMin);
-    }
-    throw error;
-  }
+    async (error) =>
+      (caller.endpoints.hasAnswered || !hasCode(error, "unreachable")) &&
+      leave(caller, { name, owner }, leaveMsMin),
+  );
+  return new Lock(caller, claim, ttlMs, validUntilMs);
 }
 
 /** Returns the holder of a lock, or null if it is free. */

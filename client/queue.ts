@@ -4,8 +4,16 @@ import { checkOperations } from "./calls/checks.ts";
 import { isText, lockKey } from "./calls/key-names.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { runTransaction } from "./calls/transaction.ts";
-import { leaveAll, ttlOf, waitForClaim, type Claim, type ClaimOptions } from "./claim.ts";
-import { hasCode, NotDoneError } from "./errors.ts";
+import {
+  leave,
+  leaveAll,
+  leaveMsMin,
+  ttlOf,
+  waitForClaim,
+  type Claim,
+  type ClaimOptions,
+} from "./claim.ts";
+import { afterChange, hasCode, NotDoneError } from "./errors.ts";
 import { load } from "./large/load.ts";
 import { Lock } from "./lock.ts";
 import type { Operation } from "./operations.ts";
@@ -102,14 +110,9 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
         claim: { name: textOf(name), nameBytes, owner, token: text(document["token"]) },
       };
     },
-  ).catch(async (error: unknown) => {
     // A node may have granted a job whose answer has not arrived. It would stay taken.
-    const isRefused = error instanceof NotDoneError && error.code !== "closed";
-    if (!isRefused) {
-      await leaveAll(caller, prefix, owner);
-    }
-    throw error;
-  });
+    async (_error, mayHold) => !mayHold || leaveAll(caller, prefix, owner),
+  );
   // The job renews its claim while a large value is loaded.
   const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
   try {
@@ -120,7 +123,10 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
     if (hasCode(error, "value_gone")) {
       return take(caller, prefix, options);
     }
-    throw error;
+    // `release` does not tell whether it has succeeded.
+    throw error instanceof NotDoneError && !(await leave(caller, claim, leaveMsMin))
+      ? afterChange(error)
+      : error;
   }
 }
 

@@ -1,4 +1,5 @@
 /** The entry point `flotilla/keyv`. */
+import { afterChange } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry } from "../values.ts";
 import {
@@ -116,7 +117,7 @@ export class KeyvFlotilla {
   async setMany(items: readonly Item[]): Promise<boolean[] | void> {
     // Concurrent calls have no order, so only the last item of each key is sent.
     const last = new Map(items.map((item) => [item.key, item]));
-    await callForEach([...last.values()], ({ key, value, ttl }) => this.set(key, value, ttl));
+    await writeEach([...last.values()], ({ key, value, ttl }) => this.set(key, value, ttl));
     return items.map(() => true);
   }
 
@@ -125,7 +126,7 @@ export class KeyvFlotilla {
   /** Returns to Keyv 5 whether all keys existed. */
   deleteMany(keys: readonly string[]): Promise<boolean>;
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
-    const results = await callForEach(keys, (key) => this.delete(key));
+    const results = await writeEach(keys, (key) => this.delete(key));
     return this.#isKeyv5 ? results.every(Boolean) : results;
   }
 
@@ -169,6 +170,16 @@ function itemOf(segment: string, entry: Entry): [key: string, value: string] {
   }
   const end = text.indexOf("\n");
   return [JSON.parse(text.slice(0, end)) as string, text.slice(end + 1)];
+}
+
+/** Like `callForEach`. If one of several writes is refused, others may have been applied. */
+function writeEach<Input, Result>(
+  inputs: readonly Input[],
+  write: (input: Input) => Promise<Result>,
+): Promise<Result[]> {
+  return callForEach(inputs, write).catch((error: unknown) => {
+    throw inputs.length > 1 ? afterChange(error) : error;
+  });
 }
 
 async function callForEach<Input, Result>(

@@ -1,6 +1,6 @@
 import type { ApiAnswer, ApiRequest, Caller } from "../caller.ts";
 import { randomName } from "../encoding.ts";
-import { FlotillaError } from "../errors.ts";
+import { FlotillaError, isFinal } from "../errors.ts";
 import { loadAll } from "../large/load.ts";
 import type { Operation } from "../operations.ts";
 import { fixedKey, keyBytes, type Key } from "../values.ts";
@@ -42,15 +42,25 @@ export async function runBatch(
       }
       break;
     }
-    results = wire.listOf(wire.parseDocument(answer.body)["results"]);
-    results.forEach((each, at) => each["applied"] === "unknown" && uncertain.add(at));
+    // A write that has succeeded stays so, even if its shard does not answer its repetition.
+    const earlier = results;
+    results = wire.listOf(wire.parseDocument(answer.body)["results"]).map((each, at) => {
+      const isWrite = operations[at]?.op !== "get";
+      if (isWrite && (answer.followsLostAnswer === true || each["applied"] === "unknown")) {
+        uncertain.add(at);
+      }
+      const before = earlier[at];
+      return isWrite && before !== undefined && before["code"] === undefined ? before : each;
+    });
     if (!results.some(isWorthRepeating)) {
       break;
     }
   }
   const outcomes = operations.map((operation, at) => {
     const result = results[at] ?? {};
-    const isOpen = uncertain.has(at) && isRepeated(result);
+    const { code } = result;
+    const isOpen =
+      uncertain.has(at) && typeof code === "string" && !isFinal({ code, problem: result });
     return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
   });
   await loadAll(caller, outcomes, options);

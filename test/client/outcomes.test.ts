@@ -178,3 +178,58 @@ describe("The error of a call", () => {
     await assert.rejects(client.backup()[Symbol.asyncIterator]().next(), { code: "starting" });
   });
 });
+
+describe("A call of several requests", () => {
+  const connect = async (context: TestContext, ...script: readonly Step[]) => {
+    const client = new Flotilla({ endpoints: (await startScriptedNode(context, ...script)).url });
+    context.after(() => client.close());
+    return client;
+  };
+  const forbidden = refuses(403, "forbidden");
+  const later = { code: "no_leader", retryable: true, applied: "no" };
+  const done = { revision: "7", created: true, version: "1" };
+  const results = (...all: readonly object[]) => answers(200, { results: all });
+  const puts = ["a", "b"].map((key) => ({ op: "put", key, value: "1" }) as const);
+
+  test("keeps a write of a batch that a later round cannot confirm again", async (context) => {
+    const client = await connect(context, results(done, later), results(later, done));
+    const all = await client.batch(puts);
+    assert.ok(all.every((each) => !(each instanceof Error)));
+  });
+
+  test("does not call a write of a batch refused after a lost answer", async (context) => {
+    const denied = { code: "forbidden", retryable: false, applied: "no" };
+    const all = await (await connect(context, breaksOff, results(later, denied))).batch(puts);
+    assert.ok(all.every((each) => each instanceof OutcomeUnknownError));
+  });
+
+  test("believes a node that says that a missing key has followed a change", async (context) => {
+    const { result } = await putWith(context, refuses(404, "not_found", { applied: "unknown" }));
+    assert.ok(result instanceof OutcomeUnknownError);
+  });
+
+  test("is not done only if the claim that it cannot renew is given back", async (context) => {
+    const granted: Step = (...both) => void setTimeout(answers(200, { token: "1" }), 20, ...both);
+    for (const [last, applied] of [
+      [answers(200, {}), "no"],
+      [forbidden, "unknown"],
+    ] as const) {
+      const client = await connect(context, granted, forbidden, last);
+      await assert.rejects(client.lock("a", { ttl: 3 }), { code: "forbidden", applied });
+    }
+  });
+
+  test("looks for the job of a lost answer, although a later take was refused", async (context) => {
+    const empty = refuses(404, "queue_empty", { retryable: true });
+    const client = await connect(context, breaksOff, empty, forbidden);
+    await assert.rejects(client.take("q/"), { code: "forbidden", applied: "unknown" });
+  });
+
+  test("has changed something if it has made a TTL group without its keys", async (context) => {
+    const client = await connect(context, answers(200, {}), answers(201, {}), forbidden);
+    await assert.rejects(
+      client.announceAll("g", "1m", async (ttl) => void (await client.put("{g}a", "1", { ttl }))),
+      { applied: "unknown" },
+    );
+  });
+});

@@ -112,3 +112,24 @@ test("takes begin at each shard in turn, so that no shard's keys starve", async 
   await take();
   assert.equal(asked.size, 2);
 });
+
+test("a take that cannot read its key gives it back, or says that it may be claimed", async () => {
+  const refused = () => Promise.reject(new ServiceError("no_leader", "for a test"));
+  for (const [canRelease, code] of [
+    [true, "no_leader"],
+    [false, "outcome_unknown"],
+  ] as const) {
+    const sent: string[] = [];
+    const take = taker({
+      query: refused,
+      execute: (_key, { type }) => {
+        sent.push(type);
+        return type === "take" || canRelease
+          ? served({ result: { ...taken, record: null } })
+          : refused();
+      },
+    });
+    await assert.rejects(take(), { code });
+    assert.deepEqual(sent, ["take", "lock_release"]);
+  }
+});

@@ -239,6 +239,20 @@ for (const [address, lock, unlock] of [
   });
 }
 
+test("a change that has only given the old state a version is not reported as refused", async (context) => {
+  const { server, client, send, status } = await start(context);
+  await client.put("terraform/{s}/state", old);
+  const execute = server.keyspace.execute.bind(server.keyspace);
+  const spy = context.mock.method(server.keyspace, "execute", async (...given: unknown[]) => {
+    spy.mock.restore();
+    const answer = await execute(...(given as Parameters<typeof execute>));
+    await send("LOCK", "s", info("b"));
+    return answer;
+  });
+  assert.equal(await status("POST", "s", next), 504);
+  assert.equal(await status("POST", "s", next), 423);
+});
+
 test("a lock that cannot work is refused, and changes nothing", async (context) => {
   const { url, send, status } = await start(context);
   await send("POST", "s", old);

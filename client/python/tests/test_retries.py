@@ -132,3 +132,28 @@ def test_a_closed_client_sends_nothing(client, key):
     client.close()
     with pytest.raises(flotilla.NotDoneError, match="closed"):
         client.put(key, "x")
+
+
+def test_a_batch_keeps_a_write_that_a_later_round_cannot_confirm(proxy, key):
+    later = '{"code":"no_leader","applied":"no","retryable":true}'
+    done = '{"value":"1","revision":"7"}'
+    first, rest = f'{{"results":[{done},{later}]}}', f'{{"results":[{later},{done}]}}'
+    bodies = iter([first])
+    proxy.change = lambda _: answer(200, next(bodies, rest), "application/json")
+    with flotilla.Client(proxy.url) as client:
+        assert client.batch([Increment(key), Increment(key + "b")]) == [1, 1]
+
+
+@pytest.mark.parametrize(
+    ("listed", "expected"),
+    [
+        (answer(200, '{"items":[]}', "application/json"), flotilla.QueueEmptyError),
+        (problem(403, "forbidden", "no", "false"), flotilla.OutcomeUnknownError),
+    ],
+)
+def test_a_queue_is_empty_only_if_a_lost_answer_has_left_no_claim(proxy, key, listed, expected):
+    answers = iter([None, problem(404, "queue_empty", "no", "true"), listed])
+    proxy.change = lambda _: next(answers, None)
+    with flotilla.Client(proxy.url) as client, pytest.raises(expected), client.take(key, wait=0):
+        pass
+    assert b"GET /v1/locks" in b"".join(proxy.requests)

@@ -56,7 +56,26 @@ export class Writes {
   }
 }
 
-function isRefusal(error: unknown): error is ServiceError {
+/**
+ * Returns the error of a request whose step has failed after an earlier one has changed something.
+ * A refusal becomes `outcome_unknown`, because clients of keys rely on the status alone.
+ *
+ * @param changed says what the earlier step has left behind
+ */
+export function afterWrite(changed: string, cause: unknown): unknown {
+  if (!isRefusal(cause)) {
+    return cause;
+  }
+  const { shard } = cause.options;
+  const detail = `${changed}, but the next step has failed with ${cause.code}`;
+  return new ServiceError("outcome_unknown", detail, {
+    cause,
+    ...(shard !== undefined && { shard }),
+  });
+}
+
+/** Returns whether an error says that nothing was applied. */
+export function isRefusal(error: unknown): error is ServiceError {
   return (
     error instanceof ServiceError &&
     (error.options.applied ?? errorDefinitions[error.code].applied) === "no"

@@ -47,6 +47,7 @@ import type { Router } from "../../routing/router.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
 import { type IndependentWrite, JointCommand } from "./joint-command.ts";
+import { isRefusal } from "../../base/api/writes.ts";
 import type { OpenGrant, OpenGrants } from "./open-grants.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 import { type LargeCommand, routingKeyOfLarge } from "../../../storage/commands/large-commands.ts";
@@ -397,11 +398,15 @@ export class Guard {
     }
     const grant = this.#options.openGrants.begin(principal, check);
     try {
-      return await run(AbortSignal.any([request.gone, grant.lost]));
-    } finally {
-      grant.end();
+      const result = await run(AbortSignal.any([request.gone, grant.lost]));
       // A client that has lost the right while it waited must not get the result either.
       grant.lost.throwIfAborted();
+      return result;
+    } catch (error) {
+      // The loss must not hide that a claim or a place may be left.
+      throw grant.lost.aborted && isRefusal(error) ? grant.lost.reason : error;
+    } finally {
+      grant.end();
     }
   }
 

@@ -236,7 +236,9 @@ export class Upload {
       return await persist(this.#options, this.#call, this.#part, async (context) => {
         this.#checkEra();
         try {
-          return await this.#options.guard.execute(command, context, idempotency);
+          const served = await this.#options.guard.execute(command, context, idempotency);
+          // The shard does not keep this answer, so an earlier attempt may still be applied.
+          return served.value.result.type === "too_many_keys" ? successOf("put", served) : served;
         } catch (error) {
           unknown = isUnknown(error) ? error : unknown;
           throw error;

@@ -4,6 +4,7 @@ import type { Command, CommandOutcome } from "../../../storage/commands/commands
 import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
 import type { LockRequest, RequestContext, Served } from "../../base/api/service.ts";
+import { afterWrite, isRefusal } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { LockPlace, LockWakeups } from "../watch/lock-wakeups.ts";
@@ -116,6 +117,8 @@ class LockCommands {
    * Revision of the request's `lock_acquire`. Later commands identify the place or the lock by it.
    */
   #asked = Revision(0);
+  /** The error of a claim that may have been applied, until a later one has an answer. */
+  #doubt: ServiceError | null = null;
 
   constructor(options: LockRequestsOptions, request: LockRequest, context: RequestContext) {
     this.request = request;
@@ -168,11 +171,14 @@ class LockCommands {
   async claim(): Promise<Outcome | null> {
     const { lock, owner, ttlMs } = this.request;
     try {
-      return this.#hasClaims
+      const claimed = this.#hasClaims
         ? await this.#execute({ type: "lock_keep_alive", lock, owner, token: this.#asked, ttlMs })
         : await this.acquire();
+      this.#doubt = null;
+      return claimed;
     } catch (error) {
       passUnlessService(error);
+      this.#doubt = isRefusal(error) ? this.#doubt : error;
       return null;
     }
   }
@@ -185,6 +191,9 @@ class LockCommands {
     const { lock, owner, gone } = this.request;
     const stays = this.request.stays && !gone.aborted;
     const { result } = latest.value;
+    if (stays && this.#doubt !== null) {
+      throw unknown(owner, this.#doubt);
+    }
     if (stays || result.type !== "lock_queued") {
       return latest;
     }
@@ -209,7 +218,10 @@ class LockCommands {
     const { lock, owner, token, gone } = this.request;
     const { result } = outcome.value;
     if (gone.aborted && result.type === "lock_held" && result.token !== token) {
-      await this.#cleanUp({ type: "lock_release", lock, owner, token: result.token });
+      const release = { type: "lock_release", lock, owner, token: result.token } as const;
+      await this.#cleanUp(release).catch((error: unknown) => {
+        throw afterWrite(`${owner} holds the lock`, error);
+      });
     }
     return outcome;
   }

@@ -8,7 +8,9 @@ import {
   Refused,
   type TxnRequest,
 } from "../../../storage/namespace/requests.ts";
+import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
+import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Namespace, WatchMessage, WatchSet } from "../keyspace/namespace-service.ts";
 import { plainRange } from "./ranges.ts";
@@ -34,6 +36,7 @@ type Won = Found & { readonly kv: KeyValue };
 const ownLeaseSeconds = 60;
 /** Time for removing the key of a contender, whose own deadline may have passed. */
 const leaveMs = 10_000;
+const keyIsPut = "the key of the contender is stored";
 
 /** The keys `NAME/LEASE` of one lock or election. The oldest key holds the lock, or leads. */
 export class Contenders {
@@ -58,7 +61,18 @@ export class Contenders {
    */
   async win(lease: bigint, value: Uint8Array): Promise<Won | null> {
     const { namespace, call } = this.#contest;
-    const id = lease || (await namespace.grant(0n, ownLeaseSeconds, call)).id;
+    if (lease !== 0n) {
+      return this.#win(lease, value);
+    }
+    const { id } = await namespace.grant(0n, ownLeaseSeconds, call);
+    return this.#win(id, value).catch(async (error: unknown) => {
+      await this.#undo("a lease is granted", () => namespace.revoke(id, call));
+      throw error;
+    });
+  }
+
+  async #win(id: bigint, value: Uint8Array): Promise<Won | null> {
+    const { call } = this.#contest;
     const key = Buffer.concat([this.#range.start, Buffer.from(id.toString(16))]);
     const put = { type: "put", key, value, lease: id, wantPrevious: false } as const;
     // The last read refuses a client that may not see its rivals, before it has a key.
@@ -66,7 +80,10 @@ export class Contenders {
     if (own === undefined) {
       return null;
     }
-    const changes = new ChangeWait(this.#contest);
+    // The call ends before its key is removed. A lost right keeps its error, which clients expect.
+    const fail = (error: unknown): void =>
+      this.#contest.fail(isUnavailable(error) ? afterWrite(keyIsPut, error) : error);
+    const changes = new ChangeWait({ ...this.#contest, fail });
     let mustLeave = own.createRevision === joined;
     try {
       for (;;) {
@@ -86,6 +103,9 @@ export class Contenders {
         mustLeave = true;
         await changes.next([rangeOfKey(ahead.key), rangeOfKey(key)], revision, false);
       }
+    } catch (error) {
+      // Leaving does not bring back the key that an earlier call had put.
+      throw own.createRevision === joined ? error : afterWrite(keyIsPut, error);
     } finally {
       changes.close();
       if (mustLeave) {
@@ -124,13 +144,25 @@ export class Contenders {
 
   /**
    * Deletes the key, unless a later call with the same lease has put it again: that call may hold
-   * the lock by now. The node does this itself, because the client may have lost its rights.
+   * the lock by now.
    */
-  async #leave({ key, modRevision }: KeyValue): Promise<void> {
+  #leave({ key, modRevision }: KeyValue): Promise<void> {
+    return this.#undo(keyIsPut, () =>
+      this.#run(onlyIf(key, "modRevision", modRevision, removal(key))),
+    );
+  }
+
+  /** Takes a change back. The node does this itself, because the client may have lost its rights. */
+  async #undo(changed: string, undo: () => Promise<unknown>): Promise<void> {
     const { call } = this.#contest;
     call.principal = nodeItself;
     call.timeoutMs = leaveMs;
-    await this.#run(onlyIf(key, "modRevision", modRevision, removal(key)));
+    await undo().catch((error: unknown) => {
+      // A lease that has ended needs no revocation.
+      if (!(error instanceof Refused)) {
+        throw afterWrite(changed, error);
+      }
+    });
   }
 
   /** Runs a write and some reads atomically. Resolves to the revision and the key of each read. */
@@ -233,6 +265,10 @@ export function removal(key: Uint8Array): KeyRequest {
 function read(range: NamespaceRange, options: Partial<RangeRequest> = {}): RangeRequest {
   const sortTarget = options.sortOrder === undefined ? "key" : "createRevision";
   return { ...plainRange(range), limit: 1, sortTarget, ...options };
+}
+
+function isUnavailable(error: unknown): boolean {
+  return error instanceof ServiceError && error.status >= 429;
 }
 
 function kvOf(answer: KeyAnswer): KeyValue | undefined {

@@ -20,6 +20,7 @@ import {
 } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
+import { afterWrite } from "../../base/api/writes.ts";
 import { diskFull } from "../../routing/failures.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
@@ -171,7 +172,11 @@ export class OpenNamespace implements Namespace {
   async compact(revision: number, isPhysical: boolean, call: Call): Promise<AtRevision> {
     const done = await this.#command({ type: "compact", revision }, call);
     this.#compacted.note(revision);
-    return isPhysical ? this.swept(call) : done;
+    return isPhysical
+      ? this.swept(call).catch((error) =>
+          Promise.reject(afterWrite("the revision is compacted", error)),
+        )
+      : done;
   }
 
   swept(call: Call): Promise<AtRevision> {

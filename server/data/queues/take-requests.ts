@@ -1,8 +1,13 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import { nodeItself } from "../../base/api/principal.ts";
-import type { RequestContext, TakenKey, TakeRequest } from "../../base/api/service.ts";
+import {
+  ownContext,
+  type RequestContext,
+  type TakenKey,
+  type TakeRequest,
+} from "../../base/api/service.ts";
+import { afterWrite } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
@@ -27,6 +32,8 @@ export interface TakeRequestsOptions {
 const lookAgainMs = 2000;
 /** Pause before a watch that has ended is started again. */
 const followAgainMs = 100;
+/** Time that the release of a claim has at least, because the take may have used up its own. */
+const releaseMs = 500;
 
 /**
  * Takes keys from queues for clients. The leader of a shard chooses a key, then a command claims
@@ -130,17 +137,31 @@ export class TakeRequests {
         continue;
       }
       const { token } = result;
-      const record = result.record ?? (await this.#read(key, context));
+      const release: Command = { type: "lock_release", lock: key, owner, token };
+      const record =
+        result.record ??
+        (await this.#read(key, context).catch(async (error: unknown) => {
+          await this.#release(key, release, context);
+          throw error;
+        }));
       if (record !== null && !gone.aborted) {
         return { key, record, token, ttlMs };
       }
-      const release: Command = { type: "lock_release", lock: key, owner, token };
-      // Release the key in the name of this node, because the client may have lost its rights in
-      // the meantime.
-      const own = { ...context, principal: nodeItself, signal: null };
-      await router.execute(key, release, own, null);
+      await this.#release(key, release, context);
     }
     return null;
+  }
+
+  /** Ends a claim in the name of this node, because the client may have lost its rights. */
+  async #release(key: Uint8Array, release: Command, context: RequestContext): Promise<void> {
+    const { node, clock } = this.#options;
+    const own = ownContext(Math.max(context.deadlineMs, clock() + releaseMs), {
+      requestId: context.requestId,
+      trace: context.trace,
+    });
+    await node.router.execute(key, release, own, null).catch((error: unknown) => {
+      throw afterWrite("a key is claimed until its time to live ends", error);
+    });
   }
 
   /**

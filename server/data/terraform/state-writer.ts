@@ -1,6 +1,7 @@
 import { Buffer } from "node:buffer";
 import type { PutCommand } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
+import { afterWrite } from "../../base/api/writes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
@@ -47,6 +48,8 @@ export class TerraformWriter {
   readonly #call: Call;
   readonly #permit: Permit;
   #isTransfer = false;
+  /** Whether this request has given the current state a version, which displaces the oldest. */
+  #hasSaved = false;
 
   constructor(kit: WriterKit, keys: StateKeys, call: Call, permit: Permit) {
     this.#kit = kit;
@@ -106,7 +109,13 @@ export class TerraformWriter {
   }
 
   /** Repeats `attempt` while it resolves to false. First gives the current state a version. */
-  async #change(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
+  #change(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
+    return this.#repeat(attempt).catch((error: unknown) => {
+      throw this.#hasSaved ? afterWrite("the current state has got a version", error) : error;
+    });
+  }
+
+  async #repeat(attempt: (history: StateHistory) => Promise<number | false>): Promise<number> {
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
       this.#call.beginPhase();
       const history = await readHistory(this.#kit.keyspace, this.#keys, this.#call);
@@ -126,7 +135,8 @@ export class TerraformWriter {
       return false;
     }
     try {
-      await this.#addVersion(history, unsaved, labelOfUnsaved(unsaved), []);
+      const isSaved = await this.#addVersion(history, unsaved, labelOfUnsaved(unsaved), []);
+      this.#hasSaved ||= isSaved;
     } catch (error) {
       const code = error instanceof ServiceError ? error.code : null;
       if (code === "value_incomplete" || code === "value_too_large") {

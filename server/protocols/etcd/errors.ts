@@ -131,6 +131,10 @@ export function etcdErrorOf(thrown: unknown): EtcdError | null {
   if (!(thrown instanceof ServiceError) || thrown.code === "internal") {
     return null;
   }
+  // The protocol has only this error for a request that may have changed something.
+  if (thrown.options.applied === "unknown") {
+    return etcdErrors.timedOut;
+  }
   const code = ofStatus[errorDefinitions[thrown.code].status] ?? "Internal";
   // Clients in Go end their watches at etcd's "no leader", although another node could serve them.
   const isOfThisNode = thrown.options.extra?.["unconfirmed"] !== undefined;

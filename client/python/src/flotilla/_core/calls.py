@@ -194,7 +194,8 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
         if upload is not None and (not upload.can_repeat or sendings >= _SENDINGS_MAX):
             last = last or miss
         if last is not None:
-            raise last.error(unknown and last.code not in request.final, request.idempotency_key)
+            is_settled = last.code in request.final and not last.unknown
+            raise last.error(unknown and not is_settled, request.idempotency_key)
 
 
 def target(path: str, query: Collection[tuple[str, str | bytes | int | None]]) -> str:

@@ -9,7 +9,7 @@ from time import monotonic
 
 from . import keys
 from .calls import Cluster, Request, call, this_process
-from .errors import FlotillaError, LockedError, LockLostError, OutcomeUnknownError, QueueEmptyError
+from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError, QueueEmptyError
 from .operations import Delete, Operation
 from .several import txn
 from .steps import Plan, Sleep
@@ -132,22 +132,21 @@ def acquire(
     owner = owner or f"python-{uuid.uuid4()}"
     body = {"owner": owner, "ttl": duration_text(ttl), **value_json(value or "")}
 
-    requests = 0
-
     def ask(is_last: bool) -> Request:
-        nonlocal requests
-        requests += 1
         # `stay` keeps the place in the queue until the next request.
         query = {"key64": key64(name), "stay": None if is_last else "true"}
         return Request("POST", "/v1/locks", query, body=body)
 
+    doubt = _Doubt()
     try:
-        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait)))
+        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt))
     except FlotillaError as error:
         # A place in the queue may remain, or a lock whose answer was lost.
-        has_sent = requests > 1 or isinstance(error, OutcomeUnknownError)
-        if error.retryable or error.code == "locked" or (error.code == "closed" and has_sent):
-            yield from _leave(cluster, key_text(name), owner, None, _LEAVE_SECONDS)
+        has_place = error.code == "locked" or (error.code == "closed" and doubt.requests > 1)
+        if error.retryable or has_place or doubt.may_hold:
+            failure = yield from _leave(cluster, key_text(name), owner, None, _LEAVE_SECONDS)
+            doubt.may_hold &= not _is_gone(failure)
+        doubt.check(error)
         raise
 
 
@@ -158,42 +157,61 @@ def take(cluster: Cluster, prefix: Key, *, ttl: Duration = 10, wait: Duration = 
     """
     owner = f"python-{uuid.uuid4()}"
     query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner}
-    requests = 0
-
-    def ask(_is_last: bool) -> Request:
-        nonlocal requests
-        requests += 1
-        return Request("POST", "/v1/queues", query)
-
+    doubt = _Doubt()
     try:
-        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait)))
+        request = Request("POST", "/v1/queues", query)
+        return (yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait), doubt))
     except FlotillaError as error:
         # A node may have granted a job whose answer has not arrived.
-        if isinstance(error, OutcomeUnknownError) or (error.code == "closed" and requests > 1):
-            yield from _leave_all(cluster, prefix, owner)
+        if doubt.may_hold or (error.code == "closed" and doubt.requests > 1):
+            is_confirmed = yield from _leave_all(cluster, prefix, owner)
+            doubt.may_hold &= not is_confirmed
+        is_empty = error.code == "queue_empty" and not doubt.may_hold
+        if is_empty and isinstance(error, OutcomeUnknownError):
+            raise QueueEmptyError("the queue has no free job", error.code, error.problem) from error
+        doubt.check(error)
         raise
 
 
+@dataclass
+class _Doubt:
+    """What the requests for one claim may have left behind."""
+
+    requests: int = 0
+    may_hold: bool = False
+
+    def check(self, error: FlotillaError) -> None:
+        """Raises if the error says that nothing was done, although the claim may be ours."""
+        if self.may_hold and isinstance(error, NotDoneError):
+            message = f"a claim may be left until it expires: {error}"
+            raise OutcomeUnknownError(message, error.code, error.problem) from error
+
+
 def _obtain(
-    cluster: Cluster, ask: Callable[[bool], Request], ttl: float, wait: float
+    cluster: Cluster, ask: Callable[[bool], Request], ttl: float, wait: float, doubt: _Doubt
 ) -> Plan[Claim]:
     end = monotonic() + wait
     # The first request does not wait, so that a wrong address fails within the usual time.
-    has_answered, busy = False, ("locked", "queue_empty")
+    has_answered = False
     while True:
         sent = monotonic()
         left = max(0.0, end - sent)
         step = min(left, _WAIT_MAX) if has_answered else 0
         is_last = step == left
-        request = replace(ask(is_last), wait=step, changes=True, final=busy, urgent=True)
+        request = replace(ask(is_last), wait=step, changes=True, final=("locked",), urgent=True)
+        doubt.requests += 1
         try:
             claim = _claim_of((yield from call(cluster, request)).json(), ttl, sent)
+            doubt.may_hold = True
             # After a wait, the client does not know when the time to live has begun.
             if monotonic() - sent > ttl / 3:
                 yield from _confirm(cluster, claim)
             return claim
         except FlotillaError as error:
-            is_busy = isinstance(error, LockedError | QueueEmptyError | LockLostError)
+            # `locked` also answers the earlier requests of this owner.
+            doubt.may_hold |= isinstance(error, OutcomeUnknownError)
+            doubt.may_hold &= error.code != "locked"
+            is_busy = error.code in ("locked", "queue_empty", "lock_lost")
             if is_last or not (is_busy or (has_answered and error.retryable)):
                 raise
             has_answered = True
@@ -254,41 +272,47 @@ def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
     # After its remaining time, the lock is free without a release.
     timeout = min(cluster.timeout(None), max(claim.remaining, _LEAVE_SECONDS))
     claim.is_over = True
-    refusal = yield from _leave(cluster, claim.name, claim.owner, claim.token, timeout)
+    failure = yield from _leave(cluster, claim.name, claim.owner, claim.token, timeout)
     claim.is_settled = True
-    claim.loss = claim.loss or refusal
+    claim.loss = claim.loss or (str(failure) if isinstance(failure, LockLostError) else None)
     if check and claim.loss is not None:
         claim.check()
 
 
 def _leave(
     cluster: Cluster, name: str, owner: str, token: int | None, timeout: float
-) -> Plan[str | None]:
-    """Returns the reason if the lock was not ours. After other failures, it expires by itself."""
+) -> Plan[FlotillaError | None]:
+    """Returns the failure, if there is one. The lock then expires by itself."""
     query: Document = {"key64": key64(name), "owner": owner, "token": token}
     request = Request("DELETE", "/v1/locks", query, changes=True, silence=1, urgent=True)
     try:
         yield from call(cluster, replace(request, parting=True), timeout)
     except FlotillaError as error:
-        return str(error) if isinstance(error, LockLostError) else None
+        return error
     return None
 
 
-def _leave_all(cluster: Cluster, prefix: Key, owner: str) -> Plan[None]:
-    """Ends the claims of an owner below a prefix. After a failure, they expire by themselves."""
-    end, cursor = monotonic() + _LEAVE_SECONDS, None
+def _is_gone(failure: FlotillaError | None) -> bool:
+    return failure is None or failure.code == "lock_lost"
+
+
+def _leave_all(cluster: Cluster, prefix: Key, owner: str) -> Plan[bool]:
+    """Ends the claims of an owner below a prefix. Returns whether a node has confirmed that."""
+    end, cursor, is_confirmed = monotonic() + _LEAVE_SECONDS, None, True
     while (left := end - monotonic()) > 0:
         query = {"prefix": key_bytes(prefix), "cursor": cursor}
         request = Request("GET", "/v1/locks", query, silence=1, urgent=True, parting=True)
         try:
             page = (yield from call(cluster, request, left)).json()
         except FlotillaError:
-            return
+            return False
         for item in page["items"]:
             if item["holder"] and item["holder"]["owner"] == owner:
-                yield from _leave(cluster, key_of(item), owner, None, _LEAVE_SECONDS)
+                failure = yield from _leave(cluster, key_of(item), owner, None, _LEAVE_SECONDS)
+                is_confirmed &= _is_gone(failure)
         if (cursor := page.get("next_cursor")) is None:
-            return
+            return is_confirmed
+    return False
 
 
 def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:

@@ -52,7 +52,11 @@ def batch(
             if isinstance(error, OutcomeUnknownError):
                 uncertain.update(misses)
             break
-        results = answer.json()["results"]
+        earlier, results = results, answer.json()["results"]
+        # A write that has succeeded stays so, even if its shard does not answer its repetition.
+        for at, each in enumerate(earlier):
+            if "code" not in each and not isinstance(given[at], Get):
+                results[at] = each
         misses = {at: Miss.of_problem(each) for at, each in enumerate(results) if "code" in each}
         uncertain.update(at for at, miss in misses.items() if miss.unknown or answer.follows_loss)
         pause = 0.05 * rounds
