@@ -9,6 +9,7 @@ import { after, now, sleep } from "./time.ts";
 import { TlsError } from "./transport.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import {
+  answerNames,
   entryOf,
   headerNames,
   keyOf,
@@ -67,6 +68,10 @@ export type WatchEvent = {
 const silenceMs = 35_000;
 /** Time in which a node that works must accept a watch. */
 const openMsMax = 10_000;
+/** Time without a byte after which a node that sends a heartbeat every second has failed. */
+const missedBeatsMs = 3000;
+/** Time in which this program reads the bytes that have arrived while it was busy. */
+const readMs = 200;
 const pauseMsMin = 10;
 const pauseMsMax = 1000;
 
@@ -78,7 +83,7 @@ interface Watching {
   readonly reporter: ConnectionReporter;
   /** Whether any node has answered a request of this watch. */
   hasAnswered: boolean;
-  /** Whether the last node has failed its check. The next one must then pass a check first. */
+  /** Whether the last node has failed to deliver. The next one must then show that it can. */
   isInDoubt: boolean;
 }
 
@@ -136,7 +141,10 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
         }
         if (known !== null) {
           isSynced ||= known.type === "synced";
-          reporter.connected();
+          // The other shards of a node may deliver while one does not.
+          if (!watching.isInDoubt) {
+            reporter.connected();
+          }
           yield known;
         }
       }
@@ -157,6 +165,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
         throw new NotDoneError({ code: "unreachable", message, cause: error });
       }
       const code = error instanceof FlotillaError ? error.code : "unreachable";
+      watching.isInDoubt ||= code === "no_leader";
       best = moreInformative<Failure>(best, { code, message });
       reporter.failed(best.message);
       caller.endpoints.failed(endpoint);
@@ -177,12 +186,25 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
   /** Time since which the client waits for data. Null while the user handles an event. */
   let waitingSinceMs: number | null = now();
   let isOpen = false;
+  /** Whether the stream itself shows that it works. With release 0.4.0, only `/readyz` does. */
+  let hasLiveness = false;
+  const works = (): void => {
+    watching.isInDoubt = false;
+    reporter.connected();
+  };
   const check = async (): Promise<void> => {
     void caller.endpoints.discover();
     const sinceMs = waitingSinceMs;
     const silentMs = sinceMs === null ? 0 : now() - sinceMs;
     if (silentMs > (isOpen ? silenceMs : openMsMax)) {
       connection.abort(new Error("the connection is silent"));
+    } else if (hasLiveness) {
+      if (silentMs > missedBeatsMs) {
+        await sleep(readMs, connection.signal);
+        if (waitingSinceMs === sinceMs) {
+          connection.abort(new Error("the node does not answer"));
+        }
+      }
     } else if (silentMs >= checkMs / 2) {
       watching.isInDoubt = !(await caller.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
       if (watching.isInDoubt) {
@@ -206,16 +228,22 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
   signals.forEach((signal) => signal.addEventListener("abort", end));
   try {
     signals.forEach((signal) => signal.throwIfAborted());
-    const headers = position === undefined ? {} : { [headerNames.lastEventId]: position };
+    const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
+    const headers = { ...resumed, [headerNames.liveness]: "true" };
     const path = watchPath(options, position === undefined);
     const answer = await caller.open(endpoint, path, headers, connection.signal);
     isOpen = watching.hasAnswered = true;
     // A node that is cut off from the others accepts a watch, but has no changes to send.
-    if (!watching.isInDoubt || (await caller.isReady(endpoint.url))) {
-      watching.isInDoubt = false;
-      reporter.connected();
+    hasLiveness = answer.header(answerNames.liveness) === "true";
+    if (!hasLiveness && (!watching.isInDoubt || (await caller.isReady(endpoint.url)))) {
+      works();
     }
-    yield* parseEvents(timed(answer.chunks()));
+    for await (const event of parseEvents(timed(answer.chunks()))) {
+      if (event.name === "live") {
+        works();
+      }
+      yield event;
+    }
   } catch (error) {
     throw connection.signal.aborted ? connection.signal.reason : error;
   } finally {

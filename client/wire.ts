@@ -53,6 +53,7 @@ export const headerNames = {
   deletion: "flotilla-deletion",
   session: "flotilla-session",
   lastEventId: "last-event-id",
+  liveness: "flotilla-liveness",
 } as const;
 
 /** Asks a node to leave deprecated members and headers out of its answer. */
@@ -64,6 +65,7 @@ export const answerNames = {
   servedBy: "flotilla-served-by",
   session: "flotilla-session",
   retryAfter: "retry-after",
+  liveness: "flotilla-liveness",
 } as const;
 
 /** Routes without a key. */

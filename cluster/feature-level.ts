@@ -114,6 +114,8 @@ export const featureLevels = {
   long_deletions: 6,
   /** A leader announces its lease, and followers wait for its end even if the leader seems gone. */
   announced_leases: 6,
+  /** Watch ids and cursors of snapshots name their cluster. */
+  cluster_tags: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -36,6 +36,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     watches: { watch: unused },
     locks: { acquire: unused },
     takes: { take: unused },
+    clusterId: () => "c1a5".repeat(8),
     restore: () => null,
     access,
     audit,

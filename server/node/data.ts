@@ -11,7 +11,7 @@ import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
 import { Finisher } from "../data/transactions/finisher.ts";
 import { Resolutions } from "../data/transactions/resolutions.ts";
-import { NodeWatchAccess } from "../data/watch/access.ts";
+import { currentMsOf, NodeWatchAccess } from "../data/watch/access.ts";
 import { WatchService } from "../data/watch/service.ts";
 import { lossOf } from "../routing/failures.ts";
 import type { NodeCore } from "../routing/node-core.ts";
@@ -71,6 +71,7 @@ export function buildData(
     access: core.access,
     budget: core.budget,
     restore: () => meta.restore,
+    clusterId: () => (router.hasTable ? (meta.newestMap?.clusterId ?? null) : null),
     large: (guard) =>
       new Transfers(guard, {
         ...env,
@@ -97,6 +98,7 @@ function watchesOf(core: WholeCore): WatchService {
     hub,
     timers: env.timers,
     progressMs: watchProgressMs,
+    stallMs: currentMsOf(env.config),
     pollsMax: watchPollsPerWatcher * env.config.watchersMax,
     reserveBytes: env.config.watchReserveBytes,
   });

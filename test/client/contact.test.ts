@@ -89,6 +89,40 @@ describe("A lost connection", { concurrency: true }, () => {
     });
   }
 
+  for (const trouble of ["gets no changes", "hangs"]) {
+    test(`is reported once if the node ${trouble}, without a probe`, async (context) => {
+      const paths = new Set<string | undefined>();
+      let [works, connections] = [true, 0];
+      let fail = () => {};
+      const node = await startScriptedNode(context, (request, response) => {
+        paths.add(request.url?.split("?")[0]);
+        connections += 1;
+        response.writeHead(200, { "flotilla-liveness": "true" });
+        const error = 'event: error\ndata: {"code":"no_leader","retryable":true}\n\n';
+        fail = () => void (trouble === "hangs" || response.end(error));
+        if (works) {
+          response.write("event: synced\nid: v1~1\ndata: {}\n\nevent: live\ndata: {}\n\n");
+        } else {
+          // Another shard still delivers.
+          const change = 'event: delete\nid: v1~2\ndata: {"key":"a","revision":"1"}\n\n';
+          response.end(trouble === "hangs" ? "" : change + error);
+        }
+      });
+      await using client = new Flotilla({ endpoints: node.url });
+      const states: boolean[] = [];
+      const mirror = await client.mirror({ onConnection: (now) => states.push(now.isConnected) });
+      works = false;
+      fail();
+      await until("the loss is reported", () => !mirror.isConnected);
+      const before = connections;
+      await until("the client has tried again", () => connections > before);
+      works = true;
+      await until("the return is reported", () => mirror.isConnected);
+      assert.deepEqual(states, [false, true]);
+      assert.ok(!paths.has("/readyz"));
+    });
+  }
+
   test("is reported by a waiter", async (context) => {
     const node = await startScriptedNode(context, isSilent);
     await using client = new Flotilla({ endpoints: node.url });

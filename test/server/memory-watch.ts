@@ -37,7 +37,8 @@ export function watchMachines(
   for (const [shard, machine] of machines) {
     positions.set(shard, machine.appliedIndex);
   }
-  const past = request.after === null ? [] : pastOf(machines, request.after);
+  const known = request.after === null ? [] : pastOf(machines, request.after);
+  const past = request.isForeign?.() === true ? null : known;
   listeners.add(listener);
   const end = (): void => {
     listeners.delete(listener);
@@ -62,6 +63,7 @@ export function watchMachines(
         heard.unshift(...past);
         yield { type: "progress", positions: asPositions(positions) };
       }
+      request.onLive?.();
       while (!request.signal.aborted) {
         const next = heard.shift();
         if (next === undefined) {

@@ -77,6 +77,7 @@ function partsOf(
     // As below feature level 3, each command has one shard. test/e2e and test/sim cover the others.
     coordinate: () => null,
     watches: service,
+    clusterId: () => "c1a5".repeat(8),
     restore: () => service.restores.mark,
     locks: service.locks,
     takes: service.takes,

@@ -212,6 +212,24 @@ describe("watching over HTTP", () => {
     again.response.destroy();
   });
 
+  test("an id of another cluster gives a reset, and one of an earlier release resumes", async () => {
+    const reader = await Reader.open(`${base}/v1/watch`, { "flotilla-liveness": "true" });
+    assert.equal(reader.response.headers["flotilla-liveness"], "true");
+    assert.equal((await reader.next()).name, "live");
+    await put("a", "1");
+    const { id } = await reader.next();
+    reader.response.destroy();
+    await put("a", "2");
+    const marks = { "v1-c1a5c1a5c1a5": "put", v1: "put", "v1-0123456789ab": "reset" };
+    assert.match(id, /^v1-c1a5c1a5c1a5~/);
+    for (const [mark, first] of Object.entries(marks)) {
+      const again = await Reader.open(`${base}/v1/watch?after=${id.replace(/^[^~]+/, mark)}`);
+      assert.equal((await again.next()).name, first, mark);
+      again.response.destroy();
+      await watched(0);
+    }
+  });
+
   test("an EventSource understands it, and resumes after the last event", async () => {
     const source = new EventSource(`${base}/v1/watch?prefix=es/`);
     const seen: unknown[] = [];

@@ -302,6 +302,14 @@ export class WatchNode implements WatchAccess {
     });
   }
 
+  isCurrent(shard: ShardId): boolean {
+    return this.source(shard) !== null;
+  }
+
+  stallOf(shard: ShardId): never {
+    assert.fail(`no watch asks for an error about shard ${shard}`);
+  }
+
   #holders(shard: ShardId): readonly WatchNode[] {
     return this.#all.nodes.filter((node) => node !== this && node.source(shard) !== null);
   }
@@ -319,6 +327,7 @@ export class WatchNode implements WatchAccess {
       hub,
       timers,
       progressMs,
+      stallMs: 2000,
       pollsMax: 1000,
       reserveBytes,
     });

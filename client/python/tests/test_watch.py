@@ -114,6 +114,8 @@ def test_a_quiet_watch_keeps_its_connection(proxy, key):
     with flotilla.Client(proxy.url, timeout=4) as client, client.watch(key=key, idle=4.5) as events:
         assert list(events) == []
     assert b"".join(proxy.requests).count(b"/v1/watch") == 1
+    # Only the end of the idle time needs a probe.
+    assert b"".join(proxy.requests).count(b"/readyz") <= 1
 
 
 def test_a_watch_gives_up(connect, proxy, refusing, key):

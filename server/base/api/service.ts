@@ -188,6 +188,15 @@ export interface WatchRequest {
    * `after` takes precedence over `initial`, so a client can reconnect with its original request.
    */
   readonly after: WatchPositions | null;
+  /** Returns whether `after` belongs to other logs. Called once the node knows its cluster. */
+  readonly isForeign?: () => boolean;
+  /**
+   * Whether the stream throws if it gets no changes of a shard for some seconds. Watches by the
+   * node itself leave it out, and wait.
+   */
+  readonly failsIfStalled?: boolean;
+  /** Called once, between two items, when changes of all shards are known to arrive. */
+  readonly onLive?: () => void;
   /** Whether the watch first sends the current state, then `synced`, then new changes. */
   readonly initial: boolean;
   readonly wantPrevious: boolean;

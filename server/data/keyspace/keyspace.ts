@@ -17,6 +17,7 @@ import type {
 } from "../../base/api/service.ts";
 import type { Budget } from "../../base/budget/budget.ts";
 import { combine } from "../watch/filter.ts";
+import { clusterTagLength } from "../watch/positions.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
@@ -51,6 +52,8 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
   readonly large: (guard: Guard) => LargeValues;
   /** Returns the HTTP address of the leader of a shard, or null if it is not known. */
   readonly leaderAddress: (shard: ShardId) => string | null;
+  /** Returns the id of the cluster, or null while this node has no map. */
+  readonly clusterId: () => string | null;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
   readonly onEvent?: DeletionLogOptions["onEvent"];
@@ -60,7 +63,7 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
 export type KeyQuery = Extract<Query, { type: "get" | "get_many" | "lock" }>;
 
 /** The keys of a watch, and its start. Without selectors, it watches all keys. */
-export type KeysWatch = Pick<WatchRequest, "after" | "initial" | "wantPrevious" | "signal"> & {
+export type KeysWatch = Omit<WatchRequest, "filter" | "part" | "nextSlice" | "failsIfStalled"> & {
   readonly selectors: readonly KeySelector[];
 };
 
@@ -89,6 +92,7 @@ export class Keyspace {
   readonly #clock: () => number;
   readonly #timers: Timers;
   readonly #restore: KeyspaceOptions["restore"];
+  readonly #clusterId: KeyspaceOptions["clusterId"];
   readonly #leaderAddress: KeyspaceOptions["leaderAddress"];
 
   constructor(options: KeyspaceOptions) {
@@ -103,6 +107,7 @@ export class Keyspace {
     this.#clock = options.clock;
     this.#timers = options.timers;
     this.#restore = options.restore;
+    this.#clusterId = options.clusterId;
     this.#leaderAddress = options.leaderAddress;
   }
 
@@ -111,6 +116,17 @@ export class Keyspace {
     const mark = this.#restore();
     // A restore may end while the watch starts. No earlier position must count then.
     return isRestoring(mark) ? "0" : (mark?.lineage ?? "");
+  }
+
+  /** A short form of the cluster's id, or null while this node has no map. */
+  get clusterTag(): string | null {
+    return this.#clusterId()?.slice(0, clusterTagLength) ?? null;
+  }
+
+  /** The tag for new watch ids and cursors. It is empty while a node may not understand it. */
+  get writtenTag(): string {
+    const tag = this.clusterTag;
+    return tag !== null && hasFeature(this.#guard.map.featureLevel, "cluster_tags") ? tag : "";
   }
 
   /** Returns the options for the calls of one listener; see `CallOptions`. */
@@ -235,7 +251,10 @@ export class Keyspace {
     }
     call.becomeWatcher();
     const pacing = { part: () => call.part(), nextSlice: () => call.nextSlice() };
-    return this.#guard.watch({ ...request, ...pacing, filter }, call.context());
+    return this.#guard.watch(
+      { ...request, ...pacing, filter, failsIfStalled: true },
+      call.context(),
+    );
   }
 
   /** Acquires a lock. Throws `locked` if another owner still holds it after `waitMs`. */

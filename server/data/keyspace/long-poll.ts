@@ -16,7 +16,7 @@ export interface WaitRequest {
 
 /**
  * Waits until the key has the awaited record, or until `signal` is aborted. Returns the
- * result of the last read.
+ * result of the last read. Throws if this node gets no changes of the key.
  *
  * A watch reports when the key changes. It begins with the current state, so it cannot miss a
  * change after the first read. The key is read again only if the watch reports a revision that
@@ -36,8 +36,9 @@ export async function waitForKey(
   call.becomeWatcher();
   const filter = { type: "key", key } as const;
   const nextSlice = (): Promise<void> | null => call.nextSlice();
+  const start = { after: null, initial: true, wantPrevious: false };
   const stream = await guard.watch(
-    { filter, after: null, initial: true, wantPrevious: false, signal, nextSlice },
+    { filter, ...start, signal, nextSlice, failsIfStalled: true },
     call.step(),
   );
   /** The revision of the key according to the watch. Null if the key does not exist. */

@@ -2,8 +2,9 @@ import type { NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { QueryResult, ScanQuery } from "../../../storage/commands/queries.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { notStarted, ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
+import { lossOf } from "../../routing/failures.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { bytesForm } from "../../routing/peer-calls.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
@@ -38,6 +39,13 @@ export interface WatchAccess {
    */
   source(shard: ShardId): ChangeSource | null;
   /**
+   * Returns whether the replica on this node had all committed entries a moment ago. That is not so
+   * if it is cut off from its leader, or if that leader has lost its majority. Sends no message.
+   */
+  isCurrent(shard: ShardId): boolean;
+  /** Returns the error for a watch that gets no changes of a shard. */
+  stallOf(shard: ShardId): ServiceError;
+  /**
    * Waits until the replica on this node has applied all entries that were committed before the
    * call. Resolves to false if no quorum confirmed that.
    */
@@ -57,14 +65,19 @@ export interface WatchAccess {
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null>;
   /** Returns whether watches begin at the state of this node, because it is a cut-off reader. */
   standsAlone?(shard: ShardId): boolean;
-  /** Resolves after 100 ms, or earlier if the shard gets a new leader. */
-  pause(shard: ShardId): Promise<void>;
+  /** Resolves after `ms`, by default 100, or earlier if the shard gets a new leader. */
+  pause(shard: ShardId, ms?: number): Promise<void>;
 }
 
 const pollCall = { kind: "watch", request: bytesForm, answer: bytesForm } as const;
 /** Time after which a read for a watch fails. The watch then repeats it. */
 const patienceMs = 5000;
 const pauseMs = 100;
+
+/** Returns the age up to which a replica is current. It covers a usual election. */
+export function currentMsOf(config: NodeCore["env"]["config"]): number {
+  return Math.max(2000, 2 * config.electionTicks * config.tickMs);
+}
 
 /** Connects watches with the router, the replicas and the other nodes. */
 export class NodeWatchAccess implements WatchAccess {
@@ -97,6 +110,23 @@ export class NodeWatchAccess implements WatchAccess {
   source(shard: ShardId): ChangeSource | null {
     const { localReads, replicas } = this.#core;
     return localReads.keepsUp(shard) ? replicas.machine(shard) : null;
+  }
+
+  isCurrent(shard: ShardId): boolean {
+    const { localReads, replicas, env } = this.#core;
+    const replica = replicas.multiRaft.replica(shard);
+    return (
+      replica !== null &&
+      localReads.keepsUp(shard) &&
+      replicas.multiRaft.freshness.ageMs(replica) <= currentMsOf(env.config)
+    );
+  }
+
+  stallOf(shard: ShardId): ServiceError {
+    const detail = `this node gets no changes of shard ${shard}, from its leader or from another replica; continue on another node, or later`;
+    return this.isReady
+      ? (lossOf(shard, this.#core.majorities) ?? new ServiceError("no_leader", detail, { shard }))
+      : notStarted();
   }
 
   async confirm(shard: ShardId): Promise<boolean> {
@@ -141,8 +171,8 @@ export class NodeWatchAccess implements WatchAccess {
     return peers.ask(pollCall, to, poll, { shard, timeoutMs, epoch: router.table.epoch });
   }
 
-  pause(shard: ShardId): Promise<void> {
-    return this.#core.leaders.changed(shard, pauseMs);
+  pause(shard: ShardId, ms = pauseMs): Promise<void> {
+    return this.#core.leaders.changed(shard, ms);
   }
 }
 

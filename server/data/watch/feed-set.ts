@@ -66,6 +66,32 @@ export class FeedSet {
     return this.#feeds.get(shard);
   }
 
+  /** Whether every change of a watched key is known to arrive. */
+  get isServed(): boolean {
+    const { access } = this.#options;
+    return (
+      [...this.all].every((feed) => feed.isServed) &&
+      (!this.#lacksMove || access.isCurrent(metaShard))
+    );
+  }
+
+  /** Calls `ShardFeed.look`. Returns a shard whose changes the watch does not get, or null. */
+  look(isCurrent: WatchAccess["isCurrent"]): ShardId | null {
+    let stalled = this.#joining?.look(isCurrent) === true ? this.#joining.shard : null;
+    for (const feed of this.#feeds.values()) {
+      stalled = feed.look(isCurrent) ? feed.shard : stalled;
+    }
+    return stalled ?? (!isCurrent(metaShard) && this.#lacksMove ? metaShard : null);
+  }
+
+  /** Whether keys have moved to a shard that the watch can only find in a newer map. */
+  get #lacksMove(): boolean {
+    const { lastMove } = this.#options.access.layout();
+    return (
+      this.#passed > lastMove || [...this.all].some(({ moves }) => lastMoveOf(moves) > lastMove)
+    );
+  }
+
   /** Returns the positions of all feeds. The meta shard stands for the last passed move. */
   positions(): Map<ShardId, WatchPosition> {
     const positions = new Map<ShardId, WatchPosition>();

@@ -1,6 +1,7 @@
 import { assert } from "../../../cluster/assert.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
+import type { ServiceError } from "../../base/api/errors.ts";
 import {
   type HeldPart,
   holdFreely,
@@ -68,6 +69,12 @@ export class MergedStream implements ChangeSink, WatchStream {
   /** Whether `#wake` was called since the last wait. */
   #isAwake = false;
   #resume: (() => void) | null = null;
+  /** The shard whose last page of the state could not be read, or null. */
+  #unread: ShardId | null = null;
+  /** Number of looks in a row at which a shard has delivered nothing. */
+  #stalledLooks = 0;
+  #failure: ServiceError | null = null;
+  #isLive = false;
 
   constructor(options: MergedStreamOptions) {
     this.#options = options;
@@ -100,6 +107,20 @@ export class MergedStream implements ChangeSink, WatchStream {
     this.#wake();
   }
 
+  /**
+   * Turns away from replicas that get no changes. Fails the stream if a shard has had no other one
+   * at more than `looksMax` calls in a row, and the request asks for that.
+   */
+  look(isCurrent: WatchAccess["isCurrent"], looksMax: number): void {
+    const { access, request } = this.#options;
+    const stalled = access.isReady ? (this.#feeds.look(isCurrent) ?? this.#unread) : metaShard;
+    this.#stalledLooks = stalled === null ? 0 : this.#stalledLooks + 1;
+    if (stalled !== null && this.#stalledLooks > looksMax && request.failsIfStalled === true) {
+      this.#failure = access.stallOf(stalled);
+      this.end();
+    }
+  }
+
   /** Sends the current position to the reader, if the position has changed since the last item. */
   progressDue(): void {
     this.#isProgressDue = true;
@@ -120,10 +141,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   async *#items(): AsyncGenerator<WatchItem> {
     try {
       yield* this.#begin();
-      for (;;) {
-        if (this.#interruption === "ended") {
-          return;
-        }
+      while (this.#interruption !== "ended") {
         if (this.#interruption === "reset") {
           yield this.#reset();
         }
@@ -132,10 +150,18 @@ export class MergedStream implements ChangeSink, WatchStream {
           continue;
         }
         this.#follow(this.#options.access.layout());
-        if (!(yield* this.#tellChanges(this.#feeds.all)) && this.#interruption === null) {
+        const hasTold = yield* this.#tellChanges(this.#feeds.all);
+        if (!this.#isLive && this.#interruption === null && this.#feeds.isServed) {
+          this.#isLive = true;
+          this.#options.request.onLive?.();
+        }
+        if (!hasTold && this.#interruption === null) {
           yield* this.#tellProgress();
           await this.#woken();
         }
+      }
+      if (this.#failure !== null) {
+        throw this.#failure;
       }
     } finally {
       this.end();
@@ -162,7 +188,7 @@ export class MergedStream implements ChangeSink, WatchStream {
       return;
     }
     this.#mustTellState = after === null;
-    if (after !== null && !(await this.#feeds.beginAfter(after))) {
+    if (after !== null && (request.isForeign?.() || !(await this.#feeds.beginAfter(after)))) {
       this.#interrupt("reset");
     }
     this.#lastTold = after ?? nowhere;
@@ -194,6 +220,7 @@ export class MergedStream implements ChangeSink, WatchStream {
       tellChanges: (...what) => this.#tellChanges(...what),
       tellRecords: (events) => this.#tellRecords(events),
       woken: () => this.#woken(),
+      onPage: (failed) => (this.#unread = failed),
     }).tell();
     if (this.#interruption === null) {
       this.#mustTellState = false;

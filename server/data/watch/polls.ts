@@ -27,7 +27,7 @@ export interface WatchPollsOptions {
  */
 export class WatchPolls {
   readonly #options: WatchPollsOptions;
-  readonly #waiting = new Set<() => void>();
+  readonly #waiting = new Map<() => void, ShardId>();
 
   constructor(options: WatchPollsOptions) {
     this.#options = options;
@@ -39,9 +39,9 @@ export class WatchPolls {
 
   /**
    * Answers a poll. Resolves to null if this node cannot serve it: it has no replica of the shard,
-   * no quorum confirms the state of the replica, or too many polls wait. Rejects with a CodecError
-   * if the poll is malformed. If `hasRoom` refuses the size of a large answer, the poll gets an
-   * answer without changes after a pause, so the other node asks again.
+   * the replica gets no new changes, no quorum confirms its state, or too many polls wait. Rejects
+   * with a CodecError if the poll is malformed. If `hasRoom` refuses the size of a large answer,
+   * the poll gets an answer without changes after a pause, so the other node asks again.
    */
   async answer(
     shard: ShardId,
@@ -59,11 +59,18 @@ export class WatchPolls {
     return answer === null ? null : encodeAnswer(answer);
   }
 
+  /** Ends the polls that wait for a replica that no longer gets changes. */
+  look(isCurrent: WatchAccess["isCurrent"]): void {
+    for (const [wake, shard] of this.#waiting) {
+      if (!isCurrent(shard)) {
+        wake();
+      }
+    }
+  }
+
   /** Answers all waiting polls. */
   stop(): void {
-    for (const wake of [...this.#waiting]) {
-      wake();
-    }
+    this.look(() => false);
   }
 
   async #answer(shard: ShardId, poll: WatchPoll): Promise<WatchAnswer | null> {
@@ -74,7 +81,8 @@ export class WatchPolls {
     }
     const { after, filter, waitMs } = poll;
     if (after === null || indexNeeded(after) > source.position) {
-      return (await access.confirm(shard)) ? answerFrom(shard, source, poll) : null;
+      const isConfirmed = access.isCurrent(shard) && (await access.confirm(shard));
+      return isConfirmed ? answerFrom(shard, source, poll) : null;
     }
     const answer = answerFrom(shard, source, poll);
     const move = source.ownership.row.past.at(-1);
@@ -85,6 +93,9 @@ export class WatchPolls {
       movedAt <= after.index &&
       answer.chunk.changes.length === 0 &&
       answer.chunk.position.index === source.position;
+    if (isAtEnd && !access.isCurrent(shard)) {
+      return null;
+    }
     if (!isAtEnd || waitMs === 0) {
       return answer;
     }
@@ -92,7 +103,7 @@ export class WatchPolls {
       return null;
     }
     await this.#changed(shard, filter, waitMs);
-    return answerFrom(shard, source, poll);
+    return access.isCurrent(shard) ? answerFrom(shard, source, poll) : null;
   }
 
   /** Resolves after the next change of a matching key, the next arc move, or after `waitMs`. */
@@ -112,7 +123,7 @@ export class WatchPolls {
       };
       const timer = timers.after(waitMs, wake);
       const leave = hub.add(filter, { onChange: wakeFor, onReplaced: wakeFor });
-      this.#waiting.add(wake);
+      this.#waiting.set(wake, shard);
     });
   }
 }

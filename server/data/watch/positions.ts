@@ -29,6 +29,9 @@ export function indexNeeded({ index, events }: WatchPosition): number {
 const mark = "v1";
 const anyMark = /^v1(-[0-9a-f]{1,32})?$/;
 
+/** Number of digits of the cluster's id that a watch id has. A lineage alone is shorter. */
+export const clusterTagLength = 12;
+
 function markOf(lineage: string): string {
   return lineage === "" ? mark : `${mark}-${lineage}`;
 }
@@ -41,10 +44,11 @@ function markOf(lineage: string): string {
  *
  * After an arc move, the text has `~0.move`: the id of the last move that the watch has passed.
  *
- * In a restored cluster, the text begins with `v1-` and `RestoreMark.lineage`.
+ * The text names its logs after `v1-`: by the `tag` of the cluster, and in a restored cluster by
+ * `RestoreMark.lineage`. Without both, it begins with `v1` alone.
  */
-export function encodePositions(positions: WatchPositions, lineage = ""): string {
-  let text = markOf(lineage);
+export function encodePositions(positions: WatchPositions, lineage = "", tag = ""): string {
+  let text = markOf(positions.size === 0 ? lineage : tag + lineage);
   for (const [shard, { index, events }] of [...positions].sort(([a], [b]) => a - b)) {
     text += events === 0 ? `~${shard}.${index}` : `~${shard}.${index}-${events}`;
   }
@@ -52,10 +56,16 @@ export function encodePositions(positions: WatchPositions, lineage = ""): string
 }
 
 /**
- * Decodes positions that a client has sent. Returns null if the text is not valid. Returns no
- * position for text of another lineage, because its indexes belong to other logs.
+ * Returns whether an id belongs to other logs than those of this cluster and lineage. Ids of
+ * earlier releases have no tag, and count as ids of this cluster.
  */
-export function decodePositions(text: string, lineage = ""): WatchPositions | null {
+export function isForeignId(text: string, lineage: string, tag: string): boolean {
+  const [first] = text.split("~", 1);
+  return first !== markOf(lineage) && first !== markOf(tag + lineage);
+}
+
+/** Decodes positions that a client has sent. Returns null if the text is not valid. */
+export function decodePositions(text: string): WatchPositions | null {
   const [first = "", ...parts] = text.split("~");
   if (!anyMark.test(first)) {
     return null;
@@ -74,5 +84,5 @@ export function decodePositions(text: string, lineage = ""): WatchPositions | nu
     last = shard;
     positions.set(makeShardId(shard), { index, events });
   }
-  return first === markOf(lineage) ? positions : new Map();
+  return positions;
 }

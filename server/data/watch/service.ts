@@ -15,11 +15,16 @@ export interface WatchServiceOptions {
   readonly timers: Timers;
   /** Interval at which idle watchers receive their current position. */
   readonly progressMs: number;
+  /** Time for which a watch tries to get the changes of a shard before it fails. */
+  readonly stallMs: number;
   /** Maximum number of waiting polls from other nodes, separately for changes and for locks. */
   readonly pollsMax: number;
   /** Size of the `WatchReserve`. */
   readonly reserveBytes: number;
 }
+
+/** Interval at which watches and polls check that their replicas still get changes. */
+const lookMs = 1000;
 
 /**
  * Manages the watches of this node's clients. Also answers the polls that other nodes send for the
@@ -34,6 +39,7 @@ export class WatchService {
   readonly #counts: WatchCounts = { events: 0, resets: 0 };
   readonly #streams = new Set<MergedStream>();
   #progressTimer: Timer | null = null;
+  #lookTimer: Timer | null = null;
   #isStopped = false;
 
   constructor(options: WatchServiceOptions) {
@@ -82,6 +88,7 @@ export class WatchService {
       leave = hub.add(request.filter, stream);
       this.#streams.add(stream);
       this.#planProgress();
+      this.#planLook();
     }
     return stream;
   }
@@ -95,9 +102,11 @@ export class WatchService {
     poll: Uint8Array,
     hasRoom: (bytes: number) => boolean,
   ): Promise<Uint8Array | null> {
-    return isWakeupPoll(poll)
-      ? this.wakeups.answer(shard, poll)
-      : this.#polls.answer(shard, poll, hasRoom);
+    if (isWakeupPoll(poll)) {
+      return this.wakeups.answer(shard, poll);
+    }
+    this.#planLook();
+    return this.#polls.answer(shard, poll, hasRoom);
   }
 
   /** Handles a new cluster map, in which replicas and keys may have moved. */
@@ -113,11 +122,35 @@ export class WatchService {
     this.#isStopped = true;
     this.#progressTimer?.cancel();
     this.#progressTimer = null;
+    this.#lookTimer?.cancel();
     for (const stream of [...this.#streams]) {
       stream.end();
     }
     this.#polls.stop();
     this.wakeups.stop();
+  }
+
+  #planLook(): void {
+    const { access, timers, stallMs } = this.#options;
+    if (this.#isStopped) {
+      return;
+    }
+    this.#lookTimer ??= timers.after(lookMs, () => {
+      this.#lookTimer = null;
+      const known = new Map<ShardId, boolean>();
+      const isCurrent = (shard: ShardId): boolean => {
+        if (!known.has(shard)) {
+          known.set(shard, access.isCurrent(shard));
+        }
+        return known.get(shard) === true;
+      };
+      this.#polls.look(isCurrent);
+      // Looks are counted instead of time, so that a pause of this process fails no watch.
+      this.#streams.forEach((stream) => stream.look(isCurrent, stallMs / lookMs));
+      if (this.#streams.size + this.#polls.waitingCount > 0) {
+        this.#planLook();
+      }
+    });
   }
 
   #planProgress(): void {

@@ -60,6 +60,8 @@ export const tail: FeedReading = { hurries: false, until: Infinity };
  * for this number of pauses of 100 ms.
  */
 const patiencePauses = 10;
+/** Time in which a feed tries all other replicas once, while the one here is cut off. */
+const roundMs = 1000;
 
 /**
  * The changes of one shard for one watch, starting at a position. The feed reads them in chunks
@@ -91,6 +93,10 @@ export class ShardFeed {
   #isClosed = false;
   /** Counter that selects the node for the next poll. */
   #next = 0;
+  /** The result of the last attempt to get changes. */
+  #contact: "unknown" | "served" | "failing" = "unknown";
+  /** The latest poll, until it has ended. */
+  #poll: { readonly to: NodeId; readonly abandon: () => void } | null = null;
 
   constructor(options: ShardFeedOptions) {
     this.shard = options.shard;
@@ -105,6 +111,27 @@ export class ShardFeed {
   /** The shard's arc moves. They include those of every chunk that `take` has returned. */
   get moves(): ShardMoves {
     return this.#moves;
+  }
+
+  /** Whether the feed is known to read from a replica that gets new changes. */
+  get isServed(): boolean {
+    return this.#contact === "served";
+  }
+
+  /**
+   * Leaves a replica that no longer gets changes, here or on another node. Returns whether the feed
+   * has found no other one. Call periodically.
+   */
+  look(isCurrent: WatchAccess["isCurrent"]): boolean {
+    if (this.#current !== null && !isCurrent(this.shard)) {
+      this.#leave(this.position);
+      this.#contact = "unknown";
+      this.#options.wake();
+    }
+    if (this.#poll !== null && !this.#options.access.isReachable(this.#poll.to)) {
+      this.#poll.abandon();
+    }
+    return this.#contact === "failing";
   }
 
   /** Updates `moves` from the replica on this node, if there is one. */
@@ -156,20 +183,21 @@ export class ShardFeed {
     const { access } = this.#options;
     this.#moves = [];
     const source = access.source(this.shard);
-    if (source === null) {
-      const answer = await this.#askAnyone(null, 0);
-      if (answer?.type === "changes") {
-        this.seek(answer.chunk.position);
-      }
-      return answer?.type === "changes";
-    }
-    const isConfirmed =
-      (await access.confirm(this.shard)) || access.standsAlone?.(this.shard) === true;
-    if (isConfirmed) {
+    if (
+      source !== null &&
+      ((access.isCurrent(this.shard) && (await access.confirm(this.shard))) ||
+        access.standsAlone?.(this.shard) === true)
+    ) {
+      this.#contact = "unknown";
       this.learnMovesHere(source);
       this.seek(positionAt(source.position));
+      return true;
     }
-    return isConfirmed;
+    const answer = await this.#askAnyone(null, 0);
+    if (answer?.type === "changes") {
+      this.seek(answer.chunk.position);
+    }
+    return answer?.type === "changes";
   }
 
   /**
@@ -198,7 +226,7 @@ export class ShardFeed {
       this.dropChunk();
       return null;
     }
-    if (source !== null && knows(source, this.#position, this.#options.wanted)) {
+    if (source !== null && this.#mayReadHere(source)) {
       return this.#takeHere(source, last);
     }
     const fetched = this.#fetched && chunkUpTo(this.#fetched, last);
@@ -258,7 +286,22 @@ export class ShardFeed {
     this.#current = null;
   }
 
+  /** Returns whether the replica on this node has the next changes, or will get them. */
+  #mayReadHere(source: ChangeSource): boolean {
+    const { access, wanted } = this.#options;
+    return (
+      knows(source, this.#position, wanted) &&
+      (this.#position.index < source.position || access.isCurrent(this.shard))
+    );
+  }
+
   #takeHere(source: ChangeSource, last: number): ChangeChunk | null {
+    const isCurrent = this.#options.access.isCurrent(this.shard);
+    if (isCurrent) {
+      this.#contact = "served";
+      this.#poll?.abandon();
+      this.#poll = null;
+    }
     if (indexNeeded(this.#position) > source.position) {
       this.#inBackground(() => this.#catchUp());
       return null;
@@ -273,7 +316,7 @@ export class ShardFeed {
     const chunk = chunkUpTo(read, last);
     this.dropChunk();
     this.#position = chunk.position;
-    if (chunk.position.index === source.position) {
+    if (chunk.position.index === source.position && isCurrent) {
       this.#current = source;
     } else {
       this.#options.wake();
@@ -326,16 +369,20 @@ export class ShardFeed {
     const gone = new Set<NodeId>();
     for (let pauses = 0; !this.#isClosed && this.#position === after; pauses++) {
       const source = access.source(this.shard);
-      if (source !== null && knows(source, after, this.#options.wanted)) {
+      if (source !== null && this.#mayReadHere(source)) {
+        this.#contact = this.#contact === "failing" ? "unknown" : this.#contact;
         return;
       }
+      // A replica that is only cut off continues when it is back, so nothing is gone.
+      const isCutOff = source !== null && knows(source, after, this.#options.wanted);
       const unasked = access.members(this.shard).filter((member) => !gone.has(member));
-      const isHopeless = pauses >= patiencePauses && (await this.#isGoneHere(gone.size));
-      if (unasked.length === 0 || isHopeless) {
+      const isOver = pauses >= patiencePauses;
+      if (!isCutOff && (unasked.length === 0 || (isOver && (await this.#isGoneHere(gone.size))))) {
         this.#isGone = this.#position === after;
         return;
       }
-      const answer = await this.#askAnyone(after, waitMs, unasked);
+      // The silence of a long poll means "no change" only after an answer.
+      const answer = await this.#askAnyone(after, this.isServed ? waitMs : 0, unasked);
       if (answer?.type === "changes") {
         const { changes, position } = answer.chunk;
         // Without progress, the polled node may be behind or busy, so the next poll asks another.
@@ -353,7 +400,7 @@ export class ShardFeed {
       if (answer?.type === "gone") {
         gone.add(answer.from);
       } else {
-        await access.pause(this.shard);
+        await access.pause(this.shard, isCutOff ? roundMs / (unasked.length || 1) : undefined);
       }
     }
   }
@@ -401,12 +448,20 @@ export class ShardFeed {
     const connected = members.filter((member) => access.isReachable(member));
     const to = connected[this.#next % Math.max(1, connected.length)];
     if (to === undefined) {
+      this.#contact = "failing";
       return null;
     }
     const known = this.#moves.length > 0 && { lastMove: lastMoveOf(this.#moves) };
     const poll = encodePoll({ ...wanted, after, bytesMax: chunkBytesMax, waitMs, ...known });
-    const answer = await access.ask(to, shard, poll, waitMs + pollGraceMs);
+    const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | null>();
+    const own = (this.#poll = { to, abandon: () => resolve(null) });
+    access.ask(to, shard, poll, waitMs + pollGraceMs).then(resolve, reject);
+    const answer = await promise;
     const decoded = answer === null ? null : decodedOrNull(answer);
+    if (this.#poll === own) {
+      this.#poll = null;
+      this.#contact = decoded?.type === "changes" ? "served" : "failing";
+    }
     if (decoded === null) {
       this.#next += 1;
       return null;

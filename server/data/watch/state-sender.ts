@@ -28,6 +28,8 @@ export interface StateSenderOptions {
   readonly tellRecords: (events: readonly ChangeEvent[]) => Generator<WatchItem>;
   /** Resolves when a feed or the map may have something new. */
   readonly woken: () => Promise<void>;
+  /** Called after each attempt to read a page: with its shard if that has failed, or with null. */
+  readonly onPage: (failed: ShardId | null) => void;
 }
 
 /** One reading of all watched ranges in one shard. */
@@ -59,6 +61,8 @@ export class StateSender implements StateObserver {
   #pass: Pass | null = null;
   /** Expected size of the next page. It grows if the client had no room for a larger page. */
   #pageBytes = chunkBytesMax;
+  /** Whether the client had no room for the last page. */
+  #lackedRoom = false;
 
   constructor(options: StateSenderOptions) {
     this.#options = options;
@@ -76,6 +80,7 @@ export class StateSender implements StateObserver {
         break;
       }
       yield* this.#tellShard(shard);
+      this.#options.onPage(null);
     }
     feeds.observer = null;
   }
@@ -128,6 +133,7 @@ export class StateSender implements StateObserver {
     const page = range === undefined ? null : await this.#page(shard, range);
     const layout = access.layout();
     const fits = page !== null && page.appliedIndex >= since && isOf(layout, shard, page);
+    this.#options.onPage(fits || this.#lackedRoom ? null : shard);
     if (range === undefined || !fits) {
       // Hold nothing while waiting, so that the watches of a client cannot block each other.
       held().release();
@@ -174,12 +180,14 @@ export class StateSender implements StateObserver {
     const hold: PageReader["hold"] = (bytes) => {
       const missingBytes = Math.max(0, bytes - this.#pageBytes);
       this.#pageBytes += missingBytes;
-      return missingBytes === 0 ? null : held.hold(missingBytes);
+      const refusal = missingBytes === 0 ? null : held.hold(missingBytes);
+      this.#lackedRoom = refusal !== null;
+      return refusal;
     };
     const query = { type: "scan", start, end, ...limits } as const;
     const reader = { signal: request.signal, hold };
-    const page =
-      held.hold(this.#pageBytes) === null ? await access.scan(shard, query, reader) : null;
+    this.#lackedRoom = held.hold(this.#pageBytes) !== null;
+    const page = this.#lackedRoom ? null : await access.scan(shard, query, reader);
     this.#pageBytes = page === null ? this.#pageBytes : chunkBytesMax;
     return page;
   }

@@ -122,7 +122,7 @@ export class Watcher {
         void withCall(process.node, context, abort.signal, (call) =>
           this.#read(process, request, call),
         )
-          .catch(passUnlessStarting)
+          .catch(passIfTemporary)
           .finally(leave);
       });
     });
@@ -203,9 +203,12 @@ export class Watcher {
  */
 export const watchedPrefixes = ["", "", "register", "{", "register1", "counter1"];
 
-/** A node refuses watches until it knows whether its clients need a token, and during a restore. */
-function passUnlessStarting(error: unknown): void {
-  if (!(error instanceof ServiceError && /^(starting|restoring)$/.test(error.code))) {
+/**
+ * A node refuses watches until it knows whether its clients need a token, and during a restore. It
+ * ends them while it gets no changes of a shard.
+ */
+function passIfTemporary(error: unknown): void {
+  if (!(error instanceof ServiceError && /^(starting|restoring|no_leader)$/.test(error.code))) {
     throw error;
   }
 }

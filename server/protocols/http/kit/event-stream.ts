@@ -4,7 +4,7 @@ import { problemOf } from "../forms/problem.ts";
 import type { HeldPart } from "../../../base/api/service.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
 import { asServiceError } from "./problems.ts";
-import { commonHeaders } from "./responses.ts";
+import { commonHeaders, type HeaderList } from "./responses.ts";
 import type { Exchange } from "./exchange.ts";
 
 /** Maximum number of sent bytes that the client has not read yet. */
@@ -38,13 +38,13 @@ export class EventStream {
   #isFull = false;
   #isIdle = true;
 
-  /** Sends the status and the headers. */
-  constructor(reply: FastifyReply, exchange: Exchange) {
+  /** Sends the status and the headers. `more` has additional headers. */
+  constructor(reply: FastifyReply, exchange: Exchange, more: HeaderList = []) {
     this.#response = reply.raw;
     this.#held = exchange.part();
     const headers = commonHeaders(exchange);
     // `X-Accel-Buffering: no` makes proxies forward each event at once.
-    headers.push("Content-Type", "text/event-stream", "X-Accel-Buffering", "no");
+    headers.push("Content-Type", "text/event-stream", "X-Accel-Buffering", "no", ...more);
     reply.raw.once("close", () => this.#resume());
     reply.hijack();
     reply.raw.writeHead(200, headers);
@@ -98,6 +98,11 @@ export class EventStream {
       this.#response.write(": alive\n\n");
     }
     this.#isIdle = true;
+  }
+
+  /** Sends an event without data and without an id. */
+  signal(event: string): void {
+    this.#response.write(`event: ${event}\ndata: {}\n\n`);
   }
 
   /**

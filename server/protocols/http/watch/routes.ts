@@ -1,11 +1,11 @@
-import type { FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 import { Type } from "../../../../cluster/documents/schema.ts";
 import type { ChangeEvent } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { decodePositions, encodePositions } from "../../../data/watch/positions.ts";
+import { decodePositions, encodePositions, isForeignId } from "../../../data/watch/positions.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
-import type { StreamHeartbeats } from "../kit/heartbeats.ts";
+import { StreamHeartbeats } from "../kit/heartbeats.ts";
 import { warnOfLargeValue } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord, transactionId } from "../forms/json-values.ts";
 import { keyOfBase64 } from "../forms/keys.ts";
@@ -27,7 +27,7 @@ import {
   streamTimeout,
 } from "../kit/route-kit.ts";
 import type { WatchItem, WatchPositions, WatchStream } from "../../../base/api/service.ts";
-import type { KeysWatch } from "../../../data/keyspace/keyspace.ts";
+import type { Keyspace, KeysWatch } from "../../../data/keyspace/keyspace.ts";
 
 /**
  * Adds GET /v1/watch. It sends changes as server-sent events. A client can resume its watch on any
@@ -35,22 +35,51 @@ import type { KeysWatch } from "../../../data/keyspace/keyspace.ts";
  */
 export const watchRoutes: Routes = (app, kit) => {
   const form = watchForm(kit);
+  const quickBeats = new StreamHeartbeats(quickBeatMs);
   app.get(
     "/v1/watch",
     { config: { access: "user", docs: watchDocs(form) } },
     async (request, reply) => {
-      const { lineage } = kit.keyspace;
-      const watch = { ...watchRequestOf(form, request, lineage), lineage };
+      const isChecked = request.headers["flotilla-liveness"] === "true";
+      const ids = new WatchIds(kit.keyspace);
+      const onLive = (): void => (isChecked ? stream.signal("live") : undefined);
+      const watch = { ...watchRequestOf(form, request, ids), onLive, ids };
       // Start the watch before the status is sent, so that an immediate error still gets its own
       // status.
-      const stream = await kit.keyspace.watch(watch, callOf(request, null));
-      await sendEvents(stream, watch, request, reply, kit.heartbeats);
+      const items = await kit.keyspace.watch(watch, callOf(request, null));
+      const headers = isChecked ? ["Flotilla-Liveness", "true"] : [];
+      const stream = new EventStream(reply, request.exchange, headers);
+      await sendEvents(items, watch, request, stream, isChecked ? quickBeats : kit.heartbeats);
     },
   );
 };
 
-/** A watch with the lineage that its ids name; see `encodePositions`. */
-type NamedWatch = KeysWatch & { readonly lineage: string };
+/** Interval of heartbeats for a client that sends `Flotilla-Liveness`. */
+const quickBeatMs = 1000;
+
+/** Writes and checks the ids of one watch; see `encodePositions`. */
+class WatchIds {
+  readonly #keyspace: Keyspace;
+  /** That of the start of the watch. A node without a map does not know it yet. */
+  #lineage: string | null;
+
+  constructor(keyspace: Keyspace) {
+    this.#keyspace = keyspace;
+    this.#lineage = keyspace.clusterTag === null ? null : keyspace.lineage;
+  }
+
+  of(positions: WatchPositions): string {
+    this.#lineage ??= this.#keyspace.lineage;
+    return encodePositions(positions, this.#lineage, this.#keyspace.writtenTag);
+  }
+
+  isForeign(id: string): boolean {
+    this.#lineage ??= this.#keyspace.lineage;
+    return isForeignId(id, this.#lineage, this.#keyspace.clusterTag ?? "");
+  }
+}
+
+type NamedWatch = KeysWatch & { readonly ids: WatchIds };
 
 function watchForm(kit: RouteKit) {
   const { keyBytesMax } = kit.config;
@@ -76,7 +105,7 @@ function watchForm(kit: RouteKit) {
 function watchRequestOf(
   form: ReturnType<typeof watchForm>,
   request: FastifyRequest,
-  lineage: string,
+  ids: WatchIds,
 ): KeysWatch {
   const { prefix, key, key64, initial, previous, after, timeout } = form.parseUrl(request);
   const header = request.headers["last-event-id"];
@@ -86,15 +115,16 @@ function watchRequestOf(
       ...prefix.map((each) => ({ type: "prefix", prefix: each }) as const),
       ...[...key, ...key64.map(keyOfBase64)].map((each) => ({ type: "key", key: each }) as const),
     ],
-    after: resume === null ? null : positionsOf(resume, lineage),
+    after: resume === null ? null : positionsOf(resume),
+    isForeign: () => resume !== null && ids.isForeign(resume),
     initial,
     wantPrevious: previous,
     signal: streamSignal(request, timeout),
   };
 }
 
-function positionsOf(id: string, lineage: string): WatchPositions {
-  const positions = decodePositions(id, lineage);
+function positionsOf(id: string): WatchPositions {
+  const positions = decodePositions(id);
   if (positions === null) {
     throw new ServiceError(
       "bad_cursor",
@@ -108,10 +138,9 @@ async function sendEvents(
   items: WatchStream,
   watch: NamedWatch,
   request: FastifyRequest,
-  reply: FastifyReply,
+  stream: EventStream,
   heartbeats: StreamHeartbeats,
 ): Promise<void> {
-  const stream = new EventStream(reply, request.exchange);
   heartbeats.add(stream);
   try {
     for await (const item of items) {
@@ -138,15 +167,11 @@ async function sendEvents(
 async function sendItem(
   stream: EventStream,
   item: WatchItem,
-  { wantPrevious, lineage }: NamedWatch,
+  { wantPrevious, ids }: NamedWatch,
 ): Promise<void> {
   if (item.type !== "filler") {
     const name = item.type === "change" ? item.event.kind : item.type;
-    await stream.send(
-      name,
-      encodePositions(item.positions, lineage),
-      await dataOf(item, wantPrevious),
-    );
+    await stream.send(name, ids.of(item.positions), await dataOf(item, wantPrevious));
   }
 }
 
@@ -186,10 +211,14 @@ function watchDocs(form: ReturnType<typeof watchForm>): RouteDocs {
     summary: "Watch changes as server-sent events",
     example: { prefix: "gree", initial: true, timeout: "1s" },
     description:
-      "Events: `put`, `delete`, `expire` with the change as JSON; `synced` when the initial state is complete; `progress` when only positions moved; `reset` when history is gone, followed by the current state as puts and `synced`. Each id resumes, on any node.",
+      "Events: `put`, `delete`, `expire` with the change as JSON; `synced` when the initial state is complete; `progress` when only positions moved; `reset` when history is gone, followed by the current state as puts and `synced`; `error` before the stream ends, for example because this node gets no changes of a shard. Each id resumes, on any node.",
     tags: ["watch"],
     query: form,
-    headers: { "Last-Event-ID": "Resume after this event." },
+    headers: {
+      "Last-Event-ID": "Resume after this event.",
+      "Flotilla-Liveness":
+        "`true` asks for a heartbeat every second, and for the event `live` once changes of all shards arrive. The answer repeats the header.",
+    },
     responses: {
       200: { description: "The stream.", content: { "text/event-stream": Type.String() } },
       ...commonProblems,

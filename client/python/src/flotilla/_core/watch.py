@@ -14,6 +14,9 @@ from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, sec
 #: Nodes send something at least every 30 seconds.
 _SILENCE_MAX = 35.0
 _CHECK_SECONDS = 2.0
+#: A node that repeats this header sends something every second, and `live` once all shards deliver.
+_LIVENESS = {"flotilla-liveness": "true"}
+_MISSED_BEATS_SECONDS = 3.0
 #: A value of 8 MiB can take six times as much in JSON.
 _EVENT_BYTES_MAX = 64 << 20
 
@@ -84,6 +87,8 @@ class _Watch:
         self._idle, self._outage = idle, outage
         self._attempts = Attempts(cluster, cluster.timeout(None))
         self._has_begun = False
+        #: Whether a node has said that it gets no changes of a shard, and none has delivered since.
+        self._is_in_doubt = False
 
     def run(self) -> Flow[Event | None]:
         while True:
@@ -92,26 +97,32 @@ class _Watch:
                 query.append(("initial", "true"))
             url = self._attempts.url + target("/v1/watch", query)
             silence = self._attempts.silence(SILENCE_MIN)
-            outcome = yield Send("GET", url, {}, None, silence, monotonic() + silence, stream=True)
-            miss = miss_of(outcome) or (yield from self._receive())
+            deadline = monotonic() + silence
+            outcome = yield Send("GET", url, _LIVENESS, None, silence, deadline, stream=True)
+            miss = miss_of(outcome) or (
+                yield from self._receive("flotilla-liveness" in outcome.headers)
+            )
             if miss is None:
                 return
             if last := (yield from self._attempts.failed(miss)):
                 raise last.error(False)
 
-    def _receive(self) -> Generator[Step | Emit[Event | None], Any, Miss | None]:
+    def _receive(self, has_beats: bool) -> Generator[Step | Emit[Event | None], Any, Miss | None]:
         """Follows one connection. Returns why it has ended, or None if the watch was idle."""
         if self._initial or self._position is not None:
             yield from self._begin()
         parser = EventParser()
         heard = reported = monotonic()
+        is_live = not has_beats
+        self._is_in_doubt &= has_beats
         while not parser.is_overfull:
-            chunk = yield Read(min(_CHECK_SECONDS, max(0.01, reported + self._idle - monotonic())))
+            left = reported + self._idle - monotonic() if is_live else _CHECK_SECONDS
+            chunk = yield Read(min(_CHECK_SECONDS, max(0.01, left)))
             if isinstance(chunk, Miss):
                 return chunk
             if chunk is None:
-                is_idle = self._has_begun and monotonic() - reported >= self._idle
-                if miss := (yield from self._check(heard)):
+                is_idle = is_live and self._has_begun and monotonic() - reported >= self._idle
+                if miss := (yield from self._check(heard, has_beats, is_idle)):
                     return miss
                 if is_idle:
                     return None
@@ -119,13 +130,20 @@ class _Watch:
             for fields in parser.feed(chunk):
                 if fields["event"] == "error":
                     miss = Miss.of_problem(json.loads(fields["data"]))
+                    self._is_in_doubt |= miss.code == "no_leader"
                     # The token has expired. The next connection reads the current one.
                     return replace(miss, retryable=miss.retryable or miss.code == "unauthenticated")
+                if fields["event"] == "live":
+                    is_live, self._is_in_doubt = True, False
                 self._position = fields.get("id") or self._position
                 yield from self._begin()
                 if event := _event_of(fields, self._position or ""):
                     yield Emit(event)
                     reported = monotonic()
+                # The other shards of a node may deliver while one does not.
+                if not self._is_in_doubt:
+                    self._attempts.restart(self._outage)
+            if has_beats and is_live:
                 self._attempts.restart(self._outage)
             heard = monotonic()
         return Miss("bad_answer", "an event of the watch is too large", retryable=False)
@@ -136,11 +154,14 @@ class _Watch:
             yield Emit(None)
             self._attempts.restart(self._outage)
 
-    def _check(self, heard: float) -> Plan[Miss | None]:
+    def _check(self, heard: float, has_beats: bool, is_idle: bool) -> Plan[Miss | None]:
         """Tells a quiet watch from a node that is frozen, or cut off from the others."""
         url = self._attempts.url
-        if monotonic() - heard > _SILENCE_MAX:
+        if monotonic() - heard > (_MISSED_BEATS_SECONDS if has_beats else _SILENCE_MAX):
             return Miss("timeout", f"the watch on {url} is silent")
+        # An idle watch ends, so it cannot wait for the next heartbeat.
+        if has_beats and not is_idle:
+            return None
         deadline = monotonic() + _CHECK_SECONDS
         outcome = yield Send(
             "GET", f"{url}/readyz", {}, None, _CHECK_SECONDS, deadline, urgent=True

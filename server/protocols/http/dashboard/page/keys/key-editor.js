@@ -148,7 +148,14 @@ function watchKey(open) {
   if (document.hidden) {
     return { close: () => {} };
   }
-  return openStream(`/v1/watch?key64=${key64Of(open.key)}`, ({ name, data }) => {
+  let hasFailed = false;
+  /** @param {{ name: string, data: string }} event */
+  const onEvent = ({ name, data }) => {
+    // A read shows why the node gets no changes, and later what the watch has missed.
+    if (name === "error" || (hasFailed && name === "live")) {
+      hasFailed = name === "error";
+      void load(open);
+    }
     const kind = changeWords.get(name);
     if (kind === undefined || open.watch === null) {
       return;
@@ -160,7 +167,9 @@ function watchKey(open) {
       unwatch(open);
     }
     void load(open);
-  });
+  };
+  const sent = { "flotilla-liveness": "true" };
+  return openStream(`/v1/watch?key64=${key64Of(open.key)}`, onEvent, { sent });
 }
 
 /** @param {Opened} open */
