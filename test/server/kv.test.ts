@@ -349,9 +349,8 @@ describe("keys over HTTP", () => {
       token = sessionToken(token, ShardId(shard), Revision(2 ** 52 + shard));
       assert.ok(token.length <= 8192);
     }
-    const seen = parseSession(token ?? "");
-    assert.equal(seen.get(ShardId(4095)), 2 ** 52 + 4095);
-    assert.equal(seen.get(ShardId(3900)), 2 ** 52 + 3900);
+    // No node knows this arc move, so each reads linearizably instead of forgetting a shard.
+    assert.deepEqual([...parseSession(token ?? "")], [[0, Number.MAX_SAFE_INTEGER]]);
   });
 
   test("a stale read returns its staleness", async () => {

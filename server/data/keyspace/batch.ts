@@ -152,7 +152,8 @@ export class Batch {
 
   #writeResult(operation: Write, answer: WriteAnswer): BatchResult {
     try {
-      const { result, isAbridged } = successOf(operation.type, servedOf(answer)).value;
+      const served = this.#call.saw(servedOf(answer));
+      const { result, isAbridged } = successOf(operation.type, served).value;
       const previous = result.type === "update" ? null : result.previous;
       const fits = !isAbridged && this.#takes(previous?.value.length ?? 0);
       return { type: "written", operation, result, isAbridged: !fits };
@@ -165,14 +166,15 @@ export class Batch {
     const keys = asked.map(({ key }) => key);
     const query = { type: "get_many", keys, bytesMax: this.#room } as const;
     try {
-      const { records } = await this.#guard.queryShard(
+      const value = await this.#guard.queryShard(
         shard,
         query,
         this.#request.consistency,
         this.#call.context(),
       );
+      this.#call.saw({ shard, lastMove: this.#guard.map.lastMove, value });
       return asked.map((each, position) => {
-        const record = records[position];
+        const record = value.records[position];
         const found = record === undefined ? this.#noRoom() : (record ?? noSuchKey(shard));
         return { ...each, found };
       });

@@ -1,6 +1,7 @@
+import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { anyone, type Principal } from "../../base/api/principal.ts";
-import type { HeldPart, RequestContext } from "../../base/api/service.ts";
+import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts";
 import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
 import type { Line } from "../../base/budget/line.ts";
@@ -31,6 +32,9 @@ export interface WaitingPart extends HeldPart {
    */
   readonly wait: (bytes: number, waitMs?: number) => Promise<void> | null;
 }
+
+/** The parts of an answer that a session remembers. */
+type Seen = Omit<Served<{ readonly revision: Revision }>, "servedBy" | "stalenessMs">;
 
 /** The origin of a call. */
 export interface Caller {
@@ -63,6 +67,11 @@ export class Call {
   principal: Principal = anyone;
   /** Time that the call may take. It counts from the call's first operation. */
   timeoutMs: number;
+  /**
+   * The newest revision of each shard that has answered, for the client's session. The meta shard
+   * stands for the last arc move. Null before the first answer.
+   */
+  seen: Map<ShardId, Revision> | null = null;
   readonly #options: CallOptions;
   readonly #account: Account;
   /** The memory that the call uses until its end. */
@@ -265,6 +274,19 @@ export class Call {
     this.#isTransfer = refusal === null;
     this.isLasting ||= this.#isTransfer;
     return refusal;
+  }
+
+  /** Adds an answer to `seen`, and returns it. */
+  saw<Answer extends Seen>(answer: Answer): Answer {
+    const { shard, shards = [shard], lastMove = 0, value } = answer;
+    const seen = (this.seen ??= new Map());
+    for (const each of shards) {
+      seen.set(each, Revision(Math.max(value.revision, seen.get(each) ?? 0)));
+    }
+    if (lastMove > (seen.get(metaShard) ?? 0)) {
+      seen.set(metaShard, Revision(lastMove));
+    }
+    return answer;
   }
 
   /** Returns the context of an operation. All operations of the call share one deadline. */

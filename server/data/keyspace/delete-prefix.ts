@@ -114,7 +114,8 @@ async function deleteKeys(
   const context = { ...call.step(), signal: null, hold: part.hold };
   const deleteKey = async (key: Uint8Array): Promise<boolean> => {
     const command = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
-    return successOf("delete", await guard.execute(command, context, null)).value.result.deleted;
+    const served = call.saw(await guard.execute(command, context, null));
+    return successOf("delete", served).value.result.deleted;
   };
   const deletions = keys.map((key) => deleteKey(key).catch(errorForClient));
   return Promise.all(deletions).finally(part.release);

@@ -41,7 +41,7 @@ export class Gathering {
     const served = await new Promise<Served<CommandOutcome>>((resolve) => {
       this.#waiting.push({ command, idempotency, context: call.context(), resolve });
     });
-    return successOf<Request["type"]>(request.type, served);
+    return successOf<Request["type"]>(request.type, call.saw(served));
   }
 
   /** Sends the commands that have been gathered since the last call. */

@@ -16,6 +16,7 @@ import type {
   WatchStream,
 } from "../../base/api/service.ts";
 import type { Budget } from "../../base/budget/budget.ts";
+import { snapshotExpired } from "../../routing/failures.ts";
 import { combine } from "../watch/filter.ts";
 import { clusterTagLength } from "../watch/positions.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
@@ -152,7 +153,7 @@ export class Keyspace {
     checkSizes(request, this.limits);
     const command = commandOf(request, this.limits.valueBytesMax);
     const served = await this.#guard.execute(command, call.context(), idempotency);
-    return successOf<Request["type"]>(request.type, served);
+    return successOf<Request["type"]>(request.type, call.saw(served));
   }
 
   /** Begins to gather the writes of several calls; see `Gathering`. */
@@ -179,7 +180,8 @@ export class Keyspace {
   ): Promise<Served<QueryResultOf<Type>>> {
     const keys = namesOf(query);
     keys.forEach((key) => checkedKey(key, this.limits));
-    return this.#guard.query<Type>(keys, query, consistency, call.context());
+    const served = this.#guard.query<Type>(keys, query, consistency, call.context());
+    return served.then((answer) => call.saw(answer));
   }
 
   /** Reads a key, and waits until the result is the awaited one or the wait is over. */
@@ -196,12 +198,18 @@ export class Keyspace {
     return new Listing(this.#guard, { ...request, limit, bytesMax }, call);
   }
 
-  /** Like `scan`, but all keys are as they were at one moment: that of the request, or now. */
-  async snapshot(request: ScanRequest, call: Call): Promise<Listing> {
+  /**
+   * Like `scan`, but all keys are as they were at one moment: that of the request, or now.
+   * `tag` is the `clusterTag` of the request's moment, if it is known.
+   */
+  async snapshot(request: ScanRequest & { readonly tag?: string }, call: Call): Promise<Listing> {
     const context = call.context();
     await this.#guard.started(context);
     requireFeature(this.#guard.map, "closed_revisions", "a list of one moment");
     await this.#guard.checkQuery({ ...request, type: "scan" }, context);
+    if (request.tag !== undefined && request.tag !== this.clusterTag) {
+      throw snapshotExpired("the cluster has been replaced");
+    }
     const moment = request.moment ?? (await this.#moments.now(request.prefix, context));
     return this.scan({ ...request, moment }, call);
   }
@@ -262,7 +270,8 @@ export class Keyspace {
     checkedKey(request.lock, this.limits);
     checkLockValue(request.value);
     const waiting = { ...request, ...signalsOf(call) };
-    return acquired(request.owner, await this.#guard.acquireLock(waiting, call.context()));
+    const served = await this.#guard.acquireLock(waiting, call.context());
+    return acquired(request.owner, call.saw(served));
   }
 
   /** Returns the token of a lock. Throws `lock_lost` unless `owner` holds the lock. */
@@ -289,7 +298,14 @@ export class Keyspace {
     checkedKey(request.prefix, this.limits);
     await this.#guard.started(call.context());
     requireFeature(this.#guard.map, "queues", "taking a key from a queue");
-    return this.#guard.takeKey({ ...request, ...signalsOf(call) }, call.context());
+    const taken = await this.#guard.takeKey({ ...request, ...signalsOf(call) }, call.context());
+    if (taken !== null) {
+      const { map } = this.#guard;
+      const revision =
+        taken.token > taken.record.modRevision ? taken.token : taken.record.modRevision;
+      call.saw({ shard: map.shardOf(taken.key), lastMove: map.lastMove, value: { revision } });
+    }
+    return taken;
   }
 }
 

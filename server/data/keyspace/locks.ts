@@ -66,9 +66,10 @@ export async function listLocks(
   const query = { type: "locks", prefix, start: first, limit: limit + 1 } as const;
   const { lastMove } = guard.map;
   const answers = await Promise.all(
-    guard.map
-      .shardsOf(prefix)
-      .map((shard) => guard.queryShard(shard, query, consistency, call.step())),
+    guard.map.shardsOf(prefix).map(async (shard) => {
+      const value = await guard.queryShard(shard, query, consistency, call.step());
+      return call.saw({ shard, lastMove, value }).value;
+    }),
   );
   if (guard.map.lastMove !== lastMove) {
     // A lock that has moved may be in two answers, or in none.

@@ -1,6 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { type ListMoment, momentOf } from "../../../data/keyspace/moments.ts";
+import { clusterTagLength } from "../../../data/watch/positions.ts";
 import { forwardedPrefix } from "./forwarded-prefix.ts";
 import { decodeBase64Url, splitTarget } from "./percent.ts";
 import { type Parameter, parameterNameOf, textParameter } from "./query.ts";
@@ -9,6 +10,8 @@ const cursorVersion = 1;
 /** The cursor of a snapshot has the two numbers of its moment, each as a double, before its key. */
 const momentVersion = 2;
 const momentBytes = 17;
+/** Like `momentVersion`, with the tag of the cluster between the moment and the key. */
+const taggedVersion = 3;
 
 /** Returns the query parameter `cursor`. */
 export function cursorParameter(): Parameter<string | null> {
@@ -21,12 +24,13 @@ export function cursorParameter(): Parameter<string | null> {
 }
 
 /** Returns the cursor of the page that begins with the key `position`. */
-export function writeCursor(position: Uint8Array, moment?: ListMoment): string {
-  const head = Buffer.alloc(moment ? momentBytes : 1, moment ? momentVersion : cursorVersion);
+export function writeCursor(position: Uint8Array, moment?: ListMoment, tag = ""): string {
+  const version = tag === "" ? momentVersion : taggedVersion;
+  const head = Buffer.alloc(moment ? momentBytes : 1, moment ? version : cursorVersion);
   if (moment) {
     head.writeDoubleBE(moment.lastMove, head.writeDoubleBE(moment.revision, 1));
   }
-  return Buffer.concat([head, position]).toString("base64url");
+  return Buffer.concat([head, Buffer.from(tag, "latin1"), position]).toString("base64url");
 }
 
 /**
@@ -41,13 +45,16 @@ export function readCursor(cursor: string, start: Uint8Array, end: Uint8Array | 
 /** Like `readCursor`, for a snapshot. */
 export function readMomentCursor(cursor: string, start: Uint8Array, end: Uint8Array | null) {
   const bytes = Buffer.from(decodeBase64Url(cursor) ?? []);
-  const hasMoment = bytes[0] === momentVersion && bytes.length >= momentBytes;
+  const hasTag = bytes[0] === taggedVersion;
+  const keyAt = momentBytes + (hasTag ? clusterTagLength : 0);
+  const hasMoment = (hasTag || bytes[0] === momentVersion) && bytes.length >= keyAt;
   const [revision, lastMove] = hasMoment
     ? [bytes.readDoubleBE(1), bytes.readDoubleBE(9)]
     : [-1, -1];
   const isValid = [revision, lastMove].every((each) => Number.isSafeInteger(each) && each >= 0);
-  const position = checked(isValid ? bytes.subarray(momentBytes) : null, start, end);
-  return { start: position, moment: momentOf(revision, lastMove) };
+  const position = checked(isValid ? bytes.subarray(keyAt) : null, start, end);
+  const tag = hasTag && { tag: bytes.toString("latin1", momentBytes, keyAt) };
+  return { start: position, moment: momentOf(revision, lastMove), ...tag };
 }
 
 function checked(key: Uint8Array | null, start: Uint8Array, end: Uint8Array | null): Uint8Array {

@@ -1,3 +1,4 @@
+import type { IncomingHttpHeaders } from "node:http";
 import { Revision, ShardId } from "../../../base/api/service.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 
@@ -7,6 +8,13 @@ export type SeenRevisions = ReadonlyMap<ShardId, Revision>;
 const tokenCharactersMax = 8192;
 /** Shard 0 has no keys. Its pair holds the id of the last arc move that the client has seen. */
 const moves = ShardId(0);
+/** Maximum growth of a token by one answer. By default, nginx takes only 4 KiB of headers. */
+const addedCharactersMax = 3072;
+/**
+ * Replaces a token that has no room for all its shards. It names a move that no node knows, so the
+ * nodes of every release answer its reads linearizably.
+ */
+const everything = textOf([[moves, Revision(Number.MAX_SAFE_INTEGER)]]);
 
 /**
  * Parses a session token, the value of the header `Flotilla-Session`. It consists of pairs
@@ -33,9 +41,6 @@ export function parseSession(token: string): SeenRevisions {
 /**
  * Returns the client's next session token: the token `before`, updated with the revision of the
  * shard that has answered.
- *
- * The token must fit into a header, which has room for at least 400 shards. Beyond that, the token
- * leaves out the shards with the oldest changes.
  */
 export function sessionToken(
   before: string | undefined,
@@ -46,26 +51,28 @@ export function sessionToken(
   if (before === undefined && lastMove === 0) {
     return `${shard.toString(36)}-${revision.toString(36)}`;
   }
-  const seen = new Map(before === undefined ? [] : parseSession(before));
-  seen.set(shard, Revision(Math.max(revision, seen.get(shard) ?? 0)));
-  if (lastMove > (seen.get(moves) ?? 0)) {
-    seen.set(moves, Revision(lastMove));
-  }
-  const text = textOf([...seen]);
-  if (text.length <= tokenCharactersMax) {
-    return text;
-  }
-  const newestFirst = [...seen].sort(
-    ([x, a], [y, b]) => Number(y === moves) - Number(x === moves) || b - a,
-  );
-  return textOf(newestFirst.slice(0, Math.floor(tokenCharactersMax / pairCharactersMax)));
+  const seen = new Map([[shard, revision]]);
+  return merged(before, lastMove === 0 ? seen : seen.set(moves, Revision(lastMove)));
 }
 
-/**
- * Maximum length of a pair. In base 36, a shard has up to 6 digits and a revision up to 11. The
- * other two characters are separators.
- */
-const pairCharactersMax = 6 + 1 + 11 + 1;
+/** Returns the header with the next token, or nothing if no shard has answered the call. */
+export function sessionHeader(
+  headers: IncomingHttpHeaders,
+  seen: SeenRevisions | null,
+): [] | [string, string] {
+  const before = headers["flotilla-session"]?.toString();
+  return seen === null ? [] : ["Flotilla-Session", merged(before, seen)];
+}
+
+function merged(before: string | undefined, news: SeenRevisions): string {
+  const seen = new Map(before === undefined ? [] : parseSession(before));
+  for (const [shard, revision] of news) {
+    seen.set(shard, Revision(Math.max(revision, seen.get(shard) ?? 0)));
+  }
+  const text = textOf([...seen]);
+  const room = Math.min(tokenCharactersMax, (before?.length ?? 0) + addedCharactersMax);
+  return text.length > room || seen.get(moves) === Number.MAX_SAFE_INTEGER ? everything : text;
+}
 
 function textOf(pairs: readonly (readonly [ShardId, Revision])[]): string {
   return pairs.map(([id, at]) => `${id.toString(36)}-${at.toString(36)}`).join(".");

@@ -1,5 +1,6 @@
 import { Buffer } from "node:buffer";
 import type { FastifyReply, onSendHookHandler } from "fastify";
+import { sessionHeader } from "../forms/session-token.ts";
 import type { Exchange } from "./exchange.ts";
 import { addOldHeaders } from "../deprecated/answers.ts";
 
@@ -68,6 +69,7 @@ export function sendJson(
   const body = Buffer.from(JSON.stringify(document));
   const headers = commonHeaders(exchange);
   headers.push("Content-Type", "application/json", "Content-Length", String(body.length), ...more);
+  headers.push(...sessionHeader(reply.request.headers, exchange.seen));
   sendRaw(reply, status, headers, body);
 }
 
