@@ -280,6 +280,10 @@ describe("watching over HTTP", () => {
   test("more watchers than allowed are refused", async () => {
     const readers = await Promise.all([1, 2, 3].map(() => Reader.open(`${base}/v1/watch`)));
     const refused = await server.request({ url: "/v1/watch" });
+    // An EventSource would give up after an error status.
+    const source = await Reader.open(`${base}/v1/watch`, { accept: "text/event-stream" });
+    assert.equal(source.response.statusCode, 200);
+    assert.equal((await source.next()).data["code"], "too_many_watchers");
     assert.equal(refused.statusCode, 503);
     assert.equal(refused.json<{ code: string }>().code, "too_many_watchers");
     readers.forEach(({ response }) => response.destroy());

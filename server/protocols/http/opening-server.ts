@@ -11,6 +11,7 @@ import { systemTimers } from "../../base/runtime/timers.ts";
 import { openingLiveness, openingReadiness, openingText } from "../../telemetry/health.ts";
 import { splitTarget } from "./forms/percent.ts";
 import { problemOf } from "./forms/problem.ts";
+import { refuseAsEvent } from "./kit/event-source.ts";
 import { BrowserGuard } from "../shared/browsers.ts";
 import { quietMoment } from "./server.ts";
 import { createServer } from "../shared/node-http.ts";
@@ -91,7 +92,11 @@ export class OpeningServer {
     }
     const detail = `this node is ${openingText(this.#progress)}`;
     const error = new ServiceError("starting", detail, { retryAfterMs });
-    const body = Buffer.from(JSON.stringify(problemOf(error, null)));
+    const problem = problemOf(error, null);
+    if (refuseAsEvent(request, response, problem)) {
+      return;
+    }
+    const body = Buffer.from(JSON.stringify(problem));
     response.writeHead(error.status, {
       "content-type": "application/problem+json",
       "content-length": body.length,

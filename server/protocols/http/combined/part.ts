@@ -4,6 +4,7 @@ import type { Call } from "../../../data/keyspace/call.ts";
 import type { Gathering } from "../../../data/keyspace/gathering.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { problemOf } from "../forms/problem.ts";
+import { sessionHeader } from "../forms/session-token.ts";
 import { discardedAnswer, type Exchange } from "../kit/exchange.ts";
 import { asServiceError } from "../kit/problems.ts";
 import type { HeaderList } from "../kit/responses.ts";
@@ -85,7 +86,8 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
       this.#whole.log.error(about, "request failed");
     }
     const body = JSON.stringify(problemOf(error, this.id));
-    this.#answer(error.status, ["Content-Type", "application/problem+json"], body);
+    const session = sessionHeader(this.headers, this.exchange.seen);
+    this.#answer(error.status, ["Content-Type", "application/problem+json", ...session], body);
   }
 
   #answer(status: number, headers: HeaderList, body: Uint8Array | string): void {

@@ -1,6 +1,9 @@
 import type { FastifyError, FastifyReply, FastifyRequest } from "fastify";
 import { type ErrorCode, errorForClient, ServiceError } from "../../../base/api/errors.ts";
 import { problemOf } from "../forms/problem.ts";
+import { sessionHeader } from "../forms/session-token.ts";
+import { refuseAsEvent } from "./event-source.ts";
+import type { Exchange } from "./exchange.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { answerEarly, isReceiving } from "./early-answer.ts";
 
@@ -18,6 +21,11 @@ export function answerProblem(
   if (error.status === 500) {
     log.error({ request: request.id, method: request.method, error: thrown }, "request failed");
   }
+  const problem = problemOf(error, request.id);
+  if (refuseAsEvent(request.raw, reply.raw, problem)) {
+    reply.hijack();
+    return;
+  }
   const { retryAfterMs } = error.options;
   if (retryAfterMs !== undefined) {
     void reply.header("retry-after", String(Math.max(1, Math.ceil(retryAfterMs / 1000))));
@@ -25,7 +33,15 @@ export function answerProblem(
   if (error.code === "unauthenticated") {
     void reply.header("www-authenticate", "Bearer");
   }
-  const body = Buffer.from(JSON.stringify(problemOf(error, request.id)));
+  // A refusal can show the state of a key. Some errors come before the exchange exists.
+  const [name, token] = sessionHeader(
+    request.headers,
+    (request.exchange as Exchange | null)?.seen ?? null,
+  );
+  if (name !== undefined) {
+    void reply.header(name, token);
+  }
+  const body = Buffer.from(JSON.stringify(problem));
   void reply
     .code(error.status)
     .header("content-type", "application/problem+json")
