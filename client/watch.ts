@@ -188,10 +188,6 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
   let isOpen = false;
   /** Whether the stream itself shows that it works. With release 0.4.0, only `/readyz` does. */
   let hasLiveness = false;
-  const works = (): void => {
-    watching.isInDoubt = false;
-    reporter.connected();
-  };
   const check = async (): Promise<void> => {
     void caller.endpoints.discover();
     const sinceMs = waitingSinceMs;
@@ -233,14 +229,14 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
     const path = watchPath(options, position === undefined);
     const answer = await caller.open(endpoint, path, headers, connection.signal);
     isOpen = watching.hasAnswered = true;
-    // A node that is cut off from the others accepts a watch, but has no changes to send.
     hasLiveness = answer.header(answerNames.liveness) === "true";
+    // A node that is cut off from the others accepts a watch, but has no changes to send.
     if (!hasLiveness && (!watching.isInDoubt || (await caller.isReady(endpoint.url)))) {
-      works();
+      recordWorking(watching);
     }
     for await (const event of parseEvents(timed(answer.chunks()))) {
       if (event.name === "live") {
-        works();
+        recordWorking(watching);
       }
       yield event;
     }
@@ -251,6 +247,11 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
     timer.cancel();
     signals.forEach((signal) => signal.removeEventListener("abort", end));
   }
+}
+
+function recordWorking(watching: Watching): void {
+  watching.isInDoubt = false;
+  watching.reporter.connected();
 }
 
 /**
