@@ -457,6 +457,9 @@ export class Caller {
   }
 }
 
+/** Maximum length of a token. With the name of its header, it fits the usual limit of a proxy. */
+const sessionCharactersMax = 8000;
+
 /**
  * The newest revision of each shard that this client has seen. A read with `consistency: "session"`
  * sends these revisions. Any node can then return an answer that is at least as new.
@@ -469,7 +472,10 @@ class Session {
     const pairs = [...this.#revisions].map(
       ([shard, revision]) => `${shard}-${revision.toString(36)}`,
     );
-    return pairs.length === 0 ? null : pairs.join(".");
+    const token = pairs.join(".");
+    // No node knows this arc move, so each answers linearizably.
+    const everything = `0-${Number.MAX_SAFE_INTEGER.toString(36)}`;
+    return token.length > sessionCharactersMax ? everything : token || null;
   }
 
   /** Adds the token of an answer. Answers can arrive in any order. */

@@ -11,6 +11,7 @@ from time import monotonic
 from urllib.parse import quote
 
 from .errors import Miss
+from .session import Session
 from .steps import Answer, Plan, Send, Sleep, Upload
 from .values import Document, Duration, duration_text, key_bytes, seconds
 
@@ -41,6 +42,7 @@ class Cluster:
 
     def __init__(self, urls: Sequence[str], timeout: Duration):
         self.urls = tuple(urls)
+        self.session = Session()
         self.current = random.randrange(len(urls))
         self._process = this_process()
         self._timeout = timeout
@@ -155,6 +157,8 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     attempts = Attempts(cluster, limit, request.wait, request.parting)
     wait_end = monotonic() + request.wait
     headers, body = _encode(request)
+    if request.query.get("consistency") == "session":
+        headers = {**headers, **cluster.session.headers()}
     upload = None if body is None or isinstance(body, bytes) else body
 
     def again() -> Send:
@@ -180,6 +184,8 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     unknown, sendings = False, 0
     while True:
         outcome = yield attempt()
+        if isinstance(outcome, Answer):
+            cluster.session.add(outcome.headers)
         miss = miss_of(outcome) or _unless_from_node(outcome, request)
         if miss is None:
             answer: Answer = outcome

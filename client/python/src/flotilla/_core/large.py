@@ -67,6 +67,7 @@ def download(
         outcome = yield Send("GET", url, headers, None, silence, monotonic() + silence, stream=True)
         miss = miss_of(outcome) or _misfit(outcome, done)
         if miss is None and entry is None:
+            cluster.session.add(outcome.headers)
             entry = entry_of_headers(name, outcome.headers, None)
             revision = entry.revision
             yield Emit(entry)

@@ -18,7 +18,7 @@ Value: TypeAlias = str | bytes
 Duration: TypeAlias = timedelta | float
 #: Text goes to the node as it is: `keep`, `none`, `new:60s`, `group:NAME`.
 Ttl: TypeAlias = Duration | str
-Consistency: TypeAlias = Literal["linearizable", "lease", "stale"]
+Consistency: TypeAlias = Literal["linearizable", "lease", "session", "stale"]
 Document: TypeAlias = Mapping[str, Any]
 
 
@@ -113,9 +113,9 @@ def duration_text(duration: Duration) -> str:
 
 
 def consistency_text(consistency: Consistency | None) -> str | None:
-    # A node would also take `session`, but this client sends no token of a session.
     if consistency is not None and consistency not in get_args(Consistency):
-        raise ValueError(f"the consistency is linearizable, lease or stale, not {consistency!r}")
+        levels = "linearizable, lease, session or stale"
+        raise ValueError(f"the consistency is {levels}, not {consistency!r}")
     return consistency
 
 
