@@ -3,7 +3,7 @@ import { type ErrorCode, errorForClient, ServiceError } from "../../../base/api/
 import { problemOf } from "../forms/problem.ts";
 import { sessionHeader } from "../forms/session-token.ts";
 import { refuseAsEvent } from "./event-source.ts";
-import type { Exchange } from "./exchange.ts";
+import type { Call } from "../../../data/keyspace/call.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { answerEarly, isReceiving } from "./early-answer.ts";
 
@@ -36,7 +36,7 @@ export function answerProblem(
   // A refusal can show the state of a key. Some errors come before the exchange exists.
   const [name, token] = sessionHeader(
     request.headers,
-    (request.exchange as Exchange | null)?.seen ?? null,
+    (request.exchange as Call | null)?.seen ?? null,
   );
   if (name !== undefined) {
     void reply.header(name, token);
