@@ -9,6 +9,7 @@ import { LongLogKeeper } from "./long-log/keeper.ts";
 import { LogTrimmer } from "./long-log/trimmer.ts";
 import type { DesiredReplicas } from "./options.ts";
 import type { Replica } from "./replica.ts";
+import { writtenBytesOf } from "./retention.ts";
 import {
   bestSuccessor,
   electionDelay,
@@ -61,7 +62,11 @@ export class Housekeeping {
   constructor(host: HousekeepingHost) {
     this.#host = host;
     this.handOvers = new HandOvers(host, (replica) => this.wake(replica));
-    this.catchUp = new CatchUp(host.options, (replica) => host.mark(replica));
+    this.catchUp = new CatchUp(
+      host.options,
+      (replica) => host.mark(replica),
+      () => writtenBytesOf(host.replicas()),
+    );
     this.#trimmer = new LogTrimmer(host);
     this.keeper = new LongLogKeeper({
       options: host.options,

@@ -37,6 +37,11 @@ interface Mark {
   readonly bytes: number;
 }
 
+/** Returns the size of all entries that some replicas have applied. */
+export function writtenBytesOf(replicas: Iterable<{ readonly retention: LogRetention }>): number {
+  return [...replicas].reduce((sum, { retention }) => sum + retention.totalBytes, 0);
+}
+
 /**
  * Decides how many applied log entries a replica keeps, so that a follower that is slightly behind
  * does not need a snapshot. The log is divided into segments. When a segment is full, a new one

@@ -45,6 +45,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "outage of each shard when its leader dies [--kills N --pause --tls]",
     program: "failover.ts",
   },
+  "catch-up": {
+    about: "a follower returns during large writes [--down-seconds N --share N --rate N]",
+    program: "catch-up.ts",
+  },
   elastic: {
     about: "requests while nodes join, leave and die [--clients N --keys N --rate N --only LIST]",
     program: "elastic.ts",

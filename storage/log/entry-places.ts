@@ -56,6 +56,12 @@ export class EntryPlaces {
     return index > this.#lastIndex ? null : (this.#segments[at] ?? null);
   }
 
+  /** Returns the numbers of the first `count` segments with the entries from `index` on. */
+  segmentsFrom(index: number, count: number): readonly number[] {
+    const at = this.#firsts.findLastIndex((first) => first <= index);
+    return at < 0 || index > this.#lastIndex ? [] : this.#segments.slice(at, at + count);
+  }
+
   /** Forgets the entries before `segment`, except for the term of the last one. */
   forgetBefore(segment: number): void {
     const count = this.#segments.findLastIndex((each) => each < segment) + 1;

@@ -7,6 +7,8 @@ import type { Segment, TurnIndex } from "./turn-index.ts";
 
 /** Maximum size of the turns that one call reads, relative to the entries that it should return. */
 const readRatio = 4;
+/** Maximum number of segments that are read at the same time. */
+const aheadMax = 4;
 
 /** Returns the changes of the turns in a segment, in order. Leaves out unreadable turns. */
 export type ReadSegment = (segment: Segment) => AsyncIterable<FoundChanges>;
@@ -40,13 +42,19 @@ export async function readEntries(
   }
   let foundBytes = 0;
   let readBytes = 0;
+  const reads = new Map<number, Promise<readonly FoundChanges[]>>();
   while (searches.size > 0 && foundBytes < bytesMax && readBytes < readRatio * bytesMax) {
     const number = Math.min(...[...searches.values()].map(segmentOf));
     const segment = index.segment(number);
     if (segment !== null) {
-      for await (const changes of readSegment(segment)) {
+      // On a busy node, each step of a read waits for the event loop. So reads overlap.
+      for (const [at, each] of ahead(index, searches, bytesMax - foundBytes)) {
+        reads.set(at, reads.get(at) ?? listOf(readSegment(each)));
+      }
+      for (const changes of (await reads.get(number)) ?? []) {
         foundBytes += collect(searches, changes);
       }
+      reads.delete(number);
       readBytes += segment.bytes;
     }
     for (const [shard, search] of searches) {
@@ -61,7 +69,35 @@ export async function readEntries(
       }
     }
   }
+  await Promise.all(reads.values());
   return found;
+}
+
+async function listOf(turns: AsyncIterable<FoundChanges>): Promise<readonly FoundChanges[]> {
+  const list: FoundChanges[] = [];
+  for await (const changes of turns) {
+    list.push(changes);
+  }
+  return list;
+}
+
+/** Returns the next segments that the searches need, until they have this size together. */
+function ahead(
+  index: TurnIndex,
+  searches: ReadonlyMap<ShardId, Search>,
+  bytes: number,
+): ReadonlyMap<number, Segment> {
+  const numbers = [...searches.values()].flatMap((it) => it.places.segmentsFrom(it.next, aheadMax));
+  const segments = new Map<number, Segment>();
+  let left = bytes;
+  for (const number of new Set(numbers.sort((a, b) => a - b))) {
+    const segment = index.segment(number);
+    if (segment !== null && left > 0 && segments.size < aheadMax) {
+      segments.set(number, segment);
+      left -= segment.bytes;
+    }
+  }
+  return segments;
 }
 
 /** Returns the number of the segment with the next entry, or -1 if there is none. */

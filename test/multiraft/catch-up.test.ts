@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isOverfed } from "../../cluster/multiraft/long-log/catch-up.ts";
-import { emptyShard } from "../../cluster/multiraft/options.ts";
+import { CatchUp, isOverfed } from "../../cluster/multiraft/long-log/catch-up.ts";
+import { emptyShard, type MultiRaftOptions } from "../../cluster/multiraft/options.ts";
+import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { AppendEntries } from "../../cluster/raft/message.ts";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
@@ -37,4 +38,40 @@ test("a follower takes no more old entries while many wait to be applied", () =>
   assert.equal(isOverfed(raft, append(next, next - 1)), false, "a commit may wait for new entries");
   raft.ready();
   assert.equal(isOverfed(raft, append(next, 100)), false);
+});
+
+/** Returns the MiB per second that a saturated leader sends. Each of its reads takes 200 ms. */
+async function rateDuring(writtenPerSecond: number): Promise<number> {
+  const state = { nowMs: 0, sent: 0, rounds: 0 };
+  const ended = Promise.withResolvers<void>();
+  const options = {
+    clock: () => state.nowMs,
+    after: (delayMs: number, run: () => void) => {
+      state.nowMs += delayMs;
+      setImmediate(state.rounds < 50 ? run : ended.resolve);
+    },
+    longLog: {
+      read: (_ranges: unknown, bytes: number) => {
+        [state.nowMs, state.sent, state.rounds] = [
+          state.nowMs + 200,
+          state.sent + bytes,
+          state.rounds + 1,
+        ];
+        return Promise.resolve(new Map());
+      },
+    },
+    transport: { queuedBytes: () => 0 },
+    loadOf: () => ({ eventLoop: 1, idleProcessors: 0, leaderships: 1 }),
+  };
+  const written = (): number => (writtenPerSecond * 2 ** 20 * state.nowMs) / 1000;
+  const raft = { wantedEntries: () => [{ to: b, first: state.rounds, last: 1000 }] };
+  const catchUp = new CatchUp(options as unknown as MultiRaftOptions, () => {}, written);
+  catchUp.look({ shard: ShardId(1), raft } as unknown as Replica);
+  await ended.promise;
+  return state.sent / 2 ** 20 / (state.nowMs / 1000);
+}
+
+test("a busy leader sends old entries slowly, but faster than its clients write", async () => {
+  assert.ok((await rateDuring(1)) < 6);
+  assert.ok((await rateDuring(12)) > 30);
 });

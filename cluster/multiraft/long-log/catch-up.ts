@@ -5,14 +5,16 @@ import type { Entry, NodeId } from "../../types.ts";
 import { LogIndex, metaShard } from "../../types.ts";
 import type { MultiRaftOptions } from "../options.ts";
 import type { Replica } from "../replica.ts";
-import { pauseAfterChunk } from "../snapshots/pace.ts";
+import { catchUpGain, pauseAfterChunk } from "../snapshots/pace.ts";
 import type { LongLog } from "./long-log.ts";
 
 /** Size of the entries that one round reads and sends, for all shards together. */
 const roundBytes = 2 * 1024 * 1024;
+/** Rounds grow up to this size while clients write too fast for the usual one. */
+const roundBytesMax = 4 * roundBytes;
 /**
- * Part of its time that a busy leader uses for reading. An entry costs much less to read than it
- * has cost to write, so the member still gains on the clients.
+ * Part of its time that a busy leader uses for reading, as long as the member gains enough on the
+ * clients.
  */
 const readShare = 0.25;
 /** Time after which a full queue to the member is checked again. */
@@ -32,6 +34,8 @@ interface Lane {
   isRunning: boolean;
   /** The first wanted entries of the last round. */
   lastRound: string;
+  /** The count of written bytes at the start of the last round. */
+  writtenBytes: number | null;
 }
 
 /**
@@ -45,11 +49,17 @@ interface Lane {
 export class CatchUp {
   readonly #options: CatchUpOptions;
   readonly #mark: (replica: Replica) => void;
+  readonly #writtenBytes: () => number;
   readonly #lanes = new Map<string, Lane>();
   #isStopped = false;
 
-  /** `mark` makes a turn handle a replica soon. */
-  constructor(options: CatchUpOptions, mark: (replica: Replica) => void) {
+  /** `mark` makes a turn handle a replica soon. `writtenBytes` counts all applied entries. */
+  constructor(
+    options: CatchUpOptions,
+    mark: (replica: Replica) => void,
+    writtenBytes: () => number,
+  ) {
+    this.#writtenBytes = writtenBytes;
     this.#options = options;
     this.#mark = mark;
   }
@@ -95,16 +105,24 @@ export class CatchUp {
       }
       lane.lastRound = round.join();
       const startedMs = clock();
-      await this.#round(longLog, wantedBy(lane));
-      const loads = [loadOf(nodeId), loadOf(lane.to)];
+      const written = this.#writtenBytes();
+      const neededBytes = catchUpGain * (written - (lane.writtenBytes ?? written));
+      lane.writtenBytes = written;
+      const bytes = Math.min(roundBytesMax, Math.max(roundBytes, neededBytes));
+      await this.#round(longLog, wantedBy(lane), bytes);
+      const loads = neededBytes > roundBytes ? [] : [loadOf(nodeId), loadOf(lane.to)];
       await this.#pause(pauseAfterChunk(clock() - startedMs, loads, readShare));
     }
     lane.isRunning = false;
   }
 
-  async #round(longLog: LongLog, wanted: ReadonlyMap<Replica, WantedEntries>): Promise<void> {
+  async #round(
+    longLog: LongLog,
+    wanted: ReadonlyMap<Replica, WantedEntries>,
+    bytes: number,
+  ): Promise<void> {
     const ranges = [...wanted].map(([{ shard }, { first, last }]) => ({ shard, first, last }));
-    const found = await longLog.read(ranges, roundBytes);
+    const found = await longLog.read(ranges, bytes);
     for (const [replica, range] of wanted) {
       const old = found.get(replica.shard);
       if (old !== undefined && !replica.isStopped && !this.#isStopped) {
@@ -122,7 +140,7 @@ export class CatchUp {
 }
 
 function newLane(to: NodeId): Lane {
-  return { to, replicas: new Set(), isRunning: false, lastRound: "" };
+  return { to, replicas: new Set(), isRunning: false, lastRound: "", writtenBytes: null };
 }
 
 /** Returns the entries that each replica of a lane waits for, and removes the other replicas. */

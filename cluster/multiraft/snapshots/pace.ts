@@ -15,6 +15,8 @@ const moveShare = 0.05;
 const restoreShare = 0.2;
 /** Longest pause after a chunk, so that copying always ends. */
 const pauseMaxMs = 150;
+/** A member that is behind should receive this many times as much as clients write meanwhile. */
+export const catchUpGain = 3;
 
 /**
  * Returns the part of its time that a busy leader uses for transfers like the one to `to`.
