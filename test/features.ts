@@ -13,7 +13,7 @@ export const features: Readonly<Record<string, Feature>> = {
   },
   replication: {
     pattern:
-      /^cluster|raft\/|transport\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log|quiet-links/,
+      /^cluster|raft\/|transport\/|^network\/|chaos\/|kill|broken-nodes|restart|lagging|leader|lease|long-log|quiet-links/,
     gate: ["cluster"],
   },
   durability: {

@@ -73,7 +73,9 @@ export class Firewalls {
 
   /** Applies a rule of nftables, such as `drop`, to the packets in one direction. */
   filter(from: string, to: string, rule: string): void {
-    this.#nft(to, `add rule ip faults input ip saddr ${this.hostOf(from)} ip protocol tcp ${rule}`);
+    // Otherwise the firewall of the other node would swallow the resets that this one sends.
+    const packets = rule.includes("reject") ? "tcp flags & rst == 0" : "ip protocol tcp";
+    this.#nft(to, `add rule ip faults input ip saddr ${this.hostOf(from)} ${packets} ${rule}`);
   }
 
   /** Applies a rule to both directions between a node and others, by default all others. */
