@@ -44,6 +44,7 @@ import { planFiles } from "./base/budget/open-files.ts";
 import { fitHeapInto } from "./base/runtime/engine.ts";
 import { soon, systemTimers as timers } from "./base/runtime/timers.ts";
 import type { Tracing } from "./base/tracing/tracing-start.ts";
+import { Troubles } from "./telemetry/troubles.ts";
 import { WorkMetrics } from "./telemetry/work-metrics.ts";
 
 /** Returns monotonic milliseconds, so a change of the system time has no effect on the node. */
@@ -90,6 +91,7 @@ export class Node {
   readonly #http: HttpServer;
   readonly #metrics: Metrics;
   readonly #detector: FailureDetector;
+  readonly #troubles: Troubles;
   readonly #observer: ShardObserver;
   readonly #outages: OutageLog;
   readonly #eventLog: EventLog;
@@ -118,12 +120,8 @@ export class Node {
     this.#log = log;
     this.#directory = directory;
     this.#onFatal = onFatal;
-    this.#detector = new FailureDetector({
-      heartbeatMs: config.heartbeatTicks * config.tickMs,
-      samplesMax: 200,
-      deviationMinMs: config.tickMs,
-      acceptablePauseMs: 2 * config.tickMs,
-    });
+    this.#detector = this.#makeDetector();
+    this.#troubles = this.#makeTroubles();
     this.#upkeep = new DiskUpkeep(parts, {
       map: () => this.#cluster.meta.newestMap,
       replicas: () => this.#cluster.multiRaft.replicas(),
@@ -163,6 +161,7 @@ export class Node {
         diskId,
         ...this.#etcd?.announced,
         version: parts.version,
+        stalledSeconds: this.#troubles.stalledSeconds,
         ...(withReport && { report: this.#examiner.report() }),
       }),
       events: this.#events(),
@@ -327,7 +326,29 @@ export class Node {
       directory: this.#directory,
       transport: this.#transport,
       detector: this.#detector,
+      troubles: this.#troubles,
       clock,
+    });
+  }
+
+  #makeDetector(): FailureDetector {
+    const config = this.#config;
+    return new FailureDetector({
+      heartbeatMs: config.heartbeatTicks * config.tickMs,
+      samplesMax: 200,
+      deviationMinMs: config.tickMs,
+      acceptablePauseMs: 2 * config.tickMs,
+    });
+  }
+
+  #makeTroubles(): Troubles {
+    return new Troubles({
+      tickMs: this.#config.tickMs,
+      clock,
+      links: () => this.#transport.status(),
+      stalledSecondsOf: async (peer) =>
+        (await this.#cluster.loads.of(peer))?.stalledSeconds ?? null,
+      writeAgeMs: () => this.#cluster.multiRaft.writeAgeMs(),
     });
   }
 
@@ -453,14 +474,11 @@ export class Node {
         });
       },
       onPeerDisconnected: (peer, evidence) => this.#disconnected(peer, evidence),
-      onPeerFrame: (peer, roundTripMs) => {
-        this.#detector.heard(peer, clock());
-        this.#observation.heard(peer, roundTripMs);
-        if (roundTripMs !== null) {
-          this.#metrics.instruments.peerRoundTripSeconds.observe({ peer }, roundTripMs / 1000);
-        }
+      onPeerFrame: (peer, roundTripMs) => this.#heard(peer, roundTripMs),
+      onWrite: (durationMs, entries) => {
+        groups.onWrite(durationMs, entries);
+        this.#troubles.synced(durationMs);
       },
-      onWrite: (durationMs, entries) => groups.onWrite(durationMs, entries),
       onSnapshot: (shard, op, error, transfer) => {
         groups.onSnapshot(op, error, transfer);
         if (op === "receive" && error === null) {
@@ -480,6 +498,15 @@ export class Node {
       onTick: () => this.#ticked(),
       onEvent: (event) => this.#sharedEvents.add(event),
     };
+  }
+
+  #heard(peer: NodeId, roundTripMs: number | null): void {
+    this.#detector.heard(peer, clock());
+    this.#observation.heard(peer, roundTripMs);
+    if (roundTripMs !== null) {
+      this.#troubles.heard(peer, roundTripMs);
+      this.#metrics.instruments.peerRoundTripSeconds.observe({ peer }, roundTripMs / 1000);
+    }
   }
 
   #disconnected(peer: NodeId, evidence: "gone" | "lost"): void {
@@ -532,6 +559,8 @@ export class Node {
     for (const peer of this.#cluster.multiRaft.links.quietPeers) {
       this.#detector.forgive(peer, nowMs);
     }
+    this.#troubles.tick();
+    this.#metrics.instruments.slowSyncSeconds.set(this.#troubles.slowSyncMs / 1000);
     this.#upkeep.tick();
     this.#backups.tick();
     this.#history.tick();

@@ -18,6 +18,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",
   "cluster/transport/peer-link.ts": "the pause before the next attempt; evidence that comes late",
   "cluster/transport/probe.ts": "a port that neither answers nor refuses",
+  "cluster/transport/stall-check.ts": "the pause between the probes of a silent peer",
   "cluster/transport/peer-stream.ts": "a stream that does not end by itself",
   "cluster/transport/snapshot-stream.ts": "a snapshot that has stalled",
   "cluster/transport/socket-messages.ts":

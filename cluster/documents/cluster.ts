@@ -29,6 +29,9 @@ export const nodeSchema = Type.Object({
   state: Type.String("active, draining or dead. Replicas leave nodes that are draining or dead."),
   role: Type.String("voter, or reader: a node that receives every shard and never votes."),
   is_connected: Type.Boolean(),
+  is_link_unstable: Type.Optional(
+    Type.Boolean("Present while the link to it keeps breaking or losing packets."),
+  ),
   is_banned: Type.Optional(Type.Boolean("Present if a recovery has banned its data directory.")),
   suspicion: Type.Number("Phi-accrual suspicion; 3 means a 0.1 % chance that the node is alive."),
   round_trip_ms: Type.Nullable(Type.Number()),
@@ -46,6 +49,7 @@ const replicaSchema = Type.Object({
   revision: revisionSchema,
   digest: Type.String("Equal on all replicas at one index."),
   lag_entries: Type.Record(Type.Integer()),
+  lag_bytes: Type.Later(Type.Record(Type.Nullable(Type.Integer()))),
   used_bytes: Type.Optional(Type.Integer("Of a namespace.")),
   quota_bytes: Type.Optional(Type.Integer("Of a namespace.")),
   is_loading: Type.Optional(Type.Boolean("A restore or an import fills the namespace.")),

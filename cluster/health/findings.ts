@@ -18,6 +18,7 @@ import {
 import { backupRules } from "./backup-findings.ts";
 import { type Rule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
+import { slowRules } from "./slow-findings.ts";
 import {
   copiesOf,
   isDrained,
@@ -32,8 +33,6 @@ const dayMs = 86_400_000;
 /** These limits equal those of the alerts in deploy/prometheus. */
 const freeShareMin = 0.2;
 const certificateMsMin = 14 * dayMs;
-/** Maximum number of entries by which a replica lags in normal operation. */
-const lagMax = 1000;
 
 const renew = "Renew it with `flotilla certs`.";
 
@@ -166,21 +165,7 @@ export const rules = {
         return [`Too few replicas work: ${parts.join("; ")}.`, replenish(situation)];
       }),
   },
-  replicas_behind: {
-    level: "problem",
-    meaning: `A replica lacks more than ${lagMax} entries`,
-    alert: "FlotillaReplicationImpaired",
-    find: ({ state: { nodes, shards } }) =>
-      nodes.flatMap(({ id, isUp, role }) => {
-        // A replica that a job is creating has no vote yet, and starts from nothing.
-        const lagOf = ({ voters, lag }: ShardState): number =>
-          voters.includes(id) || role === "reader" ? (lag.get(id) ?? 0) : 0;
-        return listed(isUp ? shards.filter((shard) => lagOf(shard) > lagMax) : [], (behind) => [
-          `${id} is up to ${Math.max(...behind.map(lagOf))} entries behind in ${shardNames(behind)}.`,
-          `Run ${wait}. If it does not catch up, \`flotilla top\` shows its load.`,
-        ]);
-      }),
-  },
+  ...slowRules,
   writes_refused: {
     level: "problem",
     meaning: "Nearly full disks leave a shard no majority that can store more",

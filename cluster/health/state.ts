@@ -32,6 +32,8 @@ export interface NodeViewState {
   readonly epoch: string;
   /** The nodes that this node does not reach. */
   readonly unreached: readonly string[];
+  /** The nodes to which it has an unstable link. Absent instead of empty. */
+  readonly unstable?: readonly string[];
   /** Shards that have a leader, which this node has not known for seconds. */
   readonly unknownLeaders: readonly number[];
 }
@@ -78,6 +80,8 @@ export interface ShardState {
   readonly applied: number;
   /** Number of entries that each follower lacks, by node id. */
   readonly lag: ReadonlyMap<string, number>;
+  /** The size of these entries, or null if it is not known. Earlier releases omit it. */
+  readonly lagBytes?: Readonly<Record<string, number | null>>;
 }
 
 /** The state of a cluster. */
@@ -116,6 +120,8 @@ export interface NodeFacts {
   readonly digestMismatches: number;
   /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
   readonly lostAuditLines?: number;
+  /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */
+  readonly slowSyncMs?: number;
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
   /** Ids of the processes of its `--processes` that have yet to join. Earlier releases omit it. */

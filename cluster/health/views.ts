@@ -83,12 +83,40 @@ function recommendationOf(
   return largest ? { recommendation: { detail: largest.detail, command: largest.command } } : {};
 }
 
-/** Sorts views: those with the newest cluster map first, and among them by their connections. */
+/** Sorts views: those with the newest cluster map first, and among them by their links. */
 export function bestFirst(views: readonly View[]): readonly View[] {
   const epochOf = ({ document }: View): number => Number(document.epoch);
-  return views.toSorted(
-    (a, b) => epochOf(b) - epochOf(a) || unreachedBy(a).length - unreachedBy(b).length,
+  const faults = badLinkCounts(views);
+  const faultsOf = ({ nodeId }: View): number => faults.get(nodeId) ?? 0;
+  return views.toSorted((a, b) => epochOf(b) - epochOf(a) || faultsOf(a) - faultsOf(b));
+}
+
+/**
+ * Counts the bad links of each node. A missing link weighs more than an unstable one. The word of
+ * either end counts, because a link can fail in one direction.
+ */
+export function badLinkCounts(views: readonly View[]): ReadonlyMap<string, number> {
+  const weights = new Map(views.map(({ nodeId }) => [nodeId, new Map<string, number>()]));
+  const add = (a: string, b: string, weight: number): void =>
+    void weights.get(a)?.set(b, Math.max(weight, weights.get(a)?.get(b) ?? 0));
+  for (const view of views) {
+    for (const [peers, weight] of [
+      [unreachedBy(view), 1],
+      [unstableOf(view), 0.5],
+    ] as const) {
+      for (const peer of peers) {
+        add(view.nodeId, peer, weight);
+        add(peer, view.nodeId, weight);
+      }
+    }
+  }
+  return new Map(
+    [...weights].map(([id, links]) => [id, [...links.values()].reduce((a, b) => a + b, 0)]),
   );
+}
+
+function unstableOf({ document }: View): readonly string[] {
+  return document.nodes.filter((node) => node.is_link_unstable).map((node) => node.node_id);
 }
 
 /** Returns the nodes to which the node of a view has no connection. */
@@ -149,6 +177,7 @@ function viewStateOf(view: View, shards: readonly ShardState[]): NodeViewState {
     url: view.url,
     epoch: view.document.epoch,
     unreached: unreachedBy(view),
+    ...(unstableOf(view).length > 0 && { unstable: unstableOf(view) }),
     unknownLeaders: view.document.shards
       .filter((each) => each.leader_unknown_ms > electionMsMax && led.has(each.shard))
       .map(({ shard }) => shard),
@@ -191,6 +220,7 @@ function shardOf(
     emptyVoters: [...new Set(seen.flatMap(({ each }) => each.empty_voters))].sort(),
     applied: Math.max(0, ...seen.map(({ local }) => Number(local?.applied_index ?? 0))),
     lag: new Map(Object.entries(led?.local?.lag_entries ?? {})),
+    ...(led?.local?.lag_bytes && { lagBytes: led.local.lag_bytes }),
     ...usageOf(seen.flatMap(({ local }) => local ?? [])),
     ...(namespace !== undefined && { namespace }),
   };

@@ -16,7 +16,12 @@ import {
   declareRing,
 } from "./cluster-instruments.ts";
 import type { Declarations, Value } from "./declarations.ts";
-import type { NodeSnapshot, PeerSnapshot, ReplicaSnapshot } from "./observation.ts";
+import {
+  lagBytesOf,
+  type NodeSnapshot,
+  type PeerSnapshot,
+  type ReplicaSnapshot,
+} from "./observation.ts";
 import type { ShardObserver } from "./shard-observer.ts";
 
 /** The state from which a scrape computes its metrics. */
@@ -59,6 +64,7 @@ export function declareAll(declare: Declarations<Scraped>) {
     ...declareLag(declare),
     ...declareConsensus(declare),
     ...declarePeers(declare),
+    ...declareCredentials(declare),
     ...declareSnapshots(declare),
     ...declareStorage(declare),
     ...declareDisk(declare),
@@ -399,6 +405,15 @@ function declareLag(declare: Declarations<Scraped>) {
           ),
         ),
     ),
+    followerLagBytes: declare.computed(
+      "raft_follower_lag_bytes",
+      "Estimated size of the committed entries that a member is missing. Absent if some are from before its leader's start.",
+      ["shard", "peer"],
+      ({ replicas }) =>
+        replicas.flatMap((each) =>
+          lagBytesOf(each).map(([peer, bytes]) => [each.shard, peer, bytes ?? undefined] as const),
+        ),
+    ),
     followerLagSeconds: declare.computed(
       "raft_follower_lag_seconds",
       "For how long a member has been missing an entry that its leader had; 0 when it was up to date at the last sample.",
@@ -477,6 +492,11 @@ function declarePeers(declare: Declarations<Scraped>) {
       "1 when the stream to the peer is open.",
       (peer) => peer.isConnected,
     ),
+    peerUnstable: perPeer(
+      "peer_link_unstable",
+      "1 while the link to the peer keeps breaking, stalling or losing packets.",
+      (peer) => peer.isUnstable,
+    ),
     peerSuspicion: perPeer(
       "peer_suspicion",
       "Phi-accrual suspicion that the peer has failed: 1 means a 10 % chance that it is healthy, 3 means 0.1 %.",
@@ -518,6 +538,16 @@ function declarePeers(declare: Declarations<Scraped>) {
       "Frames not sent: no connection, or a full queue.",
       (peer) => peer.droppedFrames,
     ),
+    peerReconnects: perPeer(
+      "peer_stream_restarts_total",
+      "Streams to the peer that were opened again.",
+      (peer) => peer.reconnects,
+    ),
+  };
+}
+
+function declareCredentials(declare: Declarations<Scraped>) {
+  return {
     certificateSeconds: declare.gauge(
       "certificate_remaining_seconds",
       "Time until the certificate for clients or for other nodes expires, or an authority in its chain.",
@@ -527,11 +557,6 @@ function declarePeers(declare: Declarations<Scraped>) {
       "peer_refusals_total",
       "Connections refused on the peer port: certificate (not that of a node of this cluster), secret (no proof of the cluster secret), crowded (too many connections without a certificate or proof yet), identity (not a peer of this node).",
       ["reason"],
-    ),
-    peerReconnects: perPeer(
-      "peer_stream_restarts_total",
-      "Streams to the peer that were opened again.",
-      (peer) => peer.reconnects,
     ),
   };
 }
@@ -598,6 +623,10 @@ function declareSnapshots(declare: Declarations<Scraped>) {
 
 function declareStorage(declare: Declarations<Scraped>) {
   return {
+    slowSyncSeconds: declare.plainGauge(
+      "storage_slow_sync_seconds",
+      "Duration of the latest slow sync while syncs keep being slow or one hangs, and otherwise 0.",
+    ),
     syncSeconds: declare.plainHistogram(
       "storage_sync_duration_seconds",
       "Duration of a synced write, which contains the changes of all shards.",

@@ -21,6 +21,7 @@ import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
+import type { Troubles } from "./troubles.ts";
 import { hasCaughtUp, type HealthSnapshot } from "./health.ts";
 import type { ClusterView, NodeView, ShardView } from "../base/api/service.ts";
 import type { Config } from "../base/config/config.ts";
@@ -48,6 +49,7 @@ export interface ObservationOptions {
   readonly leaderOf: (shard: ShardId) => NodeId | null;
   readonly transport: Transport;
   readonly detector: FailureDetector;
+  readonly troubles: Pick<Troubles, "isUnstable">;
   readonly clock: () => number;
 }
 
@@ -87,6 +89,7 @@ export interface PeerSnapshot extends PeerStatus {
   readonly isReader: boolean;
   /** Suspicion that the node has failed, see `FailureDetector`. */
   readonly suspicion: number;
+  readonly isUnstable: boolean;
 }
 
 /** The size of the file system that contains the data directory. */
@@ -311,6 +314,7 @@ export class Observation {
       state: node.state,
       role: roleOf(node),
       isConnected: isSelf || (multiRaft.isConnected(node.id) && !isSilent),
+      ...(this.#options.troubles.isUnstable(node.id) && { isLinkUnstable: true }),
       ...(isBanned(node) && { isBanned: true }),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
       roundTripMs: isSelf ? 0 : (this.#roundTripMs.get(node.id) ?? null),
@@ -353,6 +357,7 @@ export class Observation {
         revision: machine.revision,
         digest: machine.digest,
         lagEntries: Object.fromEntries(lags),
+        ...{ lagBytes: Object.fromEntries(lagBytesOf({ replica, status })) },
       },
     };
   }
@@ -383,8 +388,17 @@ export class Observation {
       isReader:
         meta.newestMap?.nodes.some((node) => node.id === id && roleOf(node) === "reader") ?? false,
       suspicion: detector.suspicion(id, clock()),
+      isUnstable: this.#options.troubles.isUnstable(id),
     }));
   }
+}
+
+/** Estimates the bytes that each member lacks of a leader's applied entries. Null if unknown. */
+export function lagBytesOf({
+  replica,
+  status,
+}: Pick<ReplicaSnapshot, "replica" | "status">): readonly (readonly [NodeId, number | null])[] {
+  return [...status.progress].map(([id, to]) => [id, replica.retention.bytesAfter(to.matchIndex)]);
 }
 
 function lastMoveOf(map: ClusterMap | null): number {

@@ -294,6 +294,27 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "warning replicas_behind",
     /^n2 is up to 1001/,
   ],
+  "a replica behind by a few large entries": [
+    { local: () => ({ lag_entries: { n2: 300 }, lag_bytes: { n2: 280 * MiB, n3: 64 * MiB } }) },
+    "warning replicas_behind",
+    /^n2 is about 280/,
+  ],
+  "a replica that lacks entries from before its leader's start": [
+    { local: () => ({ lag_entries: { n2: 300 }, lag_bytes: { n2: null, n3: 0 } }) },
+    "warning replicas_behind",
+    /^n2 lacks old entries/,
+  ],
+  "a node whose links are unstable": [
+    { nodes: { n1: { is_link_unstable: true } }, reach: { n2: three, n3: three } },
+    "warning link_unstable",
+    /^n1 has unstable links to n2, n3/,
+  ],
+  "an unstable link of the leader": [
+    { nodes: { n3: { is_link_unstable: true } }, reach: { n1: three } },
+    "warning link_unstable",
+    /^n3 has an unstable link to n1/,
+  ],
+  "a slow disk": [{ facts: { slowSyncMs: 1500 } }, "warning disk_slow", /disk of n2 .* 1\.5 s/],
   "a new replica behind": [
     { ids: four, ...voters(...three), local: () => ({ lag_entries: { n4: 5000 } }) },
     "healthy",

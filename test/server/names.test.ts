@@ -91,7 +91,7 @@ function walkSchema(schema: Schema, see: (name: string, types: readonly string[]
 }
 
 /** Names of JSON objects whose keys are not names of the API, but for example ids of nodes. */
-const maps = new Set(["lag_entries", "stages_ms"]);
+const maps = new Set(["lag_entries", "lag_bytes", "stages_ms"]);
 
 /** Calls `see` for each member in a document, at every depth. */
 function walkDocument(document: unknown, see: (name: string, value: unknown) => void): void {

@@ -66,6 +66,7 @@ export function factsOf(metrics: string): NodeFacts {
     damagedReplicas: sum("storage_damaged_replicas_total"),
     damagedFiles: sum("storage_damaged_files"),
     digestMismatches: sum("digest_mismatches_total"),
+    slowSyncMs: 1000 * sum("storage_slow_sync_seconds"),
     incompleteShards: samplesOf("raft_is_quarantined")
       .filter(({ value }) => value > 0)
       .map(({ labels }) => Number(labelOf("shard", labels))),

@@ -1,6 +1,6 @@
 import type { ClusterState, Evidence } from "../../../cluster/health/state.ts";
 import { type Finding, judge, type Verdict, verdictOf } from "../../../cluster/health/verdict.ts";
-import { unreachedBy, type View } from "../../../cluster/health/views.ts";
+import { badLinkCounts, unreachedBy, type View } from "../../../cluster/health/views.ts";
 import type { Caller, CallOptions } from "../../caller.ts";
 import { type ClusterHealth, healthOf, healthPath } from "../../calls/health.ts";
 import { mark } from "../output.ts";
@@ -46,14 +46,24 @@ export async function examine(caller: Caller, options: CallOptions = {}): Promis
   return { health, isHealthy, summary, findings, state, notes };
 }
 
-/** Asks the nodes that are as well informed as the first one, until one has the route. */
+/**
+ * Asks the nodes that are as well informed as the first one, until one has the route. If that node
+ * lacks reports, its own links may be the reason, so the next two are asked, too.
+ */
 async function askBest(caller: Caller, views: readonly View[]): Promise<ClusterHealth | null> {
-  const rankOf = (view: View): string => `${view.document.epoch} ${unreachedBy(view).length}`;
-  const ranks = views.map(rankOf);
-  for (const { url } of views.filter((_, at) => ranks[at] === ranks[0])) {
-    const document = await caller.askDocument(url, healthPath, answerMs).catch(() => null);
-    if (document !== null) {
-      return healthOf(document);
+  const faults = badLinkCounts(views);
+  const ranks = views.map(({ document, nodeId }) => `${document.epoch} ${faults.get(nodeId)}`);
+  const best = views.filter((_, at) => ranks[at] === ranks[0]);
+  const ask = ({ url }: View): Promise<ClusterHealth | null> =>
+    caller.askDocument(url, healthPath, answerMs).then(healthOf, () => null);
+  for (const [at, view] of best.entries()) {
+    const first = await ask(view);
+    if (first !== null) {
+      const others = first.unreported.length > 0 ? best.slice(at + 1, at + 3) : [];
+      return (await Promise.all(others.map(ask))).reduce<ClusterHealth>(
+        (a, b) => (b !== null && b.unreported.length < a.unreported.length ? b : a),
+        first,
+      );
     }
   }
   return null;

@@ -455,6 +455,24 @@ groups:
           summary: "An audit log has a gap"
           description: "A node could not write some lines. `flotilla status` names it."
           runbook: docs/runbook.md#flotillaauditlineslost
+      - alert: FlotillaLinkUnstable
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="link_unstable"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A link between nodes keeps breaking or losing packets"
+          description: "`flotilla status` names the nodes."
+          runbook: docs/runbook.md#flotillalinkunstable
+      - alert: FlotillaDiskSlow
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="disk_slow"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Syncs of a node take a second or more"
+          description: "`flotilla status` names the node."
+          runbook: docs/runbook.md#flotilladiskslow
       - alert: FlotillaReplicationImpaired
         # FlotillaPeerUnreachable and FlotillaFollowerLagging fire earlier, for some causes.
         expr: max by (job, namespace, cluster, code) (flotilla_health_findings{code=~"nodes_disagree|replicas_behind"}) > 0

@@ -204,6 +204,36 @@ tests:
               summary: "n1 has not founded or joined a cluster"
               description: "The node serves no key. Its log says what it waits for."
               runbook: docs/runbook.md#flotillanodestarting
+  - name: link_unstable fires after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="link_unstable"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaLinkUnstable }
+      - eval_time: 8m
+        alertname: FlotillaLinkUnstable
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "A link between nodes keeps breaking or losing packets"
+              description: "`flotilla status` names the nodes."
+              runbook: docs/runbook.md#flotillalinkunstable
+  - name: disk_slow fires after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="disk_slow"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaDiskSlow }
+      - eval_time: 8m
+        alertname: FlotillaDiskSlow
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: warning }
+            exp_annotations:
+              summary: "Syncs of a node take a second or more"
+              description: "`flotilla status` names the node."
+              runbook: docs/runbook.md#flotilladiskslow
   - name: nodes_disagree and replicas_behind fire without any other metric, after 15m
     interval: 1m
     input_series:

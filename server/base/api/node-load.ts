@@ -25,6 +25,8 @@ export interface NodeLoad {
   readonly roundTripsMs?: Readonly<Record<string, number>>;
   /** Round trip to a majority, in the node's slowest shard. Earlier releases do not say. */
   readonly majorityMs?: number | null;
+  /** Seconds of the last minute in which the process has stalled. Earlier releases do not say. */
+  readonly stalledSeconds?: number;
   /** Size and free space of the disk with the data directory. Null until they are known. */
   readonly disk: {
     readonly sizeBytes: number;
@@ -114,10 +116,10 @@ function isLoad(value: unknown): value is NodeLoad {
     return false;
   }
   const isDisk = disk === null || hasNumbers(disk, ["sizeBytes", "freeBytes"]);
-  const { roundTripsMs = {}, majorityMs } = value;
+  const { roundTripsMs = {}, majorityMs, stalledSeconds = 0 } = value;
   if (
     !isRecord(roundTripsMs) ||
-    ![majorityMs ?? 0, ...Object.values(roundTripsMs)].every(isNumber)
+    ![majorityMs ?? 0, stalledSeconds, ...Object.values(roundTripsMs)].every(isNumber)
   ) {
     return false;
   }

@@ -126,6 +126,7 @@ function measuredFacts(from: Instruments): Omit<NodeFacts, "incompleteShards" | 
     damagedReplicas: sum(from.damagedReplicas.samples({})),
     damagedFiles: sum(from.damagedFiles.samples({})),
     digestMismatches: sum(from.digestMismatches.samples()),
+    slowSyncMs: 1000 * sum(from.slowSyncSeconds.samples({})),
     lostAuditLines: sum(from.lostLines.samples().filter(({ shared }) => shared["log"] === "audit")),
   };
 }
@@ -140,6 +141,7 @@ export function isReport(value: unknown): value is Report {
   return (
     typeof release === "string" &&
     isListOf("number", [certificateMs ?? 0, rest["lostAuditLines"] ?? 0, ...counts]) &&
+    typeof (rest["slowSyncMs"] ?? 0) === "number" &&
     isListOf("number", incompleteShards) &&
     isListOf("string", rest["newProcesses"] ?? []) &&
     isListOf("string", splitFrom)

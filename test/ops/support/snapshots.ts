@@ -26,6 +26,7 @@ export function nodeSnapshot(role: "leader" | "follower" = "follower"): Scraped 
     directory: { space: {} },
     transport,
     detector: { suspicion: () => 0 },
+    troubles: { isUnstable: () => false },
     clock: loop.clock,
   } as unknown as ObservationOptions);
   const noBackups = { schedule: null, last: null, verified: null, running: null, failure: null };

@@ -1,0 +1,94 @@
+import { wait, type Words } from "./advice.ts";
+import { type Rule, when } from "./rule.ts";
+import type { Situation } from "./situation.ts";
+import type { ShardState } from "./state.ts";
+import { shardNames, sizeText } from "./text.ts";
+
+/** Maximum number of entries by which a replica lags in normal operation. */
+const lagMax = 1000;
+/** The same in bytes, for all replicas of a node together. */
+const lagBytesMax = 64 * 2 ** 20;
+
+/** The rows of the table of findings about parts that work, but do not keep up. */
+export const slowRules = {
+  link_unstable: {
+    level: "problem",
+    meaning: "The link between two nodes keeps breaking, stalling or losing packets",
+    alert: "FlotillaLinkUnstable",
+    find: unstableLinks,
+  },
+  disk_slow: {
+    level: "problem",
+    meaning: "Syncs of a node keep taking about a second or more, or one hangs",
+    alert: "FlotillaDiskSlow",
+    find: ({ state, facts }) =>
+      state.nodes.flatMap(({ id }) => {
+        const ms = facts.get(id)?.slowSyncMs ?? 0;
+        return when(ms > 0, [
+          `The disk of ${id} is slow: a sync takes ${(ms / 1000).toFixed(1)} s.`,
+          "Check it with `iostat -x 1`. Give the data directory a disk of its own, or replace the disk.",
+        ]);
+      }),
+  },
+  replicas_behind: {
+    level: "problem",
+    meaning: `A replica lacks more than ${lagMax} entries, or a node more than ${sizeText(lagBytesMax)}`,
+    alert: "FlotillaReplicationImpaired",
+    find: (situation) =>
+      situation.state.nodes.flatMap(({ id, isUp, role }) =>
+        isUp ? lagWords(id, role === "reader", situation) : [],
+      ),
+  },
+} as const satisfies Readonly<Record<string, Rule>>;
+
+function lagWords(id: string, isReader: boolean, { state, facts }: Situation): readonly Words[] {
+  const next = `Run ${wait}. If it does not catch up, \`flotilla top\` shows its load.`;
+  // A replica that a job is creating has no vote yet, and starts from nothing.
+  const held = state.shards.filter(({ voters }) => isReader || voters.includes(id));
+  const entriesOf = ({ lag }: ShardState): number => lag.get(id) ?? 0;
+  const behind = held.filter((shard) => entriesOf(shard) > lagMax);
+  if (behind.length > 0) {
+    const entries = Math.max(...behind.map(entriesOf));
+    return [[`${id} is up to ${entries} entries behind in ${shardNames(behind)}.`, next]];
+  }
+  // Other findings describe replicas that have no data yet.
+  const whole = held.filter(
+    (shard) =>
+      !shard.emptyVoters.includes(id) && !facts.get(id)?.incompleteShards.includes(shard.id),
+  );
+  const bytesOf = ({ lagBytes }: ShardState): number => lagBytes?.[id] ?? 0;
+  const bytes = whole.reduce((sum, shard) => sum + bytesOf(shard), 0);
+  if (bytes > lagBytesMax) {
+    const shards = shardNames(whole.filter((shard) => bytesOf(shard) > 0));
+    return [[`${id} is about ${sizeText(bytes)} behind in ${shards}.`, next]];
+  }
+  const old = whole.filter(({ lagBytes }) => lagBytes?.[id] === null);
+  return old.length === 0 ? [] : [[`${id} lacks old entries of ${shardNames(old)}.`, next]];
+}
+
+/**
+ * Names the nodes that explain the unstable links: first the one with most of them. Of the two ends
+ * of a single link, it names the one that leads less, because a leader cannot work with bad links.
+ */
+function unstableLinks({ state: { views = [], nodes, shards } }: Situation): readonly Words[] {
+  const left = new Set(nodes.map(({ id }) => id));
+  const says = (a: string, b: string): boolean =>
+    views.some(({ nodeId, unstable = [] }) => nodeId === a && unstable.includes(b));
+  const led = (id: string): number => shards.filter(({ leader }) => leader === id).length;
+  const ends = [...left].map((id) => ({
+    id,
+    peers: [...left].filter((other) => says(id, other) || says(other, id)),
+  }));
+  const sorted = ends
+    .filter(({ peers }) => peers.length > 0)
+    .sort((a, b) => b.peers.length - a.peers.length || led(a.id) - led(b.id));
+  return sorted.flatMap(({ id, peers: all }) => {
+    const peers = all.filter((peer) => left.has(peer));
+    left.delete(id);
+    const links = peers.length === 1 ? "an unstable link" : "unstable links";
+    return when(peers.length > 0, [
+      `${id} has ${links} to ${peers.join(", ")}: packets get lost, or connections keep breaking.`,
+      `Check the network of ${id} and the way between these nodes, also for large packets: \`ping -M do -s 1472 HOST\`. Then run ${wait}.`,
+    ]);
+  });
+}
