@@ -116,6 +116,10 @@ export const featureLevels = {
   announced_leases: 6,
   /** Watch ids and cursors of snapshots name their cluster. */
   cluster_tags: 6,
+  /** A recovery raises revisions to the clock, also those of namespaces. */
+  clock_jumps: 6,
+  /** The command that opens a restored namespace names the number of its keys. */
+  counted_loads: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -10,6 +10,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/assert.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
+  "cluster/jumps.ts": [],
   "cluster/diagnosis/": [],
   "cluster/daemon/": [],
   "cluster/documents/": [],
@@ -38,6 +39,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "proto/",
   ],
   "storage/": [
+    "cluster/jumps.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
     "cluster/feature-level.ts",
@@ -63,6 +65,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "client/cli/": [
     "client/",
     "cluster/types.ts",
+    "cluster/jumps.ts",
     "cluster/feature-level.ts",
     "cluster/sharding/",
     "cluster/diagnosis/",

@@ -51,12 +51,16 @@ export interface RecoveryResult {
     readonly nodeId: string;
     readonly isEmpty: boolean;
   }[];
+  /** Why the cluster still refuses clients, and how to open it. */
+  readonly stillClosed?: string;
 }
 
 /** Options of `applyRecovery`. */
 export interface RecoveryOptions extends CallOptions {
   /** The shards without a survivor. They start again without any keys. */
   readonly empty?: readonly number[];
+  /** The revisions and fencing tokens of the revived shards continue above this one. */
+  readonly minRevision?: string | undefined;
 }
 
 /** Asks a node for a plan. */
@@ -78,7 +82,7 @@ export async function applyRecovery(
   if (!Array.isArray(empty) || !empty.every(Number.isInteger)) {
     throw badRequest("the option empty must be a list of shard numbers");
   }
-  const query = { empty: empty.map(String) };
+  const query = { empty: empty.map(String), min_revision: options.minRevision };
   const path = wire.pathWith(`${wire.paths.recovery}/plans/${planId}/apply`, query);
   return resultOf(recoveryResultSchema, await callJson(caller, "POST", path, options));
 }

@@ -405,7 +405,10 @@ const changeCommands: readonly CommandDescription[] = [
     usage: "recover apply <plan>",
     summary: "ban the lost nodes and restart shards from their survivors; can lose writes",
     group: "Changes of the cluster",
-    options: { "--empty <shards>": "give up all keys of these shards without a survivor, as 3,7" },
+    options: {
+      "--empty <shards>": "give up all keys of these shards without a survivor, as 3,7",
+      "--min-revision <number>": "continue the revisions and fencing tokens above this one",
+    },
     examples: ["flotilla recover apply 3fa9c1d2e4b7 || flotilla recover plan"],
     load: async () => (await import("./recovery/recover.ts")).apply,
   },

@@ -131,4 +131,7 @@ export const recoveryResultSchema = Type.Object({
   shards: Type.Array(
     Type.Object({ shard: Type.Integer(), node_id: Type.String(), is_empty: Type.Boolean() }),
   ),
+  still_closed: Type.Optional(
+    Type.String("Why the cluster still refuses clients, and how to open it."),
+  ),
 });

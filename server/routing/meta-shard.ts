@@ -15,7 +15,7 @@ import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
 import type { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import { ownContext } from "../base/api/service.ts";
-import type { Proposed } from "../base/api/writes.ts";
+import type { MetaDecision } from "../base/api/writes.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
@@ -99,7 +99,9 @@ export class MetaShard {
    * Resolves to the decision of the meta shard. Rejects when the meta shard does not answer in
    * time; the change may have been made nevertheless.
    */
-  readonly propose = async (command: Exclude<MetaCommand, AccessCommand>): Promise<Proposed> => {
+  readonly propose = async (
+    command: Exclude<MetaCommand, AccessCommand>,
+  ): Promise<MetaDecision> => {
     const doubt: { followsLostAnswer?: true } = {};
     const result = await this.#execute(command, () => (doubt.followsLostAnswer = true));
     return { ...decodeMetaOutcome(result), ...doubt };

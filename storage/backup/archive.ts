@@ -1,4 +1,5 @@
 import { basename } from "node:path";
+import { followsClock, jumpMin } from "../../cluster/jumps.ts";
 import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
 import { type Chain, chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
@@ -63,7 +64,7 @@ const bucketWidth = 32;
 /** A history has ended if it is silent for this number of intervals. */
 const silentIntervals = 3;
 const defaultIntervalMs = 10_000;
-/** A whole restore raises the revision by more than this. */
+/** A whole restore raises the revision by more than this, unless it lands on the clock. */
 const restoreJump = 8 * recoveryJump;
 
 /**
@@ -212,11 +213,11 @@ export function parentOf(
  * restored, and the other one has been silent ever since.
  */
 export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
+  const distance = followsClock(revisionOf(later)) ? jumpMin / 2 : restoreJump;
   const isHeir =
     later.clusterId === earlier.clusterId
       ? later.branch > earlier.branch
-      : revisionOf(later) > revisionOf(earlier) + restoreJump &&
-        2 * keysOf(later) >= keysOf(earlier);
+      : revisionOf(later) > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
   const end = headOf(earlier);
   // Without a sign of life, an idle cluster looks like one that has ended.
   if (!isHeir || end === null || (!end.manifest.lineage && later.clusterId !== earlier.clusterId)) {

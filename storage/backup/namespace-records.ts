@@ -1,3 +1,4 @@
+import { jumped, revisionOfClock } from "../../cluster/jumps.ts";
 import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
 import * as field from "../codec/fields.ts";
 import { CodecError } from "../codec/wire-codec.ts";
@@ -24,20 +25,14 @@ export type NamespaceItem =
   | ({ readonly type: "lease" } & LeaseRecord)
   | ({ readonly type: "namespace_key" } & KeyValue);
 
-/** A clock that shows an earlier time than this one, the start of 2020, has never been set. */
-const earliestMs = Date.UTC(2020, 0);
 /** Distance from the revision of a backup, if the clock is of no use. */
 const revisionGap = 1_000_000_000;
 /** Maximum size of one key with its value. */
 const itemBytesMax = 2 * 1024 * 1024;
 
-/**
- * Returns the revision at which a restored namespace opens: the time in microseconds. No namespace
- * makes a revision per microsecond, so the original and all earlier restores have stayed below it.
- */
+/** Returns the revision at which a restored namespace opens; see `jumped`. */
 export function restoredRevision(ofBackup: number, nowMs: number): number {
-  const ofClock = 1000 * Math.floor(nowMs);
-  return nowMs >= earliestMs && ofClock > ofBackup ? ofClock : ofBackup + revisionGap;
+  return jumped(ofBackup, revisionOfClock(nowMs), revisionGap);
 }
 
 /** Returns a sentence about a key. It quotes the start of the key. */

@@ -179,6 +179,11 @@ function endLoad(
   if (!counters.isLoading) {
     return counters.compacted >= command.revision ? null : "loading";
   }
+  // A recovery may have taken the load back since the sender has counted the keys.
+  const expected = command.type === "load_end" ? command.keys : undefined;
+  if (expected !== undefined && expected !== tables.history.count({ start: noValue, end: null })) {
+    return "loading";
+  }
   // Watches and sweeps may begin at this revision, so none of the loaded rows may have it.
   const revision = Math.max(command.revision, counters.revision + 1);
   const opened = { compacted: revision, swept: revision, sweep: after(revision), isLoading: false };

@@ -159,7 +159,15 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   sweep: { code: 7, fields: { upTo: uint } },
   load_begin: { code: 8, fields: {} },
   ...stepForms,
-  load_end: { code: 10, fields: { revision: uint } },
+  load_end: {
+    code: 10,
+    fields: { revision: uint } as Fields<{ revision: number; keys?: number | undefined }>,
+    later: {
+      code: 14,
+      isNeeded: ({ keys }) => keys !== undefined,
+      fields: { revision: uint, keys: uint as Field<number | undefined> },
+    },
+  },
   import_end: { code: 13, fields: { revision: uint } },
   load_fenced: {
     code: 12,

@@ -26,7 +26,8 @@ export type NamespaceCommand =
   | { readonly type: "sweep"; readonly upTo: number }
   | { readonly type: "load_begin" }
   | FencedStep
-  | { readonly type: "load_end"; readonly revision: number }
+  /** With `keys`, it is refused unless the namespace has so many. That needs `counted_loads`. */
+  | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
   /** Like `load_end`, but `revision` may have had deletions. Needs the feature `import_gaps`. */
   | { readonly type: "import_end"; readonly revision: number }
   /**

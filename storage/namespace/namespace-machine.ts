@@ -3,6 +3,8 @@ import type {
   SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/state-machine.ts";
+import { hasFeature } from "../../cluster/feature-level.ts";
+import { jumped } from "../../cluster/jumps.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
 import type {
   Configuration,
@@ -56,8 +58,8 @@ export interface NamespaceMachineOptions extends UpkeepOptions {
   readonly onRevision: (revision: number) => void;
 }
 
-/** Distance by which a recovery raises the revision, so that no lost revision is used again. */
-export const revisionJump = 1_000_000_000;
+/** Distance by which a recovery raises the revision, if its floor is of no use. */
+const revisionJump = 1_000_000_000;
 
 /** The outcome of a command that this process has applied. */
 export class AppliedNamespaceOutcome implements AppliedResult {
@@ -167,10 +169,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     this.#hasNewCounters = true;
     const wasLoading = this.#tables.history.counters.isLoading;
     const results = applyReadable(this.#options.shard, entry.index, () => {
-      const { commands, stamp } = decodeEntryPayload(entry.payload);
+      const { commands, stamp, floor } = decodeEntryPayload(entry.payload);
       this.feed.begin(stamp);
       this.#tables.deletion.step();
-      return commands.map((bytes) => this.#run(bytes, entry));
+      return commands.map((bytes) => this.#run(bytes, entry, floor));
     });
     this.feed.end(!wasLoading && !this.#tables.history.counters.isLoading);
     if (this.completeRevision !== before) {
@@ -254,9 +256,9 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#state.recomputeDigest();
   }
 
-  #run(bytes: Uint8Array, entry: Entry): AppliedResult {
+  #run(bytes: Uint8Array, entry: Entry, floor: Revision): AppliedResult {
     if ((bytes[0] ?? 0) < messageVersion) {
-      return new AppliedNamespaceOutcome(this.#revive(bytes, entry));
+      return new AppliedNamespaceOutcome(this.#revive(bytes, entry, floor));
     }
     const { level = 0, request, command } = decodeWith(envelopeField.read, bytes);
     this.#tables.features.raiseTo(level);
@@ -275,16 +277,18 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   /** Applies the first entry after a recovery, which is the same for all shards but shard 0. */
-  #revive(bytes: Uint8Array, { term }: Entry): NamespaceOutcome {
-    if (decodeCommandEnvelope(bytes).command.type !== "revive") {
+  #revive(bytes: Uint8Array, { term }: Entry, floor: Revision): NamespaceOutcome {
+    const { command, level } = decodeCommandEnvelope(bytes);
+    if (command.type !== "revive") {
       throw new CodecError("unsupported_version", "a namespace has a command of a data shard");
     }
     const { history } = this.#tables;
     if (!history.counters.isLoading) {
-      // This replica may have missed earlier recoveries, or may be empty. The first term passes
-      // the last recovery. The second passes all of them, unless the namespace was restored.
+      // This replica may have missed earlier recoveries, or may be empty. Without a floor, the
+      // first term of the gap passes the last of them. The second passes all, but no restore.
       const era = Math.max(1, eraOf(term));
-      history.jump(Math.max(this.ownRevision + era * revisionJump, era * era * revisionJump));
+      const gap = Math.max(era * revisionJump, era * era * revisionJump - this.ownRevision);
+      history.jump(jumped(this.ownRevision, hasFeature(level, "clock_jumps") ? floor : 0, gap));
     }
     return { type: "done", revision: this.ownRevision, ttlSeconds: 0 };
   }

@@ -3,6 +3,7 @@ import { Readable } from "node:stream";
 import { test } from "node:test";
 import { Needs } from "../../client/cli/transfer/etcd/namespace.ts";
 import { nextEra } from "../../cluster/raft/force.ts";
+import { Revision } from "../../cluster/types.ts";
 import type { NamespaceLoadRequest } from "../../server/base/api/restores.ts";
 import { NamespaceWork } from "../../server/control/restore/namespace-work.ts";
 import { type NamespaceItem, restoredRevision } from "../../storage/backup/namespace-records.ts";
@@ -104,6 +105,10 @@ test("a later repetition of a restore's finish leaves the open namespace alone",
   const settings = { name: "shop", quotaBytes: 1, historyMs: 0 };
   const way = {
     admin: { list: async () => [{ id: 1, namespace: { ...settings, isOpen: true } }] },
+    wasRevived: () => false,
+    has: () => true,
+    // The repetition has read the state before the first request was applied.
+    status: async () => ({ isLoading: true, keys: 0 }),
     load: async (_shard: number, step: { type: "load_end"; revision: number }) => {
       const outcome = harness.send(step);
       if (outcome.type === "refused") {
@@ -111,12 +116,20 @@ test("a later repetition of a restore's finish leaves the open namespace alone",
       }
     },
   };
-  const work = new NamespaceWork(way as never, null as never);
+  const work = new NamespaceWork(way as never, {} as never);
   const outline = [{ type: "namespace", ...settings, revision: 5, keys: 0 }] as const;
   harness.send({ type: "load_begin" });
-  await work.openAll(outline, Date.UTC(2026, 0));
-  await work.openAll(outline, Date.UTC(2027, 0));
+  const mark = { attempt: 1, revision: Revision(0) };
+  await work.openAll(outline, mark, Date.UTC(2026, 0));
+  await work.openAll(outline, mark, Date.UTC(2027, 0));
   assert.equal(harness.machine.ownRevision, 1000 * Date.UTC(2026, 0));
+});
+
+test("a load that names its number of keys opens only with all of them", async () => {
+  const harness = await NamespaceHarness.create();
+  harness.send({ type: "load_begin" });
+  assert.equal(harness.send({ type: "load_end", revision: 5, keys: 1 }).type, "refused");
+  assert.equal(harness.send({ type: "load_end", revision: 5, keys: 0 }).type, "done");
 });
 
 test("a recovery passes the one before it, even if its replica has missed that one", async () => {

@@ -8,6 +8,9 @@ const clusterOption = {
   "--cluster <id>":
     "the history to use: the beginning of the id of a cluster, or the name of a branch",
 };
+const revisionOption = {
+  "--min-revision <number>": "continue the revisions and fencing tokens above this one",
+};
 const tokenOptions = {
   "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
   "--recover-administrator": "create an administrator, and print its token",
@@ -56,6 +59,7 @@ export const backupCommands = [
       "--as <name>": "give that namespace another name",
       "--dry-run": "check the backup and the cluster, but change nothing",
       ...tokenOptions,
+      ...revisionOption,
       "--skip-size-check": "begin although a node seems to lack disk space or memory",
       "--allow-empty": "restore a backup without keys, although others beside it have keys",
       "--abandon":
@@ -71,6 +75,7 @@ export const backupCommands = [
     group: "Cluster",
     options: {
       ...tokenOptions,
+      ...revisionOption,
       "--allow-older": "open it although the target has a newer state after a gap",
       "--without-target": "open it with the state that it has, and read no target",
       ...clusterOption,

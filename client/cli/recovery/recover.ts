@@ -2,6 +2,7 @@ import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/docum
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import type { LostShard, RecoveryPlan } from "../../calls/recovery.ts";
 import { type Input, UsageError } from "../input.ts";
+import { minRevisionOf } from "../min-revision.ts";
 import { formatOf, print, printJson, report, tableText } from "../output.ts";
 import type { Connection } from "../settings.ts";
 
@@ -63,7 +64,10 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
   if (!empty.every((shard) => /^\d+$/.test(shard))) {
     throw new UsageError("--empty needs numbers of shards, such as 3,7");
   }
-  const result = await client.applyRecovery(id, { empty: empty.map(Number) });
+  const result = await client.applyRecovery(id, {
+    empty: empty.map(Number),
+    minRevision: minRevisionOf(input)?.toString(),
+  });
   const lines = result.shards.map(
     ({ shard, nodeId, isEmpty }) =>
       `shard ${shard} works again on ${nodeId}${isEmpty ? ", without any keys" : ""}`,
@@ -79,5 +83,8 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
           "A node that already waits with an empty directory is admitted now. " +
           "Or add other nodes with --join, and run flotilla remove for each lost node. Then run: flotilla status --wait healthy",
   );
+  if (result.stillClosed !== undefined) {
+    lines.push(`Clients are still refused: ${result.stillClosed}.`);
+  }
   report(input, jsonOf(recoveryResultSchema, result), lines.join("\n"));
 }

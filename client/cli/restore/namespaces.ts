@@ -8,6 +8,7 @@ import type { Caller } from "../../caller.ts";
 import { advised } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
+import { minRevisionOf } from "../min-revision.ts";
 import { counted, report } from "../output.ts";
 import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
@@ -44,7 +45,9 @@ export async function restoreNamespace(
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const head = await headOf(backup, original);
   const name = input.text("as") ?? original;
-  let revision = restoredRevision(head.revision, Date.now());
+  const minRevision = minRevisionOf(input) ?? 0;
+  const revisionNow = () => Math.max(restoredRevision(head.revision, Date.now()), minRevision);
+  let revision = revisionNow();
   const isDryRun = input.has("dryRun");
   const sender = new NamespaceSender(caller, { ...head, name });
   await sender.check();
@@ -56,7 +59,7 @@ export async function restoreNamespace(
       () => (sender.hasBegun ? advice : unsure),
       async () => {
         await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
-        revision = restoredRevision(head.revision, Date.now());
+        revision = revisionNow();
         await sender.end(revision);
       },
     ).catch((error: unknown) => {

@@ -32,7 +32,7 @@ const nativeOptions = [
   "skipSizeCheck",
   "allowEmpty",
 ];
-const singleOptions = [...nativeOptions, "namespace", "as", "dryRun", "at"];
+const singleOptions = [...nativeOptions, "namespace", "as", "dryRun", "at", "minRevision"];
 const otherOptions = [...singleOptions, "keyFile", "cluster", "follow"];
 
 /** Restores a backup into an empty cluster, or some keys or a namespace into any cluster. */
@@ -52,7 +52,10 @@ export async function restore(input: Input, connection: Connection): Promise<voi
     throw new UsageError("name the target that has the backup");
   }
   if (input.has("follow")) {
-    input.refuse(["keepTokens", "recoverAdministrator"], "belongs to `flotilla promote`");
+    input.refuse(
+      ["keepTokens", "recoverAdministrator", "minRevision"],
+      "belongs to `flotilla promote`",
+    );
     input.refuse(
       singleOptions.filter((name) => name !== "skipSizeCheck"),
       "does not apply to --follow",
@@ -151,7 +154,7 @@ function selectionOf(input: Input): Selection | null {
   if (input.has("keepTokens") || input.has("recoverAdministrator")) {
     throw new UsageError("--prefix restores no users, so it takes no options for their tokens");
   }
-  input.refuse(["allowEmpty"], "does not apply to --prefix");
+  input.refuse(["allowEmpty", "minRevision"], "does not apply to --prefix");
   const onConflict = conflictActions.find((each) => each === (action ?? "fail"));
   if (onConflict === undefined) {
     throw new UsageError("--on-conflict must be fail, skip or overwrite");

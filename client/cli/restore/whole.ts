@@ -10,6 +10,7 @@ import { type Document, paths, pathWith } from "../../wire.ts";
 import { advised } from "../advice.ts";
 import { namespacesText } from "../backup/summary.ts";
 import type { Input } from "../input.ts";
+import { minRevisionOf } from "../min-revision.ts";
 import { counted, finishOutput, formatOf, note, print, report } from "../output.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteReplacedSettings } from "./namespace-settings.ts";
@@ -110,10 +111,15 @@ export async function finishWhole(
   return token === null ? {} : { token };
 }
 
-/** Returns the parameters that decide about tokens. */
+/** Returns the parameters that decide about tokens and revisions. */
 export function termsOf(input: Input, run: string, token: string | null) {
   const administrator = token !== null && hash("sha256", token, "hex");
-  return { run, keep_tokens: input.has("keepTokens"), administrator_hash: administrator };
+  return {
+    run,
+    keep_tokens: input.has("keepTokens"),
+    administrator_hash: administrator,
+    min_revision: minRevisionOf(input),
+  };
 }
 
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */

@@ -53,6 +53,8 @@ export interface RecoveryResult {
     readonly node: NodeId;
     readonly isEmpty: boolean;
   }[];
+  /** Why the cluster still refuses clients, and how to open it. */
+  readonly stillClosed?: string;
 }
 
 /** Revives shards that have lost their majority for good. Needs no majority of any shard. */
@@ -65,6 +67,12 @@ export interface RecoveryService {
    * cluster any more.
    *
    * @param empty the shards without a survivor, which start without any data
+   * @param minRevision the revived shards continue above it
    */
-  apply(id: string, empty: readonly ShardId[], deadlineMs: number): Promise<RecoveryResult>;
+  apply(
+    id: string,
+    empty: readonly ShardId[],
+    deadlineMs: number,
+    minRevision?: number,
+  ): Promise<RecoveryResult>;
 }

@@ -20,6 +20,8 @@ export interface RestoreRequest {
   readonly isDryRun: boolean;
   /** If given, `begin` refuses a backup that does not fit. */
   readonly size?: RestoreSize;
+  /** All new revisions are above this one. */
+  readonly minRevision?: number;
   /** Whether `begin` may make a promoted cluster a standby again. */
   readonly isAfterPromotion?: boolean;
 }
@@ -75,6 +77,9 @@ export const restoreNames = {
   pattern: /^[\x21-\x7e]{1,128}$/,
   rule: "1 to 128 printable ASCII characters without spaces",
 } as const;
+
+/** Stands for the id of a backup whose restore the meta shard has lost in a recovery. */
+export const unknownBackupId = "(unknown)";
 
 /** A request that brings some records back into a cluster that serves clients. */
 export interface PrefixRestoreRequest {
@@ -157,8 +162,27 @@ export function placeOf(mark: RestoreMark | null): StandbyPlace | null {
   return (hasRecords(mark) && mark.standby) || null;
 }
 
+/** Returns whether a recovery keeps the restored keys closed, because their users are missing. */
+export function lacksUsers(mark: RestoreMark | null): mark is RestoreMark & { phase: "opening" } {
+  return mark?.phase === "opening" && mark.run === "";
+}
+
+/** Says why such a cluster is closed, and how to open it. */
+export function lackOfUsersText({ backupId, standby }: RestoreMark): string {
+  const backup =
+    backupId === unknownBackupId ? "the backup that was restored last" : `the backup ${backupId}`;
+  const again =
+    standby === undefined
+      ? `\`flotilla restore\` again with ${backup}`
+      : "`flotilla promote` again";
+  return `a recovery has lost the end of a restore, which brings the users, so the keys stay closed. Run ${again}, which changes no key, or create an administrator with \`flotilla user put NAME admin\` and \`flotilla token create NAME\``;
+}
+
 /** Returns the error for a request that arrives before a restore is complete. */
 export function restoreIncomplete(mark: RestoreMark | null = null): ServiceError {
+  if (lacksUsers(mark)) {
+    return new ServiceError("restoring", lackOfUsersText(mark));
+  }
   if (hasRecords(mark) && mark.standby !== undefined) {
     const detail =
       "this cluster is a standby, and serves no keys until `flotilla promote` opens it";

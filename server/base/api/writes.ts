@@ -3,7 +3,7 @@ import { errorDefinitions, ServiceError } from "./errors.ts";
 import type { RequestContext } from "./service.ts";
 
 /** The decision of the meta shard about the last attempt of a proposal. */
-export type Proposed = MetaOutcome & {
+export type MetaDecision = MetaOutcome & {
   /** An earlier attempt has had no answer. So a stale proposal may have found its own change. */
   readonly followsLostAnswer?: true;
 };
@@ -51,7 +51,7 @@ export class Writes {
   }
 
   /** Like `of`, for a proposal to the meta shard. */
-  ofProposal(proposal: Promise<Proposed>): Promise<Proposed> {
+  ofProposal(proposal: Promise<MetaDecision>): Promise<MetaDecision> {
     return this.of(proposal, (it) => it.type === "changed" || it.followsLostAnswer === true);
   }
 }

@@ -2,7 +2,6 @@ import { isDeepStrictEqual } from "node:util";
 import { assert } from "../../../cluster/assert.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import { eraOf } from "../../../cluster/raft/force.ts";
 import type { ShardId, Term } from "../../../cluster/types.ts";
 import type { ShardCut } from "../../../storage/backup/records.ts";
 import {
@@ -153,14 +152,12 @@ export class HeldShard {
 }
 
 /** Returns whether a restore keeps clients out. A recovery can lead a shard back into one. */
-function isClosed({ machine, raft }: Replica): boolean {
+function isClosed({ machine }: Replica): boolean {
   if (machine instanceof MetaStateMachine) {
     return isRestoring(machine.restore);
   }
-  // The backup leaves out a namespace that is being imported. A revived one may have been complete.
-  return machine instanceof KvStateMachine
-    ? machine.restoreProgress.stage !== "open"
-    : machine instanceof NamespaceMachine && machine.status.isLoading && eraOf(raft.term) > 0;
+  // The backup leaves out a namespace that is being loaded.
+  return machine instanceof KvStateMachine && machine.restoreProgress.stage !== "open";
 }
 
 function recordsOf(

@@ -1,10 +1,12 @@
 import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RecoveryPlan, RecoveryResult, RecoveryService } from "../../base/api/recovery.ts";
+import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { Writes } from "../../base/api/writes.ts";
 import type { Alignment } from "../jobs/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
@@ -17,6 +19,7 @@ import { countOpen, locksFromBefore } from "./open-transactions.ts";
 import {
   absentNodes,
   again,
+  floorAfter,
   type NodeStates,
   intactReplicas,
   planOf,
@@ -67,11 +70,21 @@ export class MajorityRecovery implements RecoveryService {
     };
   }
 
-  apply(id: string, empty: readonly ShardId[], deadlineMs: number): Promise<RecoveryResult> {
+  apply(
+    id: string,
+    empty: readonly ShardId[],
+    deadlineMs: number,
+    minRevision = 0,
+  ): Promise<RecoveryResult> {
     return Writes.during(async (writes) => {
-      const isNews = this.#core.meta.recovery?.id !== id;
+      const { recovery } = this.#core.meta;
+      const isNews = recovery?.id !== id;
       if (isNews) {
-        await this.#ban(id, empty, writes);
+        await this.#ban(id, empty, minRevision, writes);
+      } else if (minRevision > recovery.floor) {
+        throw refusal(
+          `recovery ${id} has begun with the revision ${recovery.floor}, so it is too late for a higher --min-revision: repeat the command without it`,
+        );
       }
       return this.#carryOut(id, isNews, deadlineMs, writes);
     });
@@ -91,8 +104,11 @@ export class MajorityRecovery implements RecoveryService {
         if (await this.#continue(await this.#census(map), recovery, writes)) {
           writes.note();
           const result = this.#finish(map, recovery, isNews);
-          await this.#settle(map, recovery, deadlineMs);
-          return result;
+          const isClosed = await this.#settle(map, recovery, deadlineMs);
+          const { restore } = meta;
+          return isClosed && lacksUsers(restore)
+            ? { ...result, stillClosed: lackOfUsersText(restore) }
+            : result;
         }
       }
       isNews = true;
@@ -110,23 +126,28 @@ export class MajorityRecovery implements RecoveryService {
     return pause(timers, roundPauseMs);
   }
 
-  /** Waits for what the loss has left open: transactions, a restore, and moves of arcs. */
-  async #settle(map: ClusterMap, recovery: Recovery, deadlineMs: number): Promise<void> {
+  /**
+   * Waits for what the loss has left open: transactions, a restore, and moves of arcs. Resolves to
+   * true if the keys of that restore stay closed.
+   */
+  async #settle(map: ClusterMap, recovery: Recovery, deadlineMs: number): Promise<boolean> {
     const repeat = `repeat flotilla recover apply ${recovery.id}`;
     const lost = recovery.shards.map(({ shard }) => shard);
     while (locksFromBefore(await this.#census(map, lost), recovery)) {
       const detail = `the shards work again, but open transactions still lock keys: ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }
-    if ((await this.#settlement.settle(deadlineMs)) === "unfinished") {
+    const outcome = await this.#settlement.settle(deadlineMs);
+    if (outcome === "unfinished") {
       const detail = `the shards are revived, but a restore still keeps some closed: ${repeat}`;
       throw new ServiceError("outcome_unknown", detail);
     }
     // The alignment goes on after the deadline, and the leader of the meta shard runs it too.
-    while (!this.#alignment.pursue()) {
+    while (outcome !== "closed" && !this.#alignment.pursue()) {
       const detail = `the shards work again, but do not agree on their keys yet. Upgrade any node that runs 0.2.0, and ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }
+    return outcome === "closed";
   }
 
   async #planOf(census: NodeStates): Promise<PlanCore> {
@@ -137,14 +158,26 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   /** Checks the plan, and bans the lost data directories. No data shard changes before that. */
-  async #ban(id: string, empty: readonly ShardId[], writes: Writes): Promise<void> {
+  async #ban(
+    id: string,
+    empty: readonly ShardId[],
+    minRevision: number,
+    writes: Writes,
+  ): Promise<void> {
     const census = await this.#census(this.#map());
     if ([...census.nodes.values()].some(({ recoveryId }) => recoveryId === id)) {
       return;
     }
     this.#checkAgreement(census);
     const plan = await this.#planOf(census);
-    const recovery = recoveryOf(census, plan, id, empty, this.#core.meta.recovery);
+    const floor = Math.max(minRevision, ...[...census.nodes].map((it) => this.#floorOf(...it)));
+    const recovery = recoveryOf(census, plan, id, empty, this.#core.meta.recovery, floor);
+    const lacksJumps = !hasFeature(census.map.featureLevel, "clock_jumps");
+    if (minRevision > 0 && lacksJumps && plan.shards.some(({ shard }) => isNamespace(shard))) {
+      throw refusal(
+        "below feature level 6, a namespace takes no --min-revision: repeat the command without it",
+      );
+    }
     const meta = recovery.shards.find(({ shard }) => shard === metaShard);
     if (meta !== undefined) {
       return this.#revive(recovery, [meta], writes);
@@ -160,6 +193,12 @@ export class MajorityRecovery implements RecoveryService {
     if (outcome.type === "stale" && this.#core.meta.recovery?.id !== id) {
       throw refusal(`the cluster map has just changed: repeat flotilla recover apply ${id}`);
     }
+  }
+
+  /** Each node asks its own clock, so one that is behind does no harm. */
+  #floorOf(id: NodeId, { floor }: SurvivorState): number {
+    const hasJumped = hasFeature(this.#core.levelOf(id) ?? firstFeatureLevel, "clock_jumps");
+    return hasJumped ? floor : floorAfter(floor, this.#core.env.wallClock());
   }
 
   /** Makes the next step after the ban. Resolves to true if the recovery has ended. */

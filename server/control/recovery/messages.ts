@@ -35,7 +35,10 @@ export interface SurvivorState {
   readonly epoch: number;
   /** Id of the latest recovery that it has applied, or empty. */
   readonly recoveryId: string;
-  /** Largest revision that it knows. */
+  /**
+   * The revision above which it would continue; see `floorAfter`. A node without the feature
+   * `clock_jumps` tells the largest revision that it knows.
+   */
   readonly floor: number;
   /** False if the node runs 0.2.0 and its store was damaged: it then starts no shard empty. */
   readonly mayStartEmpty: boolean;

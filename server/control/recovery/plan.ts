@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
 import { nextEra } from "../../../cluster/raft/force.ts";
 import { isBanned, promotedReaders } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
@@ -100,6 +101,7 @@ export function recoveryOf(
   id: string,
   empty: readonly ShardId[],
   previous: Recovery | null,
+  floor: number,
 ): Recovery {
   if (plan.id === null) {
     throw refusal("every shard has a majority of its voters, so there is nothing to recover");
@@ -124,10 +126,15 @@ export function recoveryOf(
     id,
     // Every replica that has used the numbers of the previous recovery may be lost.
     term: nextEra(Math.max(previous?.term ?? 0, ...terms)),
-    floor: Math.max(previous?.floor ?? 0, ...states.map(({ floor }) => floor)) + recoveryJump,
+    floor,
     alive: states.map(({ instanceId }) => instanceId),
     shards: plan.shards.map((lost) => revivalOf(census, lost)),
   };
+}
+
+/** Returns the floor of a recovery for a node that knows this revision. */
+export function floorAfter(known: number, nowMs: number): number {
+  return jumped(known, revisionOfClock(nowMs), recoveryJump);
 }
 
 function revivalOf({ map, nodes }: NodeStates, { shard, survivor }: LostShard): Revival {

@@ -1,4 +1,4 @@
-import { featureLevels } from "../../../cluster/feature-level.ts";
+import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
@@ -12,9 +12,12 @@ import type { Command } from "../../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
+import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
+import { closingMark } from "../restore/forgotten.ts";
 import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts";
 import { openOn } from "./open-transactions.ts";
+import { floorAfter } from "./plan.ts";
 
 /**
  * The part of each node in a recovery: it reports its replicas, and restarts those that the
@@ -29,21 +32,29 @@ export class Survivor {
   }
 
   /** Revives the shards that the request names, and returns the state of this node. */
-  answer({ recovery, shards, lost }: RecoveryRequest): SurvivorState {
+  answer(request: RecoveryRequest): SurvivorState | Promise<SurvivorState> {
+    return request.shards.includes(metaShard)
+      ? closingMark(this.#core).then((mark) => this.#answer(request, mark))
+      : this.#answer(request, null);
+  }
+
+  #answer({ recovery, shards, lost }: RecoveryRequest, mark: RestoreMark | null): SurvivorState {
     const { env, meta, replicas } = this.#core;
     const { nodeId, instanceId } = env;
     const [{ multiRaft }, { map }] = [replicas, meta];
     const objections =
       recovery?.shards
         .filter(({ shard, node }) => node === nodeId && shards.includes(shard))
-        .flatMap((revival) => this.#revive(recovery, revival) ?? []) ?? [];
+        .flatMap((revival) => this.#revive(recovery, revival, mark) ?? []) ?? [];
+    const known = Math.max(multiRaft.floor, meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0);
     const lostShards = new Set(lost);
     return {
       instanceId,
       epoch: map?.epoch ?? 0,
       recoveryId: meta.recovery?.id ?? "",
-      // A restore makes revisions jump, which the survivors may have missed.
-      floor: Math.max(multiRaft.floor, meta.restore?.revision ?? 0),
+      floor: hasFeature(env.config.featureLevel, "clock_jumps")
+        ? floorAfter(known, env.wallClock())
+        : known,
       mayStartEmpty: true,
       reachable: map?.nodes.map(({ id }) => id).filter((id) => multiRaft.isReachable(id)) ?? [],
       replicas: [...multiRaft.replicas()].map((replica) => ({
@@ -55,7 +66,7 @@ export class Survivor {
   }
 
   /** Makes the next step for a shard. Returns why this is not possible, or null. */
-  #revive(recovery: Recovery, revival: Revival): string | null {
+  #revive(recovery: Recovery, revival: Revival, mark: RestoreMark | null): string | null {
     const { env, meta, replicas } = this.#core;
     const { nodeId } = env;
     const { shard } = revival;
@@ -84,7 +95,7 @@ export class Survivor {
     if (replica === null || !isAsPlanned) {
       return changed;
     }
-    this.#force(replica, recovery);
+    this.#force(replica, recovery, mark);
     return null;
   }
 
@@ -117,11 +128,11 @@ export class Survivor {
     return null;
   }
 
-  #force({ shard, raft, comparison }: Replica, recovery: Recovery): void {
+  #force({ shard, raft, comparison }: Replica, recovery: Recovery, mark: RestoreMark | null): void {
     const { env, meta, replicas } = this.#core;
     const { nodeId, log, onEvent, work } = env;
     const { lastIndex } = raft;
-    const commands = revivalCommands(shard, recovery, meta);
+    const commands = revivalCommands(shard, recovery, meta, mark);
     raft.force(Term(recovery.term), encodeEntryPayload(Revision(recovery.floor), commands));
     // The lost members may have sent digests for indexes that now get other entries.
     comparison.clear();
@@ -158,9 +169,17 @@ interface Meta {
 }
 
 /** Returns the commands of the forced write, which a revived shard applies before any other. */
-function revivalCommands(shard: ShardId, recovery: Recovery, meta: Meta): Uint8Array[] {
+function revivalCommands(
+  shard: ShardId,
+  recovery: Recovery,
+  meta: Meta,
+  mark: RestoreMark | null,
+): Uint8Array[] {
   if (shard === metaShard) {
-    return [encodeMetaCommand({ type: "ban", recovery, ifEpoch: null })];
+    const ban = encodeMetaCommand({ type: "ban", recovery, ifEpoch: null });
+    return mark === null
+      ? [ban]
+      : [ban, encodeMetaCommand({ type: "restore", mark, access: null })];
   }
   const level = Math.max(featureLevels.recovery, meta.map?.featureLevel ?? 0);
   const envelope = { level, request: null, idempotency: null };

@@ -13,6 +13,7 @@ import type { LostShard } from "../../base/api/recovery.ts";
 import { queryReplica, readRemote } from "../../routing/replica-reads.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { hasLoaded } from "./marks.ts";
+import { fateOfIncomplete } from "./namespace-work.ts";
 
 /** Adds to the shards of a recovery's plan what they lose of a restore or an import. */
 export function withRestoreLosses(
@@ -30,7 +31,11 @@ export function withRestoreLosses(
       return mayLose;
     }
     if (isNamespace(shard)) {
-      return ofNamespace(lost, await statusOn(core, survivor.node, shard), mark);
+      return ofNamespace(
+        lost,
+        await statusOn(core, survivor.node, shard),
+        core.meta.map?.shards.find(({ id }) => id === shard)?.namespace?.name,
+      );
     }
     return ofData(lost, await progressOn(core, survivor.node, shard), mark, isMetaLost);
   };
@@ -39,7 +44,7 @@ export function withRestoreLosses(
 
 function ofMeta(mayLose: string, mark: RestoreMark | null): string {
   return isRestoring(mark) && (mark.standby === undefined || mark.phase !== "loading")
-    ? `${mayLose}, and the users and roles of the backup ${mark.backupId}: its restore ends without them`
+    ? `${mayLose}, and the users and roles of the backup ${mark.backupId}: if it has any, its keys stay closed until you run \`flotilla restore\` again or create an administrator`
     : mayLose;
 }
 
@@ -68,7 +73,8 @@ function ofData(
     return "all of its keys, because the unfinished restore is abandoned";
   }
   const isComplete = mark?.phase === "done" || hasRecords(mark);
-  if (isComplete && (survivor?.revision ?? 0) <= mark.revision) {
+  const hasPart = stage === "loading" && keys > 0;
+  if (isComplete && !hasPart && (survivor?.revision ?? 0) <= mark.revision) {
     return `all keys of the backup ${mark.backupId}, and ${mayLose}`;
   }
   if (stage === "loading" && isComplete) {
@@ -82,15 +88,13 @@ function ofData(
 function ofNamespace(
   { survivor, mayLose }: LostShard,
   status: NamespaceStatus | null,
-  mark: RestoreMark | null,
+  name: string | undefined,
 ): string {
   if (status?.isLoading !== true) {
     return mayLose;
   }
   const stopped = `on ${survivor?.node} stopped after ${status.keys} keys`;
-  return hasLoaded(mark)
-    ? `${mayLose}, and the rest of its restore, which ${stopped}`
-    : `${mayLose}, and the namespace itself: it is deleted, because its load ${stopped}`;
+  return `${mayLose}, and the namespace itself: it ${fateOfIncomplete(name)}, because its load ${stopped}`;
 }
 
 async function progressOn(core: NodeCore, node: NodeId, shard: ShardId) {

@@ -5,7 +5,7 @@ import type {
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
-import { type Proposed, Writes } from "../../base/api/writes.ts";
+import { type MetaDecision, Writes } from "../../base/api/writes.ts";
 
 /** The way to the mark in the meta shard. */
 export interface MarksOptions {
@@ -13,7 +13,7 @@ export interface MarksOptions {
   readonly mark: () => RestoreMark | null;
   /** Resolves to true when that replica has all changes that were made before the call. */
   readonly catchUp: () => Promise<boolean>;
-  readonly propose: (command: RestoreMarkCommand) => Promise<Proposed>;
+  readonly propose: (command: RestoreMarkCommand) => Promise<MetaDecision>;
 }
 
 /** Number of times that a change is tried while other requests change the mark. */
@@ -81,7 +81,13 @@ export function eventOf(mark: RestoreMark, before: RestoreMark | null): ClusterE
   if (mark.phase === "discarding" || mark.phase === "withdrawing") {
     return null;
   }
-  if (mark.attempt !== before?.attempt && mark.run !== "" && mark.standby === undefined) {
+  const goesOn = mark.run === before?.run && mark.phase === before.phase;
+  if (
+    mark.attempt !== before?.attempt &&
+    !goesOn &&
+    mark.run !== "" &&
+    mark.standby === undefined
+  ) {
     return { kind: "restore_started", detail: `${restore} has begun; clients are refused` };
   }
   if (mark.phase === "done") {

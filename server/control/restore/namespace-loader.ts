@@ -1,3 +1,4 @@
+import { type Feature, firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
@@ -18,6 +19,10 @@ export interface NamespaceLoader {
     start: Uint8Array,
     context: RequestContext,
   ) => ReturnType<Namespace["loaded"]>;
+  /** Returns the revision to which a restore or a recovery has raised this cluster last. */
+  readonly lastJump: () => number;
+  /** Returns whether the namespaces understand the commands of a feature. */
+  readonly has: (feature: Feature) => boolean;
   /** Returns whether a recovery has ever restarted the shard. */
   readonly wasRevived: (shard: ShardId) => boolean;
 }
@@ -39,6 +44,8 @@ export function namespaceLoaderOf(
   };
   return {
     admin,
+    lastJump: () => Math.max(meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0),
+    has: (feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
     wasRevived: (id) =>
       eraOf(leaders.term(id)) > 0 ||
       meta.recovery?.shards.some(({ shard }) => shard === id) === true,

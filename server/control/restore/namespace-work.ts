@@ -1,5 +1,6 @@
+import { jumped } from "../../../cluster/jumps.ts";
 import type { NamespaceShardRecord } from "../../../cluster/sharding/namespace-changes.ts";
-import type { ShardId } from "../../../cluster/types.ts";
+import { recoveryJump, type ShardId } from "../../../cluster/types.ts";
 import { digestOfRecord } from "../../../storage/backup/digests.ts";
 import { type NamespaceHead, restoredRevision } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
@@ -14,9 +15,18 @@ import { ServiceError } from "../../base/api/errors.ts";
 import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
 import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
-import { hasLoaded } from "./marks.ts";
 import { checkedHead, dropStepsOf, loadStepsOf } from "./namespace-loads.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
+
+/** The next client would create this namespace again, and find it empty. So it is not deleted. */
+const recreatedName = "default";
+/** An attempt that no restore reaches. A namespace that has seen it is never opened by one. */
+const barred = Number.MAX_SAFE_INTEGER;
+
+/** Says what happens to a namespace that a recovery has taken back into its load. */
+export function fateOfIncomplete(name: string | undefined): string {
+  return name === recreatedName ? "stays closed until you delete it" : "is deleted";
+}
 
 /** The work of one request of a restore or an import on namespaces. */
 export class NamespaceWork {
@@ -63,10 +73,12 @@ export class NamespaceWork {
     }
     if (step === "end") {
       await this.#checkCount(head, found.id);
-      loads.push({
-        type: head.quotaBytes === 0 ? "import_end" : "load_end",
-        revision: head.revision,
-      });
+      // An import continues the revisions of its source. A restore brings the sender's clock.
+      const [{ revision }, used] = [head, this.#loader.lastJump()];
+      const above = used < revision ? revision : jumped(used, revision, recoveryJump);
+      loads.push(
+        head.quotaBytes === 0 ? { type: "import_end", revision } : this.#endOf(above, head.keys),
+      );
     }
     for (const load of loads) {
       await this.#load(head, found.id, load);
@@ -148,38 +160,87 @@ export class NamespaceWork {
     }
   }
 
-  /** Opens the namespaces of a backup, except those that were deleted since `checkAll`. */
-  async openAll(outline: readonly BackupRecord[], nowMs: number): Promise<void> {
-    for (const [head, shard] of await this.#shardsOf(outline)) {
-      if (shard !== undefined) {
-        await this.#endLoad(shard, restoredRevision(head.revision, nowMs));
+  /**
+   * Opens the namespaces that a restore has loaded, and returns the names of those that are gone or
+   * stay closed, because a recovery has made them incomplete.
+   *
+   * @param outline null for a standby that opens all its namespaces
+   */
+  async openAll(
+    outline: readonly BackupRecord[] | null,
+    { attempt, revision: minRevision }: Pick<RestoreMark, "attempt" | "revision">,
+    nowMs: number,
+  ): Promise<readonly string[]> {
+    const heads = outline && headsOf(outline);
+    const present = await this.#open();
+    const closed = (heads ?? [])
+      .map(({ name }) => name)
+      .filter((name) => !present.some(({ namespace }) => namespace.name === name));
+    for (const { id, namespace } of present) {
+      const head = heads?.find(({ name }) => name === namespace.name);
+      const status = heads && !head ? null : await this.#loader.status(id, this.#context);
+      if (status?.isLoading !== true) {
+        continue;
+      }
+      const { keys, revision: known } = head ?? status;
+      if (status.keys !== keys || (await this.#isBarred(id, attempt))) {
+        closed.push(namespace.name);
+        continue;
+      }
+      const revision = Math.max(restoredRevision(known, nowMs), minRevision);
+      // An earlier request may have opened the namespace meanwhile, at an earlier revision.
+      const isRefused = (await this.#send(id, this.#endOf(revision, keys))) !== null;
+      if (isRefused && (await this.#loader.status(id, this.#context)).isLoading) {
+        closed.push(namespace.name);
       }
     }
+    return closed;
   }
 
   /**
-   * Ends the loads that a recovery has left, and returns their namespaces. A revived namespace
-   * begins no new load, because its revision has jumped. It opens if a whole restore is known to
-   * have filled its namespaces. Otherwise its load may never have been complete, so it is deleted.
+   * Ends the loads of revived namespaces, and returns these. Nobody knows what such a load lacks,
+   * so none of them opens.
    */
-  async settle(mark: RestoreMark | null, nowMs: number) {
+  async settle() {
     const settled: { shard: ShardId; name: string; keys: number }[] = [];
     for (const { id, namespace } of await this.#open()) {
-      const isAsked = mark?.phase === "opening" || this.#loader.wasRevived(id);
-      const status = isAsked ? await this.#loader.status(id, this.#context) : null;
-      if (status?.isLoading === true) {
-        await (hasLoaded(mark)
-          ? this.#endLoad(id, restoredRevision(status.revision, nowMs))
-          : this.#loader.admin.delete(namespace.name, this.#context.deadlineMs));
-        settled.push({ shard: id, name: namespace.name, keys: status.keys });
+      const status = this.#loader.wasRevived(id)
+        ? await this.#loader.status(id, this.#context)
+        : null;
+      if (status?.isLoading !== true) {
+        continue;
       }
+      if (namespace.name !== recreatedName) {
+        await this.delete([{ id, namespace }]);
+      } else if (this.#loader.has("standby_steps")) {
+        await this.#send(id, { type: "load_fenced", attempt: barred, step: null });
+      }
+      settled.push({ shard: id, name: namespace.name, keys: status.keys });
     }
     return settled;
   }
 
-  /** The namespace refuses this if an earlier request has opened it, at an earlier revision. */
-  async #endLoad(shard: ShardId, revision: number): Promise<void> {
-    await this.#send(shard, { type: "load_end", revision });
+  /** Resolves to the states of the namespaces, without the one that `settle` leaves closed. */
+  async states(): Promise<readonly NamespaceStatus[]> {
+    const states: NamespaceStatus[] = [];
+    for (const { id } of await this.#open()) {
+      const status = await this.#loader.status(id, this.#context);
+      if (!status.isLoading || !this.#loader.wasRevived(id)) {
+        states.push(status);
+      }
+    }
+    return states;
+  }
+
+  #endOf(revision: number, keys: number): LoadStep {
+    return { type: "load_end", revision, ...(this.#loader.has("counted_loads") && { keys }) };
+  }
+
+  async #isBarred(shard: ShardId, attempt: number): Promise<boolean> {
+    const mayBe = this.#loader.wasRevived(shard) && this.#loader.has("standby_steps");
+    return (
+      mayBe && (await this.#send(shard, { type: "load_fenced", attempt, step: null })) !== null
+    );
   }
 
   /**

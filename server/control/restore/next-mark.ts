@@ -1,3 +1,6 @@
+import { jumpMin } from "../../../cluster/jumps.ts";
+import { Revision } from "../../../cluster/types.ts";
+import { standbyBackupId } from "../../../storage/backup/records.ts";
 import {
   hasRecords,
   isRestoring,
@@ -6,7 +9,12 @@ import {
   type StandbyPlace,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import { placeOf, type StandbyRequest } from "../../base/api/restores.ts";
+import {
+  lackOfUsersText,
+  placeOf,
+  type StandbyRequest,
+  unknownBackupId,
+} from "../../base/api/restores.ts";
 import { summaryOf } from "./outline.ts";
 import { superseded } from "./shard-work.ts";
 
@@ -43,7 +51,10 @@ export function standbyMark(
   const standby = { ...(place ?? (before as StandbyPlace)), pointMs, seenMs: Math.floor(atMs) };
   return {
     ...now,
-    ...(summary && { backupId: summary.backupId, revision: summary.revision }),
+    ...(summary && {
+      backupId: summary.backupId,
+      revision: higher(now.revision, summary.revision),
+    }),
     // A follower takes over a standby that is half abandoned, and applies what it lacks.
     phase: now.phase === "discarding" ? "loading" : now.phase,
     attempt: isNew ? Math.max(now.attempt, era) + 1 : now.attempt,
@@ -62,6 +73,9 @@ export function abandoned(
 ): Omit<RestoreMark, "step"> {
   if (now === null || now.phase === "done") {
     throw new ServiceError("cluster_refuses", "no restore is in progress; nothing was changed");
+  }
+  if (now.phase === "opening" && now.run === "") {
+    throw new ServiceError("cluster_refuses", lackOfUsersText(now));
   }
   if (now.phase === "opening") {
     const detail = `all keys of the backup ${now.backupId} have arrived, and clients may have seen them: run \`flotilla restore\` again to complete it`;
@@ -99,8 +113,26 @@ export function attemptAfter(
   const phase = hasRecords(now) ? now.phase : "checking";
   // The shards may know attempts that a recovered meta shard has forgotten.
   const attempt = Math.max(now?.attempt ?? 0, era) + 1;
-  const { backupId, keys, revision } = summary;
+  const { backupId, keys } = summary;
+  // Shards that may have opened raise their revisions no more.
+  const revision =
+    now?.phase === "opening" ? now.revision : higher(now?.revision ?? 0, summary.revision);
   return { backupId, keys, revision, run, phase, attempt, lineage: now?.lineage ?? "" };
+}
+
+/**
+ * Returns the mark with which a loaded restore raises its shards once more. A standby may have
+ * waited for long since its last step, and the clock may have been wrong at the beginning.
+ */
+export function raised(own: RestoreMark, ofClock: number, minRevision: number): RestoreMark {
+  const isLow = ofClock > own.revision + jumpMin || minRevision > own.revision;
+  return isLow && own.phase === "loading"
+    ? { ...own, attempt: own.attempt + 1, revision: higher(ofClock, minRevision) }
+    : own;
+}
+
+function higher(a: number, b: number): Revision {
+  return Revision(Math.max(a, b));
 }
 
 /** Returns the present mark. Throws if it belongs to another attempt than `own`. */
@@ -117,7 +149,12 @@ export function refuseOtherRecords(mark: RestoreMark | null, backupId: string): 
     const detail = `the restore of the backup ${mark.backupId} is half abandoned: run \`flotilla restore --abandon\` first`;
     throw new ServiceError("cluster_refuses", detail);
   }
-  if (hasRecords(mark) && mark.backupId !== backupId) {
+  const isForgotten = mark?.phase === "opening" && mark.backupId === unknownBackupId;
+  if (
+    hasRecords(mark) &&
+    mark.backupId !== backupId &&
+    !(isForgotten && backupId !== standbyBackupId)
+  ) {
     const detail = `the cluster has a part of another backup, ${mark.backupId}: run \`flotilla restore\` with that backup, or delete that part with \`flotilla restore --abandon\``;
     throw new ServiceError("cluster_refuses", detail);
   }

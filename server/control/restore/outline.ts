@@ -1,4 +1,5 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
 import { recoveryJump, Revision } from "../../../cluster/types.ts";
 import {
   hasAdministrator,
@@ -17,24 +18,26 @@ import type { Principal } from "../../base/api/principal.ts";
 import { restoreNames, type RestoreRequest } from "../../base/api/restores.ts";
 
 /**
- * Distance between the last revision of a backup and the first of the restored cluster. The old
- * cluster may have given out revisions and fencing tokens after the backup, and each of its
- * recoveries has skipped some. This leaves room for 15 recoveries.
+ * Distance between the last revision of a backup and the first of the restored cluster, if the
+ * clock is of no use. It leaves room for 15 recoveries of the old cluster.
  */
 const revisionGap = 16 * recoveryJump;
-/**
- * The first revision also grows with time, because another cluster may have been restored from this
- * backup, or from another one, before.
- */
-const revisionsPerMs = 256;
 /** Highest revision or token id of a backup that leaves room for those of a cluster's life. */
 const revisionMax = 2 ** 52;
 
 /** The user that `--recover-administrator` creates. */
 const administrator = "restore-admin";
 
-/** Returns the facts about a backup that the mark keeps. */
-export function summaryOf({ outline }: Pick<RestoreRequest, "outline">, atMs: number) {
+/**
+ * Returns the facts about a backup that the mark keeps.
+ *
+ * @param used the revision to which this cluster has jumped last
+ */
+export function summaryOf(
+  { outline, minRevision = 0 }: Pick<RestoreRequest, "outline" | "minRevision">,
+  atMs: number,
+  used = 0,
+) {
   const [begin] = outline;
   const end = outline.at(-1);
   if (begin?.type !== "begin" || end?.type !== "end" || begin.revision > revisionMax) {
@@ -48,10 +51,11 @@ export function summaryOf({ outline }: Pick<RestoreRequest, "outline">, atMs: nu
     const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
     throw new ServiceError("cluster_refuses", detail);
   }
-  const nowMs = Math.floor(atMs);
-  const ageMs = Math.max(0, nowMs - begin.takenAtMs);
+  const [now, then] = [revisionOfClock(atMs), revisionOfClock(begin.takenAtMs)];
+  // The age keeps two restores apart if the backup is ahead of the clock.
+  const gap = revisionGap + (then > 0 ? Math.max(0, now - then) : 0);
   const revision = Revision(
-    Math.max(begin.revision + revisionGap + ageMs * revisionsPerMs, nowMs * revisionsPerMs),
+    Math.max(jumped(Math.max(begin.revision, used), now, gap), minRevision),
   );
   return { backupId: begin.backupId, keys: end.keys, revision, takenAtMs: begin.takenAtMs };
 }

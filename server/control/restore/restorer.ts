@@ -1,13 +1,14 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
+import { revisionOfClock } from "../../../cluster/jumps.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
-import type { AccessState } from "../../../storage/access/access.ts";
+import { type BackupRecord, blockOf, standbyBackupId } from "../../../storage/backup/records.ts";
 import {
   hasRecords,
   isPromoted,
   isRestoring,
   isWhole,
+  type RestoredAccess,
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
 import { startsWith, textOf } from "../../../storage/disk/key-ranges.ts";
@@ -41,7 +42,7 @@ import { RestoreBatches } from "./batches.ts";
 import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
-import { abandoned, attemptAfter, ownOf, refuseOtherRecords } from "./next-mark.ts";
+import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
 import { accessOf, summaryOf } from "./outline.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
@@ -51,7 +52,6 @@ import { UploadFence } from "./upload-fence.ts";
 
 interface RestorerOptions extends SettlementOptions {
   readonly router: Router;
-  readonly access: () => AccessState;
   readonly limits: Limits;
   readonly loads: () => Promise<LoadByNode>;
   /** Memory of a node for the deadlines of keys. */
@@ -91,6 +91,7 @@ export class Restorer implements Restores<RequestContext> {
       propose: meta.propose,
       catchUp: () => access.catchUp(),
       access: () => access.state,
+      users: () => meta.standbyUsers,
       loads: () => loads.all(),
       keyDeadlineBytesMax: replicas.keyDeadlineBytesMax,
       limits: env.config,
@@ -109,7 +110,6 @@ export class Restorer implements Restores<RequestContext> {
       ...options,
       read: () => this.#marks.read(),
       change: (...words) => this.#change(...words),
-      users: () => meta.standbyUsers,
       era: () => this.settlement.era,
       checkRoom: async (size) =>
         checkRoom(size, router.table, await loads.all(), options.keyDeadlineBytesMax),
@@ -161,10 +161,12 @@ export class Restorer implements Restores<RequestContext> {
   async #begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
     const { router, access, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
-    const summary = summaryOf(request, wallClock());
     const found = await this.#settledMark(context);
+    const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
+    const summary = summaryOf(request, wallClock(), used);
+    refuseLateMinimum(found, request);
     const present = access();
-    const { users, roles } = accessOf(request, present, context.principal, wallClock());
+    const { isOn, users, roles } = accessOf(request, present, context.principal, wallClock());
     const kept = {
       keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
@@ -200,7 +202,7 @@ export class Restorer implements Restores<RequestContext> {
     const work = new ShardWork(router, later);
     let mark = await this.#change(
       (now) => attemptAfter(now, silent, { ...summary, run: request.run }, this.settlement.era),
-      {},
+      this.#noteOfUsers(summary.backupId, isOn || users.length > 0),
       context.writes,
     );
     if (mark.phase === "checking") {
@@ -210,6 +212,14 @@ export class Restorer implements Restores<RequestContext> {
       await work.stage(mark, "loading");
     }
     return { needsRecords: mark.phase === "loading", ...kept };
+  }
+
+  /** Tells a settlement whether it may open the keys without the last request of the restore. */
+  #noteOfUsers(backupId: string, isOn: boolean): { users?: Uint8Array } {
+    const isKept = hasFeature(this.#options.router.table.featureLevel, "standby_steps");
+    return isKept && backupId !== standbyBackupId
+      ? { users: blockOf({ type: "access", isOn, epoch: 0 }) }
+      : {};
   }
 
   async #abandon(context: WritingContext): Promise<boolean> {
@@ -399,7 +409,7 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   async #finish(request: RestoreRequest, context: WritingContext): Promise<void> {
-    const { router, access, wallClock } = this.#options;
+    const { access, wallClock } = this.#options;
     const mark = this.#settled(await this.#marks.read());
     // A standby can be promoted with the users that it keeps.
     const isKept = request.outline.length === 0 && mark?.standby !== undefined;
@@ -417,7 +427,8 @@ export class Restorer implements Restores<RequestContext> {
     if (!hasRecords(mark)) {
       throw superseded();
     }
-    if (mark.standby !== undefined && !isWhole(mark.standby)) {
+    refuseLateMinimum(mark, request);
+    if (mark.phase === "loading" && mark.standby !== undefined && !isWhole(mark.standby)) {
       throw new ServiceError("cluster_refuses", "the standby has no whole state");
     }
     if (isKept && users.outline.length === 0 && request.administratorHash === null) {
@@ -426,22 +437,41 @@ export class Restorer implements Restores<RequestContext> {
       throw new ServiceError("cluster_refuses", detail);
     }
     const restored = accessOf(users, access(), context.principal, wallClock());
+    const opening =
+      mark.phase === "loading" ? await this.#endLoading(mark, request, context) : mark;
+    await this.#open(opening, isKept ? null : request.outline, restored, context);
+  }
+
+  /** Checks that all keys have arrived, and gives the shards their final revision. */
+  async #endLoading(loading: RestoreMark, request: RestoreRequest, context: WritingContext) {
+    const { router, wallClock } = this.#options;
     const work = new ShardWork(router, context);
-    if (mark.phase === "loading") {
-      const keys = await work.stage(mark, "loading");
-      // No record says how many keys a standby should have.
-      if (keys !== mark.keys && mark.standby === undefined) {
-        const detail = `the cluster has ${keys} of the backup's ${mark.keys} keys; run \`flotilla restore\` again`;
-        throw new ServiceError("cluster_refuses", detail);
-      }
-      await this.#namespaces(context).checkAll(request.outline);
-      await this.#advance(mark, "loading", "opening");
+    const keys = await work.stage(loading, "loading");
+    // No record says how many keys a standby should have.
+    if (keys !== loading.keys && loading.standby === undefined) {
+      const detail = `the cluster has ${keys} of the backup's ${loading.keys} keys; run \`flotilla restore\` again`;
+      throw new ServiceError("cluster_refuses", detail);
     }
-    await this.#namespaces(context).openAll(request.outline, wallClock());
-    if (isKept) {
-      await this.#namespaces(context).settle({ ...mark, phase: "opening" }, wallClock());
+    await this.#namespaces(context).checkAll(request.outline);
+    const mark = await this.#change((now) =>
+      raised(ownOf(now, loading), revisionOfClock(wallClock()), request.minRevision ?? 0),
+    );
+    if (mark.attempt !== loading.attempt) {
+      await work.stage(mark, "loading");
     }
-    const keys = await work.stage(mark, "open");
+    return this.#advance(mark, "loading", "opening");
+  }
+
+  /** Opens the namespaces and the shards, and then adds the users. */
+  async #open(
+    mark: RestoreMark,
+    outline: readonly BackupRecord[] | null,
+    access: RestoredAccess,
+    context: WritingContext,
+  ): Promise<void> {
+    const { router, wallClock } = this.#options;
+    const closed = await this.#namespaces(context).openAll(outline, mark, wallClock());
+    const keys = await new ShardWork(router, context).stage(mark, "open");
     const lineage = lineageOf(mark);
     await this.#change(
       (now) => {
@@ -450,10 +480,19 @@ export class Restorer implements Restores<RequestContext> {
           ? own
           : { ...own, phase: "done", lineage, ...(own.standby && { keys }) };
       },
-      { access: restored },
+      { access },
+    );
+    const losses = closed.map(
+      (name) =>
+        `the namespace ${name}: delete it if it exists, and bring it back with \`flotilla restore --namespace ${name}\``,
     );
     if (keys < mark.keys && mark.standby === undefined) {
-      const detail = `the cluster is open, but a recovery has lost ${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``;
+      losses.unshift(
+        `${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
+      );
+    }
+    if (losses.length > 0) {
+      const detail = `the cluster is open, but a recovery has lost ${losses.join("; and ")}`;
       throw new ServiceError("cluster_refuses", detail);
     }
   }
@@ -520,6 +559,14 @@ export class Restorer implements Restores<RequestContext> {
 
 function writing<T>(context: RequestContext, work: (context: WritingContext) => Promise<T>) {
   return Writes.during((writes) => work({ ...context, writes }));
+}
+
+function refuseLateMinimum(mark: RestoreMark | null, { minRevision = 0 }: RestoreRequest): void {
+  if (mark?.phase === "opening" && minRevision > mark.revision) {
+    const detail =
+      "the shards have begun to open, so it is too late for a higher --min-revision: run the command without it";
+    throw new ServiceError("cluster_refuses", detail);
+  }
 }
 
 function refuseDrops(mark: RestoreMark | null, records: readonly BackupRecord[]): void {

@@ -3,6 +3,8 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
+import type { AccessState } from "../../../storage/access/access.ts";
+import { decodeBlock } from "../../../storage/backup/records.ts";
 import type { Recovery } from "../../../storage/commands/recovery.ts";
 import {
   hasRecords,
@@ -10,14 +12,17 @@ import {
   type RestoreMark,
   type RestoreProgress,
 } from "../../../storage/commands/restore-commands.ts";
+import { hasAdministrator } from "../../../storage/meta/access-rules.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
+import { lacksUsers } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
-import { hasLoaded, lineageOf, Marks, type MarksOptions } from "./marks.ts";
+import { forgottenAfter } from "./forgotten.ts";
+import { lineageOf, Marks, type MarksOptions } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
-import { NamespaceWork } from "./namespace-work.ts";
+import { fateOfIncomplete, NamespaceWork } from "./namespace-work.ts";
 import { type RestoreRouter, type ShardProgress, ShardWork } from "./shard-work.ts";
 
 /** The dependencies of `Settlement`. */
@@ -27,6 +32,9 @@ export interface SettlementOptions extends MarksOptions {
   readonly map: () => ClusterMap | null;
   readonly jobs: () => readonly Job[];
   readonly recovery: () => Recovery | null;
+  readonly access: () => AccessState;
+  /** Returns `RestoreMarkCommand.users` of the present restore. */
+  readonly users: () => Uint8Array;
   readonly leadsMeta: () => boolean;
   readonly onEvent: (event: ClusterEvent) => void;
   readonly log: Log;
@@ -35,8 +43,11 @@ export interface SettlementOptions extends MarksOptions {
   readonly timers: Timers;
 }
 
-/** `unknown`: a shard has not told its stage. A leader of an older release never does. */
-type Outcome = "settled" | "unfinished" | "unknown";
+/**
+ * `unknown`: a shard has not told its stage. A leader of an older release never does. `closed`: the
+ * restored keys wait for their users, or for an administrator.
+ */
+type Outcome = "settled" | "unfinished" | "unknown" | "closed";
 
 const roundMs = 10_000;
 const askMs = 2000;
@@ -96,7 +107,10 @@ export class Settlement {
     try {
       const mark = await this.#marks.read();
       const recovery = this.#options.recovery();
-      if (recovery === null || (isRestoring(mark) && !mustSettle(mark, recovery))) {
+      if (
+        recovery === null ||
+        (isRestoring(mark) && !mustSettle(mark, recovery) && !lacksUsers(mark))
+      ) {
         this.#settled = recovery?.term ?? 0;
         return "settled";
       }
@@ -109,11 +123,11 @@ export class Settlement {
         ids.map(({ id }) => id),
       ).progress();
       outcome = "unfinished";
-      const decided = await this.#decide(mark, shards, recovery);
+      const decided = await this.#decide(mark, shards, recovery, deadlineMs);
       const isStandby = decided?.phase === "loading" && !mustSettle(decided, recovery);
-      if (isStandby || (await this.#carryOut(decided, shards, deadlineMs))) {
+      outcome = isStandby ? "settled" : await this.#carryOut(decided, shards, recovery, deadlineMs);
+      if (outcome === "settled") {
         this.#settled = recovery.term;
-        return "settled";
       }
     } catch (error) {
       if (!(error instanceof ServiceError)) {
@@ -124,8 +138,21 @@ export class Settlement {
   }
 
   /** Takes the mark over, so that no request from before the recovery can change it. */
-  async #decide(seen: RestoreMark | null, shards: readonly ShardProgress[], { term }: Recovery) {
-    const phase = (seen?.attempt ?? 0) < term ? phaseAfterRecovery(seen, shards) : null;
+  async #decide(
+    seen: RestoreMark | null,
+    shards: readonly ShardProgress[],
+    recovery: Recovery,
+    deadlineMs: number,
+  ) {
+    const { term } = recovery;
+    const hasGoneBack = recovery.shards.some(({ shard }) => shard === metaShard);
+    const known = seen?.attempt ?? 0;
+    // The namespaces were empty when such a restore began to load, and only its end opens them.
+    const mayHaveEnded =
+      hasGoneBack && (seen?.phase === "loading" || shards.some(({ attempt }) => attempt > known));
+    const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
+    const hasOpenKeys = states.some(({ isLoading, keys }) => !isLoading && keys > 0);
+    const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
     // A job that changes the shards excludes a restore, and waits for them to open.
     if (phase === null || this.#options.jobs().filter(isActive).some(isRingJob)) {
       return unchanged(await this.#marks.read(), seen);
@@ -140,23 +167,28 @@ export class Settlement {
         return { ...seen, standby, run: "", attempt: term + 1 };
       });
     }
-    const forgotten = { backupId: "(unknown)", keys: 0, revision: Revision(0) };
-    const backup = isRestoring(seen) ? seen : { ...forgotten, lineage: seen?.lineage ?? "" };
+    // The last request may add one attempt. Later ones may have brought another backup.
+    const isSame =
+      seen?.standby !== undefined || shards.every(({ attempt }) => attempt <= known + 1);
+    const backup = isRestoring(seen) && isSame ? seen : forgottenAfter(seen);
+    const stale = !isSame && this.#options.users().length > 0 ? { users: new Uint8Array(0) } : {};
+    // A restore that is really opening keeps its run, whose last request brings the users.
+    const run = seen?.phase === "opening" && !hasGoneBack ? seen.run : "";
     return this.#marks.change((now) => {
       unchanged(now, seen);
-      return { ...backup, phase, run: "", attempt: term };
-    });
+      return { ...backup, phase, run, attempt: term };
+    }, stale);
   }
 
-  /** Resolves to false if records are left to delete. */
   async #carryOut(
     decided: RestoreMark | null,
     shards: readonly ShardProgress[],
+    { term }: Recovery,
     deadlineMs: number,
-  ): Promise<boolean> {
-    const { router, onEvent, clock, wallClock } = this.#options;
+  ): Promise<Outcome> {
+    const { router, onEvent, clock } = this.#options;
     const context = ownContext(deadlineMs);
-    const namespaces = new NamespaceWork(this.#options.namespaces, context);
+    const namespaces = this.#namespaces(deadlineMs);
     const workOn = (some: readonly ShardProgress[]) =>
       new ShardWork(
         router,
@@ -176,15 +208,25 @@ export class Settlement {
       const work = workOn(closed.filter((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0)));
       await work.stage(terms, "closed");
       if (!(await work.discard(terms, hasTime)) || !(await namespaces.discard(hasTime))) {
-        return false;
+        return "unfinished";
       }
       mark = await this.#advance(mark, { phase: "withdrawing" });
     }
     const report = (detail: string, shard: ShardId) =>
       onEvent({ kind: "recovered", detail, shard });
-    const fate = hasLoaded(mark) ? "opens" : "is deleted";
-    for (const { shard, name, keys } of await namespaces.settle(mark, wallClock())) {
-      report(`the namespace ${name} had loaded only ${keys} keys, and ${fate}`, shard);
+    const isFirst = mark?.phase !== "opening" || mark.attempt <= term;
+    for (const { shard, name, keys } of isFirst ? await namespaces.settle() : []) {
+      report(
+        `the load of the namespace ${name} has stopped after ${keys} keys, so it ${fateOfIncomplete(name)}`,
+        shard,
+      );
+    }
+    if (mark?.phase === "opening" && !(await this.#mayOpen(mark, namespaces))) {
+      // The higher attempt hands the restore back to the operator's requests.
+      if (isFirst) {
+        await this.#advance(mark, { attempt: term + 1 });
+      }
+      return lacksUsers(mark) ? "closed" : "settled";
     }
     await workOn(closed).stage(terms, "open");
     if (isRestoring(mark)) {
@@ -195,7 +237,23 @@ export class Settlement {
         report(`shard ${shard} was closed by a restore, and opens`, shard),
       );
     }
-    return true;
+    return "settled";
+  }
+
+  /** Returns whether a restore may open without its last request. */
+  async #mayOpen(mark: RestoreMark, namespaces: NamespaceWork): Promise<boolean> {
+    const { access, users, wallClock } = this.#options;
+    const kept = decodeBlock(Buffer.from(users()));
+    const hadNoUsers =
+      kept.length > 0 &&
+      kept.every((it) => it.type === "role" || (it.type === "access" && !it.isOn));
+    const isSafe = hadNoUsers || (access().isOn && hasAdministrator(access(), wallClock()));
+    // Only that request knows which namespaces belong to the restore.
+    return mark.run === "" && isSafe && !(await namespaces.states()).some((it) => it.isLoading);
+  }
+
+  #namespaces(deadlineMs: number): NamespaceWork {
+    return new NamespaceWork(this.#options.namespaces, ownContext(deadlineMs));
   }
 
   #advance(mark: RestoreMark, change: Partial<RestoreMark>): Promise<RestoreMark> {
@@ -204,17 +262,21 @@ export class Settlement {
 }
 
 /** Returns whether a recovery takes an unfinished restore out of the operator's hands. */
-export function mustSettle(mark: RestoreMark, recovery: Pick<Recovery, "term" | "shards">) {
-  const hasGoneBack = recovery.shards.some(({ shard }) => shard === metaShard);
-  // A restore that is really opening needs its last request, which brings the users.
-  const awaitsUsers = mark.phase === "opening" && mark.run !== "" && !hasGoneBack;
-  return mark.attempt <= recovery.term && !awaitsUsers;
+export function mustSettle(mark: RestoreMark, recovery: Pick<Recovery, "term">): boolean {
+  return mark.attempt <= recovery.term;
 }
 
-/** Returns the phase in which a restore from before a recovery ends. Null keeps the mark. */
+/**
+ * Returns the phase in which a restore from before a recovery ends. Null keeps the mark.
+ *
+ * @param hasGoneBack whether the meta shard was revived
+ * @param hasOpenKeys whether a namespace that the restore may have filled is open
+ */
 function phaseAfterRecovery(
   mark: RestoreMark | null,
   shards: readonly RestoreProgress[],
+  hasGoneBack: boolean,
+  hasOpenKeys: boolean,
 ): RestoreMark["phase"] | null {
   const known = mark?.attempt ?? 0;
   const newest = Math.max(known, ...shards.map(({ attempt }) => attempt));
@@ -224,14 +286,18 @@ function phaseAfterRecovery(
     newest > known
       ? latest.some(({ stage }) => stage === "loading")
       : mark?.phase === "loading" || mark?.phase === "discarding";
-  if (isLoading && opened.length === 0 && mark?.phase !== "opening") {
+  const hasEnded =
+    hasOpenKeys &&
+    (isLoading || opened.length > 0) &&
+    (newest > known || mark?.phase === "loading");
+  if (isLoading && opened.length === 0 && mark?.phase !== "opening" && !hasEnded) {
     return "discarding";
   }
-  if (!isRestoring(mark)) {
+  if (!isRestoring(mark) && !(hasGoneBack && newest > known)) {
     return null;
   }
-  const isComplete = mark.phase === "opening" || opened.some(({ keys }) => keys > 0);
-  return isComplete ? "opening" : "withdrawing";
+  const isComplete = mark?.phase === "opening" || hasEnded || opened.some(({ keys }) => keys > 0);
+  return isComplete ? "opening" : isRestoring(mark) ? "withdrawing" : null;
 }
 
 /** Returns the present mark. Throws unless it is the one on which a round is based. */

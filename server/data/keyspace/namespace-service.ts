@@ -121,7 +121,7 @@ export type LoadStep =
   /** Refused with `loading` after a step of a later attempt. */
   | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null }
   /** Opens the namespace at this revision, or above its keys. All earlier ones are compacted. */
-  | { readonly type: "load_end"; readonly revision: number }
+  | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
   /** Like `load_end`, but a watch cannot begin at `revision`, whose deletions are unknown. */
   | { readonly type: "import_end"; readonly revision: number };
 

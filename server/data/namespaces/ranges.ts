@@ -1,7 +1,7 @@
+import { jumpMin } from "../../../cluster/jumps.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { noValue } from "../../../storage/namespace/history.ts";
 import type { AnswerTo } from "../../../storage/namespace/messages.ts";
-import { revisionJump } from "../../../storage/namespace/namespace-machine.ts";
 import {
   bytesOfVersion,
   type KeyAnswer,
@@ -215,8 +215,14 @@ export class RangeRead implements Pages {
     const query = { type: "page", start, end, at, revision, limit, keysOnly } as const;
     const page = await this.#reading.ask(query, this.#moment);
     // The replica that a recovery has revived may lack revisions that the read has seen.
-    if (at !== null && page.revision - revisionMin > revisionJump / 2) {
-      throw new Refused("compacted");
+    if (at !== null && page.revision - revisionMin > jumpMin / 2) {
+      const { compacted } = await this.#reading.ask(
+        { type: "status" },
+        { ...this.#moment, revisionMin: page.revision },
+      );
+      if (compacted > revisionMin) {
+        throw new Refused("compacted");
+      }
     }
     if (this.#first === null) {
       this.#first = { at: page.at, revision: page.revision, count: page.count };

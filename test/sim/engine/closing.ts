@@ -9,6 +9,7 @@ import { make } from "../../support/shard-harness.ts";
 import { leftoverOf, read } from "../large/values.ts";
 import { checkDigests, disagreementOf } from "../node/agreement.ts";
 import { withCall } from "../node/calls.ts";
+import { todayMs } from "../node/machine.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { checkLeftovers } from "../resharding/leftovers.ts";
 import { check } from "../violation.ts";
@@ -120,7 +121,7 @@ export function checkBackup(
 ): void {
   const [begin] = records;
   assert.ok(begin?.type === "begin");
-  const { takenAtMs } = begin;
+  const takenAtMs = begin.takenAtMs % todayMs;
   check(startedMs <= takenAtMs + 1, "backups", () => `it is of ${takenAtMs}, before its start`);
   const keys = records.filter((record) => record.type === "key");
   chronicle.checkMoment(keys, [Math.max(startedMs, takenAtMs), takenAtMs + 1], isJudged);

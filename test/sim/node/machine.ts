@@ -23,6 +23,9 @@ import { type Input, ProcessLoop } from "./process-loop.ts";
 import type { VirtualTime } from "./virtual-time.ts";
 import { type LargeLimits, largeLimits } from "../../../server/data/large/large-limits.ts";
 
+/** A value of `startOfTimeMs` with which revisions jump to the clock. */
+export const todayMs: number = Date.UTC(2030, 0);
+
 export interface MachineOptions {
   readonly config: Config;
   readonly address: string;
@@ -85,6 +88,8 @@ export class Machine {
   /** Whether the disk has enough free space, as the process measures it. */
   space: SpaceState = "ok";
   isDiskExhausted = false;
+  /** The time of day that this machine's clock has shown when the simulation began. */
+  startOfTimeMs = 0;
   /** Fault of the snapshots of data shards that this machine receives, or null. */
   copyFault: CopyFault | null = null;
   /** Whether the machine is gone, so that `start` does nothing. */
@@ -196,7 +201,7 @@ export class Machine {
       log: this.#log(),
       audit: new AuditLog({ output: null, withData: false, onDenied: () => {}, timers: loop }),
       clock: loop.clock,
-      wallClock: () => Math.floor(time.now),
+      wallClock: () => Math.floor(this.startOfTimeMs + time.now),
       bootstrapHash: this.#options.bootstrapHash,
       timers: loop,
       schedule: loop.soon,

@@ -148,7 +148,8 @@ test("a whole restore of namespaces can be abandoned and continued, and overwrit
   )("load", ...items);
   await restore(cluster, "finish", "third");
   const restored = plain(await backupOf(cluster)).slice(1);
-  assert.deepEqual(restored, [{ ...head, revision: 1_000_000_090 }, ...items]);
+  const { revision } = cluster.node("n1").meta.restore ?? assert.fail();
+  assert.deepEqual(restored, [{ ...head, revision }, ...items]);
 });
 
 test("a coordinator that has not heard of a namespace does not leave it out", async () => {

@@ -1,12 +1,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
-import { metaShard, NodeId, Revision, ShardId } from "../../../cluster/types.ts";
+import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
+import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
 import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
 import { change } from "./moving.ts";
+import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes, startReady } from "./transaction-operations.ts";
 import { decodeRecords } from "../../backup/streams.ts";
@@ -21,11 +23,11 @@ const [first, second] = ["a", "b"].map((name): NamespaceItem => {
 const start = () => startReady(5, { shards: 1, replaceAfterMs: 3_600_000 });
 
 /** Begins a load through a node. Returns its shard, and the function for its further steps. */
-async function begin(cluster: ScriptedCluster, via: string, run: string | null = null) {
+async function begin(cluster: ScriptedCluster, via: string, run: string | null = null, own = head) {
   let shard = ShardId(0);
   const step = (step: NamespaceLoadRequest["step"], ...rest: BackupRecord[]) =>
     on(cluster, via, ({ restorer }, context) =>
-      restorer.loadNamespace({ step, run, shard, records: [head, ...rest] }, context),
+      restorer.loadNamespace({ step, run, shard, records: [own, ...rest] }, context),
     );
   shard = ShardId((await step("begin")) ?? 0);
   return { shard, step };
@@ -41,27 +43,61 @@ function backedUp(cluster: ScriptedCluster): Promise<readonly string[]> {
   });
 }
 
-test("a namespace that goes back into a complete restore opens with what it has", async () => {
-  const cluster = await start();
-  const source = { clusterId: "c", takenAtMs: 0, featureLevel: 3, revision: Revision(9) };
-  const outline: BackupRecord[] = [
-    { type: "begin", backupId: "b1", ...source, shards: [] },
-    head,
-    { type: "end", roles: 0, users: 0, groups: 0, keys: 0, answers: 0 },
-  ];
-  const rest = { keepsTokens: false, administratorHash: null, isDryRun: false };
-  const request = { run: "r", outline, ...rest };
-  await on(cluster, "n4", ({ restorer }, context) => restorer.begin(request, context));
-  const { shard, step } = await begin(cluster, "n4", "r");
+/** Restores the namespace, whose replica on the survivor gets only the first key. */
+async function restoreWithLag(cluster: ScriptedCluster, own: NamespaceHead) {
+  const request = requestOf("r", [own]);
+  await on(cluster, "n4", async ({ restorer }, context) => {
+    await restorer.begin(request, context);
+    await restorer.load("r", names.map(recordOf), context);
+  });
+  const { shard, step } = await begin(cluster, "n4", "r", own);
   await step("load", first);
   await arrange(cluster, [shard]);
   freeze(cluster, [shard]);
   await step("load", second);
-  await on(cluster, "n4", ({ restorer }, context) => restorer.finish(request, context));
+  const finish = (via: string) =>
+    on(cluster, via, ({ restorer }, context) => restorer.finish(request, context));
+  return { shard, finish };
+}
+
+test("a namespace that goes back into a complete restore is deleted", async () => {
+  const cluster = await start();
+  const { shard, finish } = await restoreWithLag(cluster, head);
+  await finish("n4");
   const plan = await lose(cluster);
   await recover(cluster, plan);
-  assert.deepEqual(await backedUp(cluster), ["shop:1"]);
-  assert.match(lossOf(plan, shard), /the rest of its restore, which on n1 stopped after 1 keys/);
+  assert.deepEqual(await backedUp(cluster), []);
+  assert.match(lossOf(plan, shard), /it is deleted, because its load on n1 stopped after 1 keys/);
+});
+
+for (const name of ["shop", "default"]) {
+  test(`the repeated end of a restore does not open ${name} with half of its keys`, async () => {
+    const cluster = await start();
+    const { finish } = await restoreWithLag(cluster, { ...head, name });
+    const { router } = cluster.node("n4");
+    const send = router.executeShard.bind(router);
+    router.executeShard = (shard, command, ...rest) =>
+      command.type === "restore_stage" && command.stage === "open"
+        ? Promise.reject(new ServiceError("no_leader", "held back"))
+        : send(shard, command, ...rest);
+    await assert.rejects(finish("n4"), /held back/);
+    await recover(cluster, await lose(cluster));
+    await assert.rejects(finish("n2"), new RegExp(`has lost the namespace ${name}`));
+    assert.deepEqual(await backedUp(cluster), []);
+    // A client would create `default` again, and find it empty.
+    const left = await on(cluster, "n2", ({ jobs }) => jobs.namespaces.list());
+    assert.equal(left.length, Number(name === "default"));
+  });
+}
+
+test("an interrupted import does not open in a cluster that was once restored", async () => {
+  const cluster = await start();
+  await restoreAll(cluster, "n4", requestOf("r"));
+  const { shard, step } = await begin(cluster, "n4");
+  await step("load", first);
+  await arrange(cluster, [shard]);
+  await recover(cluster, await lose(cluster));
+  assert.deepEqual(await backedUp(cluster), []);
 });
 
 test("a namespace that goes back into its import is deleted, and can be imported again", async () => {

@@ -1,34 +1,18 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { metaShard, Revision, ShardId } from "../../../cluster/types.ts";
+import { metaShard, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { RestoreRequest } from "../../../server/base/api/restores.ts";
 import { pause } from "../../../server/base/runtime/timers.ts";
-import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
+import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { Operator } from "../recovery/operator.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
+import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes, startReady } from "./transaction-operations.ts";
 
 const [one, two] = [ShardId(1), ShardId(2)];
-const names = Array.from({ length: 20 }, (_, at) => `k${at}`);
 const halves = [names.slice(0, 10), names.slice(10)] as const;
-
-function recordOf(name: string): KeyBackupRecord {
-  const revisions = { version: 1, createRevision: Revision(1), modRevision: Revision(1) };
-  const time = { ttlMs: null, remainingMs: null, group: null };
-  const content = { key: bytes(name), value: bytes("old"), contentType: "" };
-  return { type: "key", ...content, ...time, ...revisions };
-}
-
-function requestOf(run: string): RestoreRequest {
-  const source = { clusterId: "c", takenAtMs: 0, featureLevel: 3, revision: Revision(9) };
-  const outline: BackupRecord[] = [
-    { type: "begin", backupId: "b1", ...source, shards: [] },
-    { type: "end", roles: 0, users: 0, groups: 0, keys: names.length, answers: 0 },
-  ];
-  return { run, outline, keepsTokens: false, administratorHash: null, isDryRun: false };
-}
 
 const begin = (cluster: ScriptedCluster, via: string, run: string) =>
   on(cluster, via, ({ restorer }, context) => restorer.begin(requestOf(run), context));
@@ -122,6 +106,64 @@ for (const { step, count, kept, loss } of stops) {
     assert.match(lossOf(plan, metaShard), /users and roles of the backup b1/);
   });
 }
+
+/** A restore that turns access control on. */
+const guarded = (run: string): RestoreRequest => ({
+  ...requestOf(run, [{ type: "access", isOn: true, epoch: 1 }]),
+  administratorHash: new Uint8Array(32),
+});
+
+/** Checks that the cluster opens with all keys, and with access control. */
+async function assertProtected(cluster: ScriptedCluster): Promise<void> {
+  const { meta } = cluster.node("n2");
+  await cluster.until(() => !isRestoring(meta.restore), 5000);
+  assert.equal(meta.access?.isOn, true);
+  const pairs = await new Operator(cluster).backup("n2");
+  assert.equal(Array.isArray(pairs) && pairs.length, names.length);
+}
+
+for (const step of ["never", "restore_load", "open"]) {
+  test(`restored keys stay closed if the meta shard loses their users at ${step}`, async () => {
+    const cluster = await start([metaShard], step);
+    if (step === "never") {
+      // The survivors hear nothing of the restore.
+      freeze(cluster, [metaShard]);
+    }
+    await restoreAll(cluster, "n4", guarded("r"));
+    const plan = await lose(cluster);
+    const { meta } = cluster.node("n1");
+    let wasExposed = false;
+    const look = (): void => {
+      wasExposed ||= meta.recovery !== null && !isRestoring(meta.restore) && !meta.access?.isOn;
+      cluster.process("n1").loop.after(1, look);
+    };
+    look();
+    const result = await new Operator(cluster).apply("n2", plan.id);
+    await cluster.pass(3000);
+    assert.equal(wasExposed, false);
+    assert.match(String("id" in result && result.stillClosed), /Run `flotilla restore` again/);
+    await assert.rejects(abandon(cluster, "n2"), /keys stay closed/);
+    await restoreAll(cluster, "n2", guarded("again"));
+    await assertProtected(cluster);
+  });
+}
+
+test("restored keys without their users open when an administrator exists", async () => {
+  const cluster = await start([metaShard], "open");
+  await restoreAll(cluster, "n4", guarded("r"));
+  await recover(cluster, await lose(cluster));
+  const { meta } = cluster.node("n2");
+  assert.ok(isRestoring(meta.restore));
+  const changes = [
+    { type: "put_user", name: "root", roles: ["admin"] },
+    { type: "create_token", user: "root", hash: new Uint8Array(32), expiresAtMs: null },
+  ] as const;
+  for (const change of changes) {
+    const terms = { id: change.type, by: { kind: "open" }, atMs: 0 } as const;
+    await on(cluster, "n2", () => meta.changeAccess({ type: "access", ...terms, change }));
+  }
+  await assertProtected(cluster);
+});
 
 test("a restore is abandoned if all shards go back into it, and can be repeated", async () => {
   const cluster = await start([metaShard, one, two], "restore_load", 2);

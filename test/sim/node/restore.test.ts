@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { recoveryJump, Revision } from "../../../cluster/types.ts";
+import { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { RestoreRequest } from "../../../server/base/api/restores.ts";
 import type { RequestContext } from "../../../server/base/api/service.ts";
@@ -174,7 +174,7 @@ test("revisions also rise if the backup is of a cluster that was restored a mome
     each.type === "begin" ? { ...each, revision, takenAtMs } : each,
   );
   const after = (ms: number) => summaryOf({ ...request, outline }, takenAtMs + ms).revision;
-  assert.ok(after(60_000) > revision + 2 * recoveryJump, "after two recoveries");
+  assert.ok(after(60_000) > revision + 50_000_000, "after a minute of writes");
   assert.ok(after(120_000) > after(60_000) + 10_000_000, "after another restore");
 });
 

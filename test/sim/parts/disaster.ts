@@ -10,10 +10,11 @@ import { make } from "../../support/shard-harness.ts";
 import { agree } from "../engine/closing.ts";
 import type { AppliedStep, Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
-import type { Machine } from "../node/machine.ts";
+import { type Machine, todayMs } from "../node/machine.ts";
 import { bytes } from "../node/simulated-door.ts";
 import { bareShards } from "../recovery/operator.ts";
 import { check } from "../violation.ts";
+import { Archiving } from "./archive.ts";
 import { votersOf } from "./jobs.ts";
 import { procedureOf } from "./step-faults.ts";
 
@@ -72,6 +73,12 @@ export class Disaster implements Part {
   }
 
   disturb(): void {
+    // Jumps follow the clock. In other seeds, and on later nodes, it has never been set. The checks
+    // of the archive take it for the simulated time.
+    const { scenario, parts, machines } = this.#stage;
+    if (scenario.seed % 4 !== 0 && !parts.some((part) => part instanceof Archiving)) {
+      machines.forEach((machine) => (machine.startOfTimeMs = todayMs));
+    }
     this.#run().then(() => (this.#doing = null), this.#stage.fail);
   }
 

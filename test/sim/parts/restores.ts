@@ -27,6 +27,7 @@ const head = {
   revision: 90,
   keys: 2,
 } as const;
+const namespaceKeys = ["a", "b"];
 
 /** Sends records as `flotilla restore` does. Resolves to false as soon as a request fails. */
 async function send(
@@ -106,7 +107,7 @@ export class WholeRestore implements Part {
     [this.#stage, this.#random, this.#loops] = [stage, random, new Loops(stage, random)];
     this.#records = drawRecords(random, stage.plan.limits.chunkBytes);
     this.#keys = this.#records.filter((record) => record.type === "key");
-    this.#hasNamespace = random.chance(0.3);
+    this.#hasNamespace = random.chance(0.5);
     this.#abandons = random.chance(0.15);
   }
 
@@ -131,10 +132,12 @@ export class WholeRestore implements Part {
   checkLastBackup(records: readonly BackupRecord[]): void {
     const isDue =
       this.#hasNamespace && this.#doneMs < Infinity && this.#stage.logs.revivedMs.size === 0;
-    const count = namespacesIn(records).get(head.name)?.length ?? 0;
+    const keys = namespacesIn(records).get(head.name) ?? [];
+    const count = keys.filter(({ key }) => namespaceKeys.includes(text(key))).length;
+    // A recovery may lose the whole load, but must not open a part of it.
     check(
-      !isDue || count >= head.keys,
-      "backups",
+      count === head.keys || (count === 0 && !isDue),
+      "namespaces open whole",
       () => `the restored namespace has ${count} keys`,
     );
   }
@@ -193,12 +196,20 @@ export class WholeRestore implements Part {
       this.#ask(({ restorer }, context) =>
         restorer.loadNamespace({ step: name, run, shard, records: [head, ...items] }, context),
       );
-    const items = ["a", "b"].map((key): BackupRecord => {
+    const items = namespaceKeys.map((key): BackupRecord => {
       const revisions = { createRevision: 2, modRevision: 3, version: 2 };
       return { type: "namespace_key", key: bytes(key), value: bytes(key), lease: 0n, ...revisions };
     });
     const shard = this.#hasNamespace ? await step("begin", 0, []) : null;
-    return shard === null ? !this.#hasNamespace : (await step("load", shard, items)) !== null;
+    if (shard === null) {
+      return !this.#hasNamespace;
+    }
+    for (const item of items) {
+      if ((await step("load", shard, [item])) === null) {
+        return false;
+      }
+    }
+    return true;
   }
 
   #request(): RestoreRequest {

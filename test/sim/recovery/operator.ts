@@ -23,9 +23,11 @@ export class Operator {
     return this.#run(via, ({ recovery }) => recovery.plan());
   }
 
-  apply(via: string, id: string | null, empty: readonly ShardId[] = []) {
+  apply(via: string, id: string | null, empty: readonly ShardId[] = [], minRevision = 0) {
     const { deadlineMs } = this.#cluster.context(via);
-    return this.#run(via, ({ recovery }) => recovery.apply(id ?? "", empty, deadlineMs));
+    return this.#run(via, ({ recovery }) =>
+      recovery.apply(id ?? "", empty, deadlineMs, minRevision),
+    );
   }
 
   /** Begins `apply`, and does not wait for it. */

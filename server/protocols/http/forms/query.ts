@@ -214,7 +214,7 @@ export function numberParameter<Otherwise extends number | null>(options: {
     allowed: `a whole number from ${min} to ${max}`,
     read: (bytes) => {
       const text = bytes.toString("latin1");
-      const value = /^\d{1,15}$/.test(text) ? Number(text) : -1;
+      const value = /^\d{1,16}$/.test(text) ? Number(text) : -1;
       return value >= min && value <= max ? { value } : null;
     },
   };

@@ -1,5 +1,6 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../../cluster/documents/backups.ts";
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
+import { minRevisionMax } from "../../../../cluster/jumps.ts";
 import { ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { listParameter, numberParameter, queryForm, refuseQuery } from "../forms/query.ts";
@@ -60,6 +61,13 @@ export const recoveryRoutes: Routes = (app, kit) => {
         max: 2 ** 31 - 1,
       }),
     ),
+    min_revision: numberParameter({
+      description:
+        "The revisions and fencing tokens of the revived shards continue above this one.",
+      otherwise: 0,
+      min: 0,
+      max: minRevisionMax,
+    }),
   });
   const planning = { config: { access: "admin", docs: planDocs } } as const;
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
@@ -75,14 +83,14 @@ export const recoveryRoutes: Routes = (app, kit) => {
   const docs = { ...applyDocs, query: applyForm };
   const applying = { config: { access: "admin", docs } } as const;
   app.post<Named>("/v1/recovery/plans/:id/apply", applying, async (request, reply) => {
-    const { timeout, empty } = applyForm.parseUrl(request);
+    const { timeout, empty, min_revision: minimum } = applyForm.parseUrl(request);
     const { id } = request.params;
     if (!/^[0-9a-f]{12}$/.test(id)) {
       throw new ServiceError("bad_request", "that is no id of a plan: run flotilla recover plan");
     }
     const { deadlineMs } = callOf(request, timeout).context();
     await kit.gate.confirmIfPossible(request);
-    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs);
+    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs, minimum);
     const shards = result.shards.map((each) => ({ ...each, nodeId: each.node }));
     const answer = jsonOf(recoveryResultSchema, { ...result, planId: id, shards });
     sendJson(reply, request.exchange, 200, answer);

@@ -1,4 +1,5 @@
 import { Type } from "../../../../cluster/documents/schema.ts";
+import { minRevisionMax } from "../../../../cluster/jumps.ts";
 import { namespaceSteps, restoreNames } from "../../../base/api/restores.ts";
 import type { Config } from "../../../base/config/config.ts";
 import {
@@ -56,6 +57,13 @@ const administratorHash = textParameter({
   read: (text) => (/^[0-9a-f]{64}$/.test(text) ? Buffer.from(text, "hex") : undefined),
 });
 
+const minRevision = numberParameter({
+  description: "All new revisions and fencing tokens are above this one, also in namespaces.",
+  otherwise: 0,
+  min: 0,
+  max: minRevisionMax,
+});
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -66,6 +74,7 @@ export function restoreForms(config: Config) {
     ...load,
     keep_tokens: switchParameter("Make the tokens in the backup valid, even those revoked since."),
     administrator_hash: administratorHash,
+    min_revision: minRevision,
   };
   return {
     begin: queryForm({
@@ -150,7 +159,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
     id: "loadNamespace",
     summary: "Fill a new or empty namespace with leases and keys that keep their revisions",
     description:
-      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
+      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. Unless the quota is 0, it also passes the cluster's last restore and recovery. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
     query: forms.namespace,
     example: { step: "check" },
     body: "",

@@ -148,7 +148,7 @@ export function cursorOf(text: string): ContentsCursor {
 function checkedSize(
   query: Omit<
     ReturnType<ReturnType<typeof restoreForms>["begin"]["parse"]>,
-    "keep_tokens" | "administrator_hash" | "dry_run" | "after_promotion"
+    "keep_tokens" | "administrator_hash" | "dry_run" | "after_promotion" | "min_revision"
   >,
   { config, keyspace }: Parameters<Routes>[1],
 ) {
@@ -172,6 +172,7 @@ function restoreOf(
     keepsTokens: query.keep_tokens,
     administratorHash: query.administrator_hash,
     isDryRun: query.dry_run,
+    minRevision: query.min_revision,
   };
 }
 
