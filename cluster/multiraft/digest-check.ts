@@ -1,3 +1,5 @@
+import { eraOf } from "../raft/force.ts";
+import type { Message } from "../raft/message.ts";
 import { LogIndex, type NodeId, type ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
@@ -21,7 +23,8 @@ export interface DigestCheckHost {
 /**
  * Compares the states of replicas. If a replica on this node differs from the majority, it stops
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
- * comparison itself is in state-comparison.ts.
+ * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
+ * another voter can take over, but it keeps its data until the node repairs its files.
  */
 export class DigestCheck {
   readonly #host: DigestCheckHost;
@@ -42,6 +45,11 @@ export class DigestCheck {
    */
   tick(elapsedTicks: number): void {
     this.#leave(elapsedTicks);
+    for (const replica of this.#host.replicas()) {
+      if (replica.isDamaged && replica.hasOtherVoters) {
+        this.#standBack(replica);
+      }
+    }
     this.#compareIn -= elapsedTicks;
     if (this.#compareIn > 0) {
       return;
@@ -65,8 +73,8 @@ export class DigestCheck {
     if (claim.index === 0) {
       // The peer's replica is empty. If this replica is the leader, it must notice that. If the
       // peer was the leader, the group needs another leader. An idle replica does neither, so wake
-      // it.
-      if (raft.isLeader || raft.leader === from) {
+      // it. If the peer is the only other voter, this replica must go on without it.
+      if (raft.outlive(from) || raft.isLeader || raft.leader === from) {
         raft.wake();
         this.#host.wake(replica);
       }
@@ -78,6 +86,17 @@ export class DigestCheck {
     }
     const { voters } = raft.configuration;
     this.#follow(replica, comparison.heard({ from, claim, isQuestion }, appliedIndex, voters));
+  }
+
+  /**
+   * Tells a candidate or leader that this replica is quarantined. If they are the only two voters,
+   * the other one could neither win an election nor change the members.
+   */
+  asked({ shard, raft }: Replica, { type, from, term }: Message): void {
+    const isQuestion = type === "RequestPreVote" || type === "Heartbeat";
+    if (raft.isQuarantined && isQuestion && eraOf(term) >= eraOf(raft.term)) {
+      this.#host.tell(from, { shard, ...holdsNothing, isQuestion: false });
+    }
   }
 
   /** Called when this replica has reached an index for which other members have sent digests. */
@@ -145,6 +164,15 @@ export class DigestCheck {
       if (isHere) {
         this.#host.quarantine(replica);
       }
+    }
+  }
+
+  #standBack(replica: Replica): void {
+    if (!replica.isOutOfService) {
+      replica.leaveService();
+    }
+    if (replica.raft.isLeader) {
+      this.#handOver(replica);
     }
   }
 

@@ -338,6 +338,7 @@ export class MultiRaft {
         }
         replica.idleTicks = 0;
       }
+      this.#digests.asked(replica, message);
       replica.raft.step(message);
       if (replica.raft.isQuiesced) {
         this.#turn.mark(replica);

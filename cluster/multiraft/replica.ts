@@ -9,6 +9,7 @@ import type { MultiRaftLimits } from "./options.ts";
 import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.ts";
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
+import { isConfinedDamage } from "./state/confined-damage.ts";
 import { StateProgress } from "./state/state-progress.ts";
 import { StateComparison } from "./state-comparison.ts";
 import type { SnapshotWriter, StateMachine } from "./state-machine.ts";
@@ -97,6 +98,8 @@ export class Replica {
   #heldBytes = 0;
   readonly #limits: MultiRaftLimits;
   readonly #pace = new ApplyPace();
+  /** Size of the committed entries that a torn state has not applied. They stay in the log. */
+  #skippedBytes = 0;
   #isOutOfService = false;
   #isStopped = false;
   /** The term in which the queued commands of `proposeDue` were due. */
@@ -106,6 +109,8 @@ export class Replica {
    * Otherwise null.
    */
   successors: Successors | null = null;
+  /** Whether stored rows of the state are damaged. Reads of these rows fail. */
+  isDamaged = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
   /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */
@@ -168,7 +173,7 @@ export class Replica {
   /** Queues a command of `dueCommands`. It enters the log in the present term, or never. */
   proposeDue(command: Uint8Array): boolean {
     this.#withdrawOutdated();
-    return this.propose(command, ignoreOutcome);
+    return !this.isDamaged && this.propose(command, ignoreOutcome);
   }
 
   /** Another leader may have renewed a lease since its expiration was queued. */
@@ -292,16 +297,33 @@ export class Replica {
     const held = this.#held;
     this.#held = [];
     this.#heldBytes = 0;
+    if (this.state.isTorn) {
+      this.#skip(held);
+      return;
+    }
     const bytesBefore = this.machine.unstagedBytes;
     try {
       for (const entry of held) {
         this.#applyEntry(entry);
       }
     } catch (error) {
+      if (isConfinedDamage(error)) {
+        // The log is intact, so the replica still votes and acknowledges until its repair.
+        this.isDamaged = this.state.isTorn = true;
+        this.leaveService();
+        return;
+      }
       this.#onFailed(error);
       throw error;
     }
     this.#pace.applied(held.length, this.machine.unstagedBytes - bytesBefore);
+  }
+
+  #skip(entries: readonly Entry[]): void {
+    this.#skippedBytes += entries.reduce((sum, { payload }) => sum + 128 + payload.length, 0);
+    if (this.#skippedBytes > skippedBytesMax) {
+      this.#onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
+    }
   }
 
   #applyEntry(entry: Entry): void {
@@ -486,6 +508,11 @@ export class Replica {
     return [voters, votersOutgoing, learners].some((ids) => ids.includes(id));
   }
 
+  /** Whether another replica could lead the group. */
+  get hasOtherVoters(): boolean {
+    return this.raft.configuration.voters.some((id) => id !== this.raft.id);
+  }
+
   /** Returns the members of the group except this replica, always in the same order. */
   otherMembers(): readonly NodeId[] {
     const { voters, votersOutgoing, learners } = this.raft.configuration;
@@ -501,6 +528,9 @@ export class Replica {
  */
 const contextStarts = 2 ** 20;
 const contextsPerStart = 2 ** 32;
+
+/** Memory for the log of a torn state. Beyond it the node stops, and its next start repairs it. */
+const skippedBytesMax = 64 * 1024 * 1024;
 
 const ignoreOutcome: ProposalDone = () => {};
 const nothing: PumpResult = { messages: [], didWork: false };

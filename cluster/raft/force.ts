@@ -1,13 +1,13 @@
 import { assert } from "../assert.ts";
-import { type Configuration, LogIndex, Term } from "../types.ts";
-import { becomeFollower, type Core, createCore, isInstalling, send } from "./core.ts";
+import { type Configuration, LogIndex, type NodeId, Term } from "../types.ts";
+import { becomeFollower, type Core, createCore, isInstalling, isPromotable, send } from "./core.ts";
 import { encodeConfiguration } from "./membership.ts";
 import type { Message } from "./message.ts";
 import { wakeUp } from "./quiesce.ts";
 
 /**
- * The forced restart of a group that has lost its majority for good. It is the only code that
- * commits entries without a quorum, so it breaks Raft's guarantees: entries that only the lost
+ * The forced restart of a group that has lost its majority for good. It commits entries
+ * without a quorum, so it breaks Raft's guarantees: entries that only the lost
  * members had are gone, and their indexes are used again.
  *
  * The history before and after the restart are two **eras**. The era is the high part of the term,
@@ -52,6 +52,34 @@ export function forceAlone(core: Core, term: Term, command: Uint8Array): void {
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "config", payload });
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "command", payload: command });
   log.commitTo(log.lastIndex);
+}
+
+/**
+ * Makes the other one of two voters a learner without its consent, because it is quarantined and
+ * cannot give it. Returns false, and changes nothing, in any other configuration.
+ *
+ * This loses nothing, so the era stays. Every quorum of two voters includes this replica: it has
+ * all committed entries, and no term has had a leader without its vote.
+ */
+export function outlivePartner(core: Core, partner: NodeId): boolean {
+  const { log, id, configuration } = core;
+  const { voters, votersOutgoing, learners } = configuration;
+  const isPair = voters.length === 2 && voters.includes(partner) && votersOutgoing.length === 0;
+  if (!isPair || partner === id || !isPromotable(core)) {
+    return false;
+  }
+  // A later configuration may have a quorum without this replica.
+  if (log.between(log.commitIndex + 1, log.lastIndex).some(({ type }) => type === "config")) {
+    return false;
+  }
+  const term = Term(core.term + 1);
+  wakeUp(core);
+  becomeFollower(core, term, null);
+  const alone = { ...configuration, voters: [id], learners: [...learners, partner].sort() };
+  const payload = encodeConfiguration(alone);
+  log.append({ index: LogIndex(log.lastIndex + 1), term, type: "config", payload });
+  log.commitTo(log.lastIndex);
+  return true;
 }
 
 /**

@@ -27,7 +27,7 @@ import {
   stepFollower,
   tickElection,
 } from "./follower.ts";
-import { askForSnapshot, forceAlone, withoutPast } from "./force.ts";
+import { askForSnapshot, forceAlone, outlivePartner, withoutPast } from "./force.ts";
 import { askWhoKnows, isMissed, noteInformed, noteRemoval } from "./leave.ts";
 import { cancelTransfer, registerRead, startTransfer, stepLeader, tickLeader } from "./leader.ts";
 import type { AppendEntries, CommitNotice, Message } from "./message.ts";
@@ -399,6 +399,11 @@ export class Raft {
   /** Restarts a group whose majority is lost for good. This can lose data: see force.ts. */
   force(term: Term, command: Uint8Array): void {
     forceAlone(this.#core, term, command);
+  }
+
+  /** Goes on without the other one of two voters, which is quarantined: see force.ts. */
+  outlive(partner: NodeId): boolean {
+    return outlivePartner(this.#core, partner);
   }
 
   /** Answers the leader of a newer era without entering its term: see force.ts. */

@@ -4,6 +4,7 @@ import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { textOf } from "../../storage/disk/key-ranges.ts";
 import type { RequestContext } from "../base/api/service.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
+import { writeRefused } from "./damage.ts";
 import { homeInReason, outcomeUnknown, overloadOf, tooMuchQueued } from "./failures.ts";
 import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
@@ -94,6 +95,9 @@ export class Attempts {
     if (!isStillAllowed()) {
       return this.#refused(routed, rightLost());
     }
+    if (this.#options.multiRaft.replica(shard)?.state.isTorn === true) {
+      return this.#damaged(routed);
+    }
     const bytes = write.localBytes(shard);
     const { envelope, request } = write;
     const { deadlineMs, hold } = context;
@@ -122,6 +126,8 @@ export class Attempts {
         return this.#propose(routed, bytes, clearance.weight, clearance.end);
       case "locked":
         return clearance;
+      case "damaged":
+        return this.#damaged(routed);
       case "forbidden":
         return this.#refused(routed, rightLost());
       case "overloaded": {
@@ -129,6 +135,14 @@ export class Attempts {
         return this.#refused(routed, error ?? overloadOf(routed.shard, shortage));
       }
     }
+  }
+
+  /** A damaged leader hands over to another voter, if there is one. */
+  #damaged(routed: RoutedRequest): AttemptOutcome<never> {
+    const { shard } = routed;
+    return this.#options.multiRaft.replica(shard)?.hasOtherVoters === false
+      ? this.#refused(routed, writeRefused(shard))
+      : retryAnywhere;
   }
 
   /** Sends an encoded command without a request id to the given node, which may be this one. */

@@ -9,6 +9,7 @@ import {
   type Query,
   type QueryResult,
 } from "../../storage/commands/queries.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import type { PreparedPart } from "../../storage/transactions/rows.ts";
 import { restoreIncomplete } from "../base/api/restores.ts";
 import type { Consistency, RequestContext } from "../base/api/service.ts";
@@ -16,6 +17,7 @@ import { runWork } from "../base/runtime/long-work.ts";
 import { Slots } from "../base/runtime/slots.ts";
 import { pause, type Timers } from "../base/runtime/timers.ts";
 import type { WorkObserver } from "../base/api/work-observer.ts";
+import { KeysLost } from "./damage.ts";
 import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
 import { maxStalenessOf } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
@@ -82,6 +84,20 @@ export class LocalReads {
    */
   hosts(shard: ShardId): boolean {
     return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
+  }
+
+  /**
+   * Returns whether a damaged replica serves a read although it is out of service. It serves reads
+   * of any age if no other replica is known to work, so that its intact keys can be saved.
+   */
+  isLastResort(shard: ShardId, consistency: Consistency): boolean {
+    const replica = this.#options.multiRaft.replica(shard);
+    return (
+      replica?.isDamaged === true &&
+      consistency.type === "stale" &&
+      maxStalenessOf(consistency) === Infinity &&
+      (!replica.hasOtherVoters || (replica.raft.leader === null && !replica.state.isTorn))
+    );
   }
 
   /** Returns the term in which this node leads the shard as far as it knows, or null. */
@@ -154,8 +170,21 @@ export class LocalReads {
     if (stalenessMs > maxStalenessOf(consistency)) {
       return null;
     }
-    const answer = this.#answer(machine, query, terms);
-    return { value: answer instanceof Promise ? await answer : answer, stalenessMs };
+    if (replica.state.isTorn && !this.isLastResort(shard, consistency)) {
+      return null;
+    }
+    try {
+      const answer = this.#answer(machine, query, terms);
+      return { value: answer instanceof Promise ? await answer : answer, stalenessMs };
+    } catch (error) {
+      if (!(error instanceof DamagedRead)) {
+        throw error;
+      }
+      if (replica.hasOtherVoters && !this.isLastResort(shard, consistency)) {
+        return null;
+      }
+      throw new KeysLost(shard, error);
+    }
   }
 
   /**

@@ -1,5 +1,6 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { ServiceError } from "../base/api/errors.ts";
@@ -38,6 +39,8 @@ export type Clearance =
   | { readonly type: "admitted"; readonly weight: number; readonly end: () => void }
   | Extract<Turn, { type: "locked" }>
   | { readonly type: "forbidden" }
+  /** The write needs rows that are damaged on this node. */
+  | { readonly type: "damaged" }
   /** `error` is that of `hold`. */
   | { readonly type: "overloaded"; readonly shortage?: Shortage; readonly error?: ServiceError };
 
@@ -93,6 +96,11 @@ export class LocalWrites {
     try {
       clearance = hasWaited && !write.isStillAllowed() ? clearance : this.#weigh(write, turn.end);
       return clearance;
+    } catch (error) {
+      if (error instanceof DamagedRead) {
+        return { type: "damaged" };
+      }
+      throw error;
     } finally {
       if (clearance.type !== "admitted") {
         turn.end();
@@ -106,6 +114,7 @@ export class LocalWrites {
     if (shortage !== null) {
       return { type: "overloaded", shortage };
     }
+    machine(shard)?.ahead.refuseDamaged(envelope.command);
     const estimate = machine(shard)?.storedBytes.estimate(envelope.command) ?? noEstimate;
     const weight = weightOf(envelope.command, bytes, estimate);
     const error = weight === null ? null : hold(bytesHeldFor(bytes + estimate.storedBytes));

@@ -130,8 +130,11 @@ export class RequestServer {
         return this.#propose(from, request, holding, clearance);
       }
       holding.release();
-      if (clearance === null || clearance.type === "forbidden") {
-        return this.#respond(from, request, clearance?.type ?? "not_ready", nothing);
+      if (clearance === null || clearance.type === "damaged") {
+        return this.#respond(from, request, "not_ready", nothing);
+      }
+      if (clearance.type === "forbidden") {
+        return this.#respond(from, request, "forbidden", nothing);
       }
       const reason =
         clearance.type === "locked" ? lockedReason(clearance.home) : (clearance.shortage ?? "");

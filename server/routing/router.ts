@@ -378,7 +378,8 @@ export class Router {
     context: RequestContext,
   ): Promise<LocalRead | null> | null {
     const { localReads } = this.#options;
-    return localReads.hosts(shard) ? localReads.read(shard, query, consistency, context) : null;
+    const isHere = localReads.hosts(shard) || localReads.isLastResort(shard, consistency);
+    return isHere ? localReads.read(shard, query, consistency, context) : null;
   }
 }
 

@@ -2,7 +2,8 @@ import { randomInt, randomUUID } from "node:crypto";
 import { access } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
-import type { NodeId } from "../../cluster/types.ts";
+import { hasFeature } from "../../cluster/feature-level.ts";
+import { NodeId } from "../../cluster/types.ts";
 import { openRecord, sealRecord } from "../disk/checksum.ts";
 import type { Database, DatabasePair, Databases } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
@@ -16,7 +17,7 @@ import {
   syncDirectory,
   writeIdentity,
 } from "./identity-file.ts";
-import { instanceKey, rungKey } from "../disk/keys.ts";
+import { instanceKey, recordKind, rungKey } from "../disk/keys.ts";
 import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
 import { copyJournal, dropJournal, hasJournal } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
@@ -26,7 +27,10 @@ import { DiskSpace, measureSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
 import { PositionFiles } from "./positions.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
-import { allKeys, StoreDamage } from "./store-damage.ts";
+import { allKeys, StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
+import { loadPeers } from "./peers-file.ts";
+import { TableGuard } from "./table-guard.ts";
+import { loadVoters } from "./voters-file.ts";
 
 /**
  * Each start increases the incarnation by a random number from 1 to this maximum. So if two
@@ -82,6 +86,7 @@ export class DataDirectory {
   readonly witness: FileWitness;
   readonly positions: PositionFiles;
   readonly damage: StoreDamage;
+  readonly guard: TableGuard;
   readonly space: DiskSpace;
   readonly #path: string;
   #identity: StoredIdentity;
@@ -95,9 +100,10 @@ export class DataDirectory {
     payloads: PayloadStore,
     witness: FileWitness,
     positions: PositionFiles,
-    damage: StoreDamage,
+    { damage, guard }: Pick<DataDirectory, "damage" | "guard">,
     space: DiskSpace,
   ) {
+    this.guard = guard;
     this.space = space;
     this.#path = path;
     this.#identity = identity;
@@ -126,19 +132,9 @@ export class DataDirectory {
       await refuseForeignFiles(path);
       await beginIdentity(options);
     }
-    const damage = await StoreDamage.open({
-      path,
-      nodeId: options.nodeId,
-      peers: knownPeers(options, found),
-    });
+    const damage = await openDamage(options, found);
     const sizes = databaseSizes(options, space);
-    const state = await openDatabase(
-      join(path, "store"),
-      sizes.state,
-      found,
-      damage,
-      options.progress,
-    );
+    const { state, guard } = await openState(options, sizes.state, found, damage);
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
@@ -166,7 +162,8 @@ export class DataDirectory {
       const payloads = await openPayloads(options, levels, space, damage);
       const witness = await openWitness(path);
       const positions = await PositionFiles.open(path);
-      return new DataDirectory(path, identity, levels, payloads, witness, positions, damage, space);
+      const checks = { damage, guard };
+      return new DataDirectory(path, identity, levels, payloads, witness, positions, checks, space);
     } catch (error) {
       await log?.close();
       await state.close();
@@ -224,7 +221,7 @@ async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentit
     if ((await Promise.all(folders)).includes(true)) {
       throw new StoreFailure(
         "corrupt",
-        `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: restore the file, or ${rejoinAdvice}`,
+        `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: ${rejoinAdvice}`,
       );
     }
     return null;
@@ -244,14 +241,30 @@ async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentit
   return identity;
 }
 
-/** Returns the other nodes that may have copies of this node's data. */
-export function knownPeers(
-  { nodeId, peers = [] }: Pick<DataDirectoryOptions, "nodeId" | "peers">,
+async function openDamage(
+  options: DataDirectoryOptions,
   identity: Identity | null,
-): ReadonlySet<NodeId> {
+): Promise<StoreDamage> {
+  const { path, nodeId } = options;
+  return StoreDamage.open({
+    path,
+    nodeId,
+    voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
+    repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
+  });
+}
+
+/** Takes all known nodes for voters, in a directory that has not saved the voters of the map. */
+async function guessVoters(
+  { path, nodeId, peers = [] }: DataDirectoryOptions,
+  identity: Identity | null,
+): Promise<StoreDamageOptions["voters"]> {
   const known = new Set(identity?.clusterId ? [...peers, ...identity.founders.keys()] : []);
   known.delete(nodeId);
-  return known;
+  // Only their number matters, and the file `peers` has no ids.
+  const count = Math.max(known.size, (await loadPeers(path)).length);
+  const others = Array.from({ length: count }, (_, at) => NodeId(`other-${at}`));
+  return new Map([[null, [nodeId, ...others]]]);
 }
 
 type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing"> & { writeBufferBytes: number };
@@ -298,6 +311,29 @@ async function migrate(
   });
 }
 
+/** Opens the database of the state, whose reads a guard verifies. */
+async function openState(
+  { path, progress }: DataDirectoryOptions,
+  sizes: DatabaseSizes,
+  identity: StoredIdentity | null,
+  damage: StoreDamage,
+): Promise<{ readonly state: LevelDatabase; readonly guard: TableGuard }> {
+  const store = join(path, "store");
+  await LevelDatabase.checkUnused(store);
+  const guard = new TableGuard(store, damage);
+  let state: LevelDatabase | null = null;
+  try {
+    state = await openDatabase(store, sizes, identity, damage, progress, guard);
+    await guard.attach();
+    state.guard = guard;
+    return { state, guard };
+  } catch (error) {
+    await state?.close();
+    await guard.close();
+    throw error;
+  }
+}
+
 /**
  * Opens a database. An existing database is verified first. If it is too damaged to be opened, a
  * new one replaces it.
@@ -308,6 +344,7 @@ async function openDatabase(
   identity: StoredIdentity | null,
   damage: StoreDamage,
   progress: CheckProgress | undefined,
+  guard: TableGuard | null = null,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
@@ -315,7 +352,7 @@ async function openDatabase(
   if (isNew) {
     return open();
   }
-  await checkStore(store, damage, progress);
+  await checkStore(store, damage, progress, guard);
   return open().catch(async (error: unknown) => {
     await giveUp(store, damage, error);
     return open();
@@ -382,7 +419,7 @@ async function checkInstance(
     throw new StoreFailure(
       "corrupt",
       `the store in ${path} belongs to another data directory (instance ${instance}, not ${identity.instanceId}): ` +
-        `restore the store of this directory, or ${rejoinAdvice}`,
+        rejoinAdvice,
     );
   }
   if (instance === null) {
@@ -416,8 +453,8 @@ const readsAtOnce = 3;
 
 /**
  * Opens the folder `payloads/`, and verifies all values in it. Adds damaged rows to `damage`, so
- * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if other nodes cannot
- * restore them.
+ * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if log entries are
+ * damaged that other nodes cannot restore.
  */
 async function openPayloads(
   options: DataDirectoryOptions,
@@ -451,6 +488,10 @@ async function openPayloads(
   const keys = found.flatMap((each) => each.keys);
   if (found.some(({ isOfReferences }) => isOfReferences)) {
     await damage.add(sentences, keys);
+  } else if (!damage.canRestore(keys) && keys.every(({ gte }) => gte[0] === recordKind.state)) {
+    // The node starts without these rows, so that the others can be saved.
+    found.forEach((each) => each.keys.forEach((it) => damage.lost.add({ ...it, why: each.why })));
+    return store;
   } else if (found.length > 0) {
     damage.addForThisStart(sentences, keys);
   }

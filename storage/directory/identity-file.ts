@@ -174,7 +174,7 @@ function parse(path: string, text: string): StoredIdentity {
   const damaged = (why: string): StoreFailure =>
     new StoreFailure(
       "corrupt",
-      `${path} is damaged (${why}): restore it from a backup, or ${rejoinAdvice}`,
+      `${path} is damaged (${why}): ${rejoinAdvice}`,
     );
   let content: unknown;
   try {

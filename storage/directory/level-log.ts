@@ -13,7 +13,8 @@ export interface LevelLog {
   readonly damagedAt: number | null;
 }
 
-const blockBytes = 32 * 1024;
+/** Size of the blocks of a log. No fragment of a record crosses the end of a block. */
+export const logBlockBytes = 32 * 1024;
 const headerBytes = 7;
 const fullType = 1;
 const firstType = 2;
@@ -21,14 +22,16 @@ const lastType = 4;
 
 /**
  * Reads all intact records. After a damaged record, continues with the next block, like LevelDB.
+ *
+ * @param start offset at which a record begins
  */
-export function readLevelLog(file: Buffer): LevelLog {
+export function readLevelLog(file: Buffer, start = 0): LevelLog {
   const records: Buffer[] = [];
   let fragments: Buffer[] = [];
-  let end = 0;
+  let end = start;
   let damagedAt: number | null = null;
-  for (let offset = 0; offset + headerBytes <= file.length;) {
-    const left = blockBytes - (offset % blockBytes);
+  for (let offset = start; offset + headerBytes <= file.length;) {
+    const left = logBlockBytes - (offset % logBlockBytes);
     const length = left < headerBytes ? 0 : file.readUInt16LE(offset + 4);
     const type = left < headerBytes ? 0 : file[offset + 6];
     if (length === 0 && type === 0) {
@@ -83,7 +86,7 @@ export async function appendToLevelLog(
     offset += part.length;
   };
   for (const record of records) {
-    const left = blockBytes - (offset % blockBytes);
+    const left = logBlockBytes - (offset % logBlockBytes);
     if (left < headerBytes + record.length) {
       add(Buffer.alloc(left));
     }

@@ -51,21 +51,28 @@ export async function readStoreFile(
  * is damaged.
  */
 export async function readManifest(store: string): Promise<LevelManifest> {
-  const current = await readStoreFile(join(store, "CURRENT"));
-  const [, name] = /^(MANIFEST-\d+)\n$/.exec(current.toString("latin1")) ?? [];
-  if (name === undefined) {
-    throw damagedFile(join(store, "CURRENT"), "it does not contain the name of a manifest");
-  }
-  const path = join(store, name);
+  const path = await currentManifest(store);
   const { records, end, damagedAt } = readLevelLog(await readStoreFile(path));
   if (damagedAt !== null || records.length === 0) {
     throw damagedFile(path, `wrong checksum at byte ${damagedAt ?? 0}`);
   }
   const tables = new Map<number, LiveTable>();
   for (const record of records) {
-    applyEdit(tables, new LittleEndianReader(record, () => damagedFile(path, "malformed edit")));
+    const { added, deleted } = readEdit(record, path);
+    deleted.forEach((number) => tables.delete(number));
+    added.forEach((table) => tables.set(table.number, table));
   }
   return { path, tables: [...tables.values()], end };
+}
+
+/** Returns the path to which the file CURRENT refers. Throws like `readManifest`. */
+export async function currentManifest(store: string): Promise<string> {
+  const current = await readStoreFile(join(store, "CURRENT"));
+  const [, name] = /^(MANIFEST-\d+)\n$/.exec(current.toString("latin1")) ?? [];
+  if (name === undefined) {
+    throw damagedFile(join(store, "CURRENT"), "it does not contain the name of a manifest");
+  }
+  return join(store, name);
 }
 
 /**
@@ -107,7 +114,14 @@ const editTag = {
   previousLogNumber: 9,
 } as const;
 
-function applyEdit(tables: Map<number, LiveTable>, edit: LittleEndianReader): void {
+/** Returns the tables that one record of the manifest at `path` adds, and the numbers of others. */
+export function readEdit(
+  record: Uint8Array,
+  path: string,
+): { readonly added: readonly LiveTable[]; readonly deleted: readonly number[] } {
+  const edit = new LittleEndianReader(record, () => damagedFile(path, "malformed edit"));
+  const added: LiveTable[] = [];
+  const deleted: number[] = [];
   while (edit.remaining > 0) {
     switch (edit.varint()) {
       case editTag.comparator:
@@ -125,18 +139,19 @@ function applyEdit(tables: Map<number, LiveTable>, edit: LittleEndianReader): vo
         break;
       case editTag.deletedFile:
         edit.varint();
-        tables.delete(edit.varint());
+        deleted.push(edit.varint());
         break;
       case editTag.newFile: {
         const [level, number, bytes] = [edit.varint(), edit.varint(), edit.varint()];
         const [smallest, largest] = [userKey(edit), userKey(edit)];
-        tables.set(number, { number, level, bytes, smallest, largest });
+        added.push({ number, level, bytes, smallest, largest });
         break;
       }
       default:
         throw edit.malformed();
     }
   }
+  return { added, deleted };
 }
 
 /**
@@ -144,7 +159,7 @@ function applyEdit(tables: Map<number, LiveTable>, edit: LittleEndianReader): vo
  * of the write.
  */
 function userKey(edit: LittleEndianReader): Uint8Array {
-  return edit.lengthPrefixed().subarray(0, -8);
+  return new Uint8Array(edit.lengthPrefixed().subarray(0, -8));
 }
 
 function varint(value: number): number[] {

@@ -2,7 +2,9 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
+import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
+import { overlaps } from "../disk/lost-ranges.ts";
 import { readLevelLog } from "./level-log.ts";
 import {
   dropTables,
@@ -13,6 +15,7 @@ import {
 } from "./level-manifest.ts";
 import { allKeys, type StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
+import type { TableGuard } from "./table-guard.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
 export interface CheckProgress {
@@ -29,11 +32,15 @@ export interface CheckProgress {
  * open the store. `damage.keys` then contains the keys whose records may be missing. Throws
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
+ *
+ * With `guard`, a table that no other node can restore stays if only rows in it are damaged. These
+ * rows become `damage.lost`, so that the others can still be saved.
  */
 export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
+  guard: TableGuard | null = null,
 ): Promise<void> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
@@ -49,6 +56,14 @@ export async function checkStore(
   // would then be no damage, so check again that the store is unused.
   await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
+  const isKept = (table: LiveTable): boolean => {
+    guard?.inspect(table);
+    const lost = damage.lost.all.filter((range) => overlaps(range, keysOf(table)));
+    return lost.length > 0 && lost.every(({ gte }) => (gte[0] ?? 0) > recordKind.applied);
+  };
+  if (guard !== null && !damage.canRestore(tables.map(keysOf)) && tables.every(isKept)) {
+    return;
+  }
   await damage.add(
     damaged.map(({ why }) => why),
     tables.map(keysOf),

@@ -1,10 +1,13 @@
+import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
-import type { Configuration, NodeId } from "../../cluster/types.ts";
+import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
-import type { KnownDamage } from "../log/known-damage.ts";
+import { recordKind, shardRange } from "../disk/keys.ts";
+import { type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
+import { type KnownDamage, noRepairAdvice } from "../log/known-damage.ts";
 import { writeDurably } from "./durable-file.ts";
 import { syncDirectory } from "./identity-file.ts";
 
@@ -15,8 +18,10 @@ export const allKeys: KeyRange = { gte: new Uint8Array(0), lt: Uint8Array.of(0xf
 export interface StoreDamageOptions {
   readonly path: string;
   readonly nodeId: NodeId;
-  /** The other nodes of the cluster, as far as they are known. */
-  readonly peers: ReadonlySet<NodeId>;
+  /** The voters of the shards on this node. The key null stands for all shards. */
+  readonly voters: ReadonlyMap<ShardId | null, readonly NodeId[]>;
+  /** Whether the other one of two voters goes on alone when this one is quarantined. */
+  readonly repairsPairs: boolean;
 }
 
 /**
@@ -26,9 +31,14 @@ export interface StoreDamageOptions {
  *
  * The file `keys` is written before the store changes. It is emptied when the affected replicas are
  * durably quarantined. So a crash in between does not lose the ranges.
+ *
+ * The file `copied` has the ranges into which a compaction has copied damage.
  */
 export class StoreDamage implements KnownDamage {
+  /** The ranges of the open state that no read may use. */
+  readonly lost = new LostRanges();
   readonly #options: StoreDamageOptions;
+  #copied: readonly KeyRange[] = [];
   readonly #folder: string;
   readonly #found: string[] = [];
   #keys: readonly KeyRange[];
@@ -53,7 +63,16 @@ export class StoreDamage implements KnownDamage {
       () => true,
       () => false,
     );
-    return new StoreDamage(options, folder, isOpen, await readKeys(join(folder, "keys")));
+    const damage = new StoreDamage(options, folder, isOpen, await readKeys(join(folder, "keys")));
+    const copied = await readKeys(join(folder, "copied"));
+    if (damage.canRestore(copied)) {
+      damage.#keys = [...damage.#keys, ...copied];
+    } else {
+      const why = `a compaction has copied damage in ${join(options.path, "store")}`;
+      copied.forEach((keys) => damage.lost.add({ ...keys, why }));
+      damage.#copied = copied;
+    }
+    return damage;
   }
 
   get keys(): readonly KeyRange[] {
@@ -83,10 +102,39 @@ export class StoreDamage implements KnownDamage {
   }
 
   isReplicated(members: Configuration | null): boolean {
-    const { nodeId, peers } = this.#options;
-    const isKnown = members !== null && members.voters.length > 0;
-    const groups = isKnown ? [members.voters, members.votersOutgoing] : [[nodeId, ...peers]];
-    return groups.every((voters) => isMajorityWithout(nodeId, voters));
+    if (members === null || members.voters.length === 0) {
+      return this.canRestore([allKeys]);
+    }
+    const { voters, votersOutgoing } = members;
+    return votersOutgoing.length === 0
+      ? this.#restores(voters)
+      : [voters, votersOutgoing].every((ids) => isMajorityWithout(this.#options.nodeId, ids));
+  }
+
+  /** Returns whether other nodes can restore all replicas that may have records with these keys. */
+  canRestore(keys: readonly KeyRange[]): boolean {
+    return [...this.#options.voters].every(
+      ([shard, voters]) =>
+        this.#restores(voters) || !keys.some((each) => shard === null || concerns(each, shard)),
+    );
+  }
+
+  #restores(voters: readonly NodeId[]): boolean {
+    const { nodeId, repairsPairs } = this.#options;
+    return isMajorityWithout(nodeId, voters) || (repairsPairs && voters.length === 2);
+  }
+
+  /** Records a range before it returns, because the process may end at the next read. */
+  copied(range: LostRange): void {
+    this.#copied = [...this.#copied, range];
+    const path = join(this.#folder, "copied");
+    try {
+      mkdirSync(this.#folder, { recursive: true });
+      writeFileSync(`${path}.new`, encodeKeys(this.#copied), { flush: true });
+      renameSync(`${path}.new`, path);
+    } catch (error) {
+      throw storeFailure(`writing ${path}`, error);
+    }
   }
 
   /**
@@ -103,12 +151,10 @@ export class StoreDamage implements KnownDamage {
    * other node can restore is trusted again if the disk recovers.
    */
   addForThisStart(sentences: readonly string[], keys: readonly KeyRange[]): void {
-    if (!this.isReplicated(null)) {
-      const { path } = this.#options;
+    if (!this.canRestore(keys)) {
       throw new StoreFailure(
         "corrupt",
-        `${sentences.join("; ")}. Other nodes can restore the data only if they are a majority, and too few are known. ` +
-          `Nothing was changed: restore ${path} from a backup, or list all nodes of the cluster in --initial-cluster`,
+        `${sentences.join("; ")}. Too few other nodes have this data to restore it. Nothing was changed. ${noRepairAdvice}`,
       );
     }
     this.#found.push(...sentences);
@@ -135,11 +181,17 @@ export class StoreDamage implements KnownDamage {
   async settled(): Promise<void> {
     if (this.#keys.length > 0) {
       await this.#write([]);
+      if (this.#copied.length === 0) {
+        await this.#change(() => rm(join(this.#folder, "copied"), { force: true }));
+      }
     }
   }
 
   /** Deletes the folder. Call when all replicas of this node are complete. */
   async healed(): Promise<void> {
+    if (this.lost.all.length > 0) {
+      return;
+    }
     this.#isOpen = false;
     await rm(this.#folder, { recursive: true, force: true });
   }
@@ -167,6 +219,16 @@ export class StoreDamage implements KnownDamage {
       }
     }
   }
+}
+
+/** Returns whether a replica may depend on these keys. All depend on the keys below the states. */
+function concerns(keys: KeyRange, shard: ShardId): boolean {
+  return (
+    (keys.gte[0] ?? 0) < recordKind.state ||
+    [recordKind.state, recordKind.stagingRung].some((kind) =>
+      overlaps(keys, shardRange(kind, shard)),
+    )
+  );
 }
 
 /**

@@ -18,12 +18,16 @@ export class TableChecker {
     this.#store = store;
   }
 
-  /** Returns a sentence about the damage to a table, or null if the table is intact. */
-  async whatIsWrong(table: TableFile): Promise<string | null> {
+  /**
+   * Returns a sentence about the damage to a table, or null if the table is intact.
+   *
+   * @param link another name of the table's file, from which it is read
+   */
+  async whatIsWrong(table: TableFile, link?: string): Promise<string | null> {
     const path = tablePath(this.#store, table);
     try {
       // The additional byte shows whether the file is too long.
-      const bytes = await readStoreFile(path, () => this.#read(path, table.bytes + 1));
+      const bytes = await readStoreFile(path, () => this.#read(link ?? path, table.bytes + 1));
       if (bytes.length !== table.bytes) {
         const found = bytes.length > table.bytes ? "more bytes" : `${bytes.length} bytes`;
         throw damagedFile(path, `it has ${found} instead of ${table.bytes}`);
@@ -62,7 +66,14 @@ export function tablePath(store: string, { number }: TableFile): string {
   return join(store, `${String(number).padStart(6, "0")}.ldb`);
 }
 
-const footerBytes = 48;
+/** The place of a block in its table. */
+export interface BlockHandle {
+  readonly offset: number;
+  readonly size: number;
+}
+
+/** Length of the end of a table, which has the places of metaindex and index. */
+export const footerBytes = 48;
 const tableMagic = Buffer.from("57fb808b247547db", "hex");
 
 /**
@@ -72,45 +83,56 @@ const tableMagic = Buffer.from("57fb808b247547db", "hex");
  * StoreFailure `corrupt` if a block is damaged.
  */
 function verifyTable(table: Buffer, path: string): void {
-  const footer = table.subarray(-footerBytes);
-  if (footer.length < footerBytes || !footer.subarray(40).equals(tableMagic)) {
-    throw damagedFile(path, "the end of the file is not that of a table");
-  }
   const malformed = (): StoreFailure => damagedFile(path, "a block is malformed");
-  const handles = new LittleEndianReader(footer, malformed);
-  for (const root of [handles.handle(), handles.handle()]) {
-    const block = readBlock(table, root.offset, root.size, path);
-    for (const { offset, size } of blockHandles(block, malformed)) {
-      checkBlock(table, offset, size, path);
+  for (const root of rootsOf(table.subarray(-footerBytes), path)) {
+    for (const handle of blockHandles(readBlock(table, root, path), malformed)) {
+      checkBlock(table, handle, path, 0);
     }
   }
 }
 
-const blockTrailerBytes = 5;
+/** Returns the places of a table's metaindex and index. */
+export function rootsOf(footer: Buffer, path: string): readonly [BlockHandle, BlockHandle] {
+  if (footer.length < footerBytes || !footer.subarray(40).equals(tableMagic)) {
+    throw damagedFile(path, "the end of the file is not that of a table");
+  }
+  const handles = new LittleEndianReader(footer, () => damagedFile(path, "its end is malformed"));
+  return [handles.handle(), handles.handle()];
+}
 
-function checkBlock(table: Buffer, offset: number, size: number, path: string): void {
-  const end = offset + size;
-  if (end + blockTrailerBytes > table.length) {
+/** Length of the type of compression and the checksum after each block. */
+export const blockTrailerBytes = 5;
+
+function checkBlock(
+  bytes: Buffer,
+  { offset, size }: BlockHandle,
+  path: string,
+  base: number,
+): void {
+  const end = offset - base + size;
+  if (end + blockTrailerBytes > bytes.length) {
     throw damagedFile(path, `a block at byte ${offset} extends beyond the end of the file`);
   }
-  if (checksumOf(table, offset, end + 1) !== table.readUInt32LE(end + 1)) {
+  if (checksumOf(bytes, offset - base, end + 1) !== bytes.readUInt32LE(end + 1)) {
     throw damagedFile(path, `wrong checksum in the block at byte ${offset}`);
   }
 }
 
-function readBlock(table: Buffer, offset: number, size: number, path: string): Uint8Array {
-  checkBlock(table, offset, size, path);
-  const content = table.subarray(offset, offset + size);
-  return table[offset + size] === 1
+/** Returns the verified content of a block. `bytes` are those of the file from offset `base` on. */
+export function readBlock(bytes: Buffer, handle: BlockHandle, path: string, base = 0): Uint8Array {
+  checkBlock(bytes, handle, path, base);
+  const end = handle.offset - base + handle.size;
+  const content = bytes.subarray(handle.offset - base, end);
+  return bytes[end] === 1
     ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"))
     : content;
 }
 
 /** Returns the positions of the blocks that an index block lists. */
-function* blockHandles(
+export function* blockHandles(
   block: Uint8Array,
   malformed: () => StoreFailure,
-): Generator<{ readonly offset: number; readonly size: number }> {
+): Generator<BlockHandle> {
   if (block.length < 4) {
     throw malformed();
   }

@@ -1,3 +1,4 @@
+import type { LostRanges } from "./lost-ranges.ts";
 import type { ReadAhead } from "./read-ahead.ts";
 
 /**
@@ -6,7 +7,8 @@ import type { ReadAhead } from "./read-ahead.ts";
  *
  * The first failed write stops the database: that write and every later write reject with a
  * StoreFailure. (LevelDB 1.20 itself would go on after a full disk, acknowledge synced writes, and
- * lose them.) A read that finds damage also stops the database.
+ * lose them.) A read that finds damage also stops the database, unless the damage is confined to
+ * a range of keys: see `lost`.
  */
 export interface Database {
   /**
@@ -39,6 +41,8 @@ export interface Database {
   sizeOf(range: KeyRange): Promise<number>;
   /** Returns a view that later writes do not change. The caller must close it. */
   snapshot(): DatabaseSnapshot;
+  /** The damaged ranges, whose reads throw `DamagedRead`. Absent if reads are not verified. */
+  readonly lost?: LostRanges | undefined;
   /** Error that stopped the database, or null. */
   readonly failure: Error | null;
   close(): Promise<void>;

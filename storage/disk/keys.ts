@@ -184,6 +184,11 @@ export function shardOf(key: Uint8Array): ShardId {
   return ShardId(readU32(key, 1));
 }
 
+/** Returns the range of a shard's keys of kind state or stagingRung, in all generations. */
+export function shardRange(kind: number, shard: ShardId): KeyRange {
+  return prefixRange(shardKey(kind, shard));
+}
+
 /** Returns the range of all keys that begin with `prefix`. */
 export function prefixRange(prefix: Uint8Array): KeyRange {
   return { gte: prefix, lt: successor(prefix) };

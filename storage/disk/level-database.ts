@@ -14,7 +14,9 @@ import type {
 import type { StoreFailure } from "./failure.ts";
 import { storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
+import { keyAfter } from "./key-ranges.ts";
 import { LogSpace } from "./log-space.ts";
+import { type LostRanges, overlaps } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
@@ -46,6 +48,18 @@ export interface TableFile {
   readonly bytes: number;
 }
 
+/** Verifies the files behind reads. Its methods throw `DamagedRead`. */
+export interface ReadGuard {
+  readonly lost: LostRanges;
+  verifyKey(key: Uint8Array, nowMs: number): void;
+  /** Returns false, and verifies nothing, if such calls have used up their share of the time. */
+  verifyKeyIfIdle(key: Uint8Array, nowMs: number): boolean;
+  verifyRange(range: KeyRange): void;
+  /** Resolves when the space of the tables that compactions have replaced is free. */
+  idle(): Promise<void>;
+  close(): Promise<void>;
+}
+
 /**
  * A Database on LevelDB 1.20, through the package classic-level. All shards of a node share its
  * databases, so one synced batch serves all shards, and buffers are needed only once.
@@ -57,6 +71,8 @@ export class LevelDatabase implements Database {
     diskReads: blockingDiskReads,
   });
   readonly garbage = new GarbageMap((key) => this.#lengthOf(key));
+  /** Null if the readers of this database notice missing and old records by themselves. */
+  guard: ReadGuard | null = null;
   readonly #level: Level;
   readonly #snapshots = new Set<DatabaseSnapshot>();
   readonly #logSpace: LogSpace;
@@ -116,17 +132,34 @@ export class LevelDatabase implements Database {
     return this.#failure;
   }
 
+  get lost(): LostRanges | undefined {
+    return this.guard?.lost;
+  }
+
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
-    const startedMs = performance.now();
-    try {
-      return snapshot === undefined
-        ? this.#level.getSync(key)
-        : this.#level.getSync(key, { snapshot: levelSnapshot(snapshot) });
-    } catch (error) {
-      throw this.#poison("reading from", error);
-    } finally {
-      this.readAhead.blocked(performance.now() - startedMs);
+    const { guard } = this;
+    if (guard !== null && guard.lost.all.length > 0) {
+      guard.lost.refuse({ gte: key, lt: keyAfter(key) });
     }
+    const startedMs = performance.now();
+    // Verifying first also spares LevelDB bytes on which it would abort the process.
+    const isVerified = guard?.verifyKeyIfIdle(key, startedMs);
+    let value: Uint8Array | undefined;
+    try {
+      value =
+        snapshot === undefined
+          ? this.#level.getSync(key)
+          : this.#level.getSync(key, { snapshot: levelSnapshot(snapshot) });
+    } catch (error) {
+      guard?.verifyKey(key, startedMs);
+      throw this.#poison("reading from", error);
+    }
+    const endedMs = performance.now();
+    this.readAhead.blocked(endedMs - startedMs);
+    if (value === undefined && isVerified === false) {
+      guard?.verifyKey(key, endedMs);
+    }
+    return value;
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
@@ -140,7 +173,7 @@ export class LevelDatabase implements Database {
         highWaterMarkBytes: iteratorBytes,
         ...(snapshot === undefined ? {} : { snapshot: levelSnapshot(snapshot) }),
       });
-      return new LevelDatabaseIterator(iterator, keysOnly === true, (error) =>
+      return new LevelDatabaseIterator(iterator, range, options, this.guard, (error) =>
         this.#poison("reading from", error),
       );
     } catch (error) {
@@ -180,6 +213,7 @@ export class LevelDatabase implements Database {
   /** Removes deleted and overwritten data from the disk. Needs room for a copy of the range. */
   async compact({ gte, lt }: KeyRange = { gte: firstKey, lt: lastKey }): Promise<void> {
     await this.#writer(() => this.#level.compactRange(gte, lt));
+    await this.guard?.idle();
   }
 
   /** Moves recent writes from LevelDB's log to a table, and deletes files that nothing uses. */
@@ -203,6 +237,7 @@ export class LevelDatabase implements Database {
       await batch.write({ sync: true });
       await this.#level.compactRange(gte, lt);
     });
+    await this.guard?.idle();
   }
 
   /** Returns the tables that belong to the database now. */
@@ -234,6 +269,9 @@ export class LevelDatabase implements Database {
   async close(): Promise<void> {
     try {
       await this.#level.close();
+      const { guard } = this;
+      this.guard = null;
+      await guard?.close();
     } catch (error) {
       throw this.#poison("closing", error);
     }
@@ -344,32 +382,74 @@ class LevelDatabaseBatch implements DatabaseBatch {
 
 class LevelDatabaseIterator implements DatabaseIterator {
   readonly #iterator: LevelIterator<Level, Uint8Array, Uint8Array>;
-  readonly #keysOnly: boolean;
+  readonly #options: IterateOptions;
+  readonly #guard: ReadGuard | null;
   readonly #poison: (error: unknown) => StoreFailure;
+  /** The part of the range that no step has passed yet. */
+  #rest: KeyRange;
   /** Maximum size of the binding's copy of the last rows. `close` does not free this copy. */
   #copiedBytes = 0;
 
   constructor(
     iterator: LevelIterator<Level, Uint8Array, Uint8Array>,
-    keysOnly: boolean,
+    range: KeyRange,
+    options: IterateOptions,
+    guard: ReadGuard | null,
     poison: (error: unknown) => StoreFailure,
   ) {
     this.#iterator = iterator;
-    this.#keysOnly = keysOnly;
+    this.#rest = range;
+    this.#options = options;
+    this.#guard = guard;
     this.#poison = poison;
   }
 
   async next(count: number): Promise<readonly DatabasePair[]> {
-    try {
-      const read = await this.#iterator.nextv(count);
-      // LevelDB's binding leaves omitted values undefined.
-      const pairs: DatabasePair[] = this.#keysOnly ? read.map(([key]) => [key, noBytes]) : read;
-      const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
-      this.#copiedBytes = Math.max(this.#copiedBytes, bytes + count * rowSlotBytes);
-      return pairs;
-    } catch (error) {
-      throw this.#poison(error);
+    const guard = this.#guard;
+    const isDamaged = guard !== null && guard.lost.all.length > 0;
+    if (isDamaged && this.#options.reverse !== true) {
+      const { gte, lt } = this.#rest;
+      guard.lost.refuse({ gte, lt: Buffer.compare(gte, lt) < 0 ? keyAfter(gte) : lt });
     }
+    let pairs: readonly DatabasePair[] = [];
+    try {
+      // LevelDB looks one record beyond the range. If that fails, the binding drops the whole step.
+      pairs = await this.#read(isDamaged ? 1 : count);
+    } catch (error) {
+      guard?.verifyRange(this.#rest);
+      if (!isDamaged || storeFailure("reading", error).code !== "corrupt") {
+        throw this.#poison(error);
+      }
+    }
+    guard?.verifyRange(this.#pass(pairs.at(-1)?.[0]));
+    return pairs;
+  }
+
+  /** Returns the keys that a step has passed. It ended with `last`, or at the end of the range. */
+  #pass(last: Uint8Array | undefined): KeyRange {
+    const rest = this.#rest;
+    // A damaged key can be out of order. Then it does not show how far the step has come.
+    if (last === undefined || !overlaps(rest, { gte: last, lt: keyAfter(last) })) {
+      return rest;
+    }
+    const isReverse = this.#options.reverse === true;
+    const border = isReverse ? new Uint8Array(last) : keyAfter(last);
+    const [below, above] = [
+      { gte: rest.gte, lt: border },
+      { gte: border, lt: rest.lt },
+    ];
+    this.#rest = isReverse ? below : above;
+    return isReverse ? above : below;
+  }
+
+  async #read(count: number): Promise<readonly DatabasePair[]> {
+    const read = await this.#iterator.nextv(count);
+    // LevelDB's binding leaves omitted values undefined.
+    const pairs: DatabasePair[] =
+      this.#options.keysOnly === true ? read.map(([key]) => [key, noBytes]) : read;
+    const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
+    this.#copiedBytes = Math.max(this.#copiedBytes, bytes + count * rowSlotBytes);
+    return pairs;
   }
 
   async close(): Promise<void> {

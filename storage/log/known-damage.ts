@@ -10,9 +10,9 @@ export interface KnownDamage {
   /** Ranges of keys whose records may be missing, or replaced by older versions. */
   readonly keys: readonly KeyRange[];
   /**
-   * Returns whether other nodes can restore a replica of this node. This is only possible if a
-   * majority of the replica's voters are on other nodes. `members` is the replica's configuration,
-   * or null if it cannot be read.
+   * Returns whether other nodes can restore a replica of this node. They must be a majority of
+   * the replica's voters, or the other one of two. `members` is the replica's configuration, or
+   * null if it cannot be read.
    */
   isReplicated(members: Configuration | null): boolean;
   /**
@@ -21,6 +21,11 @@ export interface KnownDamage {
    */
   settled(): Promise<void>;
 }
+
+/** Advice for damage that other nodes cannot repair. An old copy of the directory is no remedy. */
+export const noRepairAdvice =
+  "If the disk has only failed to read, repair it and start again. Otherwise keep the directory, " +
+  "and restore a backup into a new cluster or recover this one; see docs/damaged-disks.md";
 
 /** The value for a database that has no files, or whose files are intact. */
 export const noDamage: KnownDamage = {

@@ -8,7 +8,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import type { LogChange } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { type FoundLog, replayJournal } from "./journal-replay.ts";
-import type { KnownDamage } from "./known-damage.ts";
+import { type KnownDamage, noRepairAdvice } from "./known-damage.ts";
 import { readStagingLadder } from "./staging-ladder.ts";
 import { putRung, readStateLadder } from "./state-ladder.ts";
 import { addChanges, readStateNote, type StateChange } from "./state-note.ts";
@@ -30,9 +30,7 @@ import {
 import type { ShardHead } from "./shard-head.ts";
 import { emptyConfiguration, newShardHead } from "./shard-head.ts";
 
-const lostWrites =
-  "the store has lost writes, and other nodes can restore them only if they are a majority: " +
-  "restore the data directory from a backup";
+const lostWrites = `the store has lost writes, and too few other nodes have them. ${noRepairAdvice}`;
 
 /** The content of a store after it was opened and repaired. */
 export interface OpenedLog {
@@ -351,8 +349,7 @@ function checkReplicated(shard: ShardId, { log, applied }: Replica, damage: Know
   if (!isGivenUp && !damage.isReplicated(applied?.configuration ?? null)) {
     throw new StoreFailure(
       "corrupt",
-      `the replica of shard ${shard} is damaged, and other nodes can restore it only if they are a majority of its voters: ` +
-        "restore the data directory from a backup",
+      `the replica of shard ${shard} is damaged, and too few other nodes have its data. ${noRepairAdvice}`,
     );
   }
 }

@@ -44,6 +44,10 @@ export abstract class ResolvingDatabase implements Database {
     return this.inner.failure ?? this.table.failure;
   }
 
+  get lost(): Database["lost"] {
+    return this.inner.lost;
+  }
+
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
     const value = this.inner.getSync(key, snapshot && innerOf(snapshot));
     const stub = value === undefined ? null : decodeStub(key, value);

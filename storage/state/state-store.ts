@@ -246,6 +246,10 @@ export class StateStore {
       : stored.rest.length + stored.tail.length;
   }
 
+  get lost(): Database["lost"] {
+    return this.#database.lost;
+  }
+
   get readAhead(): Database["readAhead"] {
     return this.#database.readAhead;
   }

@@ -2,6 +2,7 @@ import { readManifest } from "../directory/level-manifest.ts";
 import { keysOf } from "../directory/store-check.ts";
 import { allKeys } from "../directory/store-damage.ts";
 import { TableChecker } from "../directory/table-checker.ts";
+import type { TableGuard } from "../directory/table-guard.ts";
 import type { KeyRange } from "../disk/database.ts";
 import type { LevelDatabase, TableFile } from "../disk/level-database.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
@@ -12,6 +13,8 @@ export interface FoundDamage {
   readonly why: string;
   /** The keys whose records cannot be trusted. */
   readonly keys: readonly KeyRange[];
+  /** True for a payload file. `keys` then has exactly the records with damaged values. */
+  readonly isOfValues?: boolean;
 }
 
 /** The result for one file. */
@@ -24,9 +27,12 @@ export interface ScrubStep {
 
 /**
  * Verifies the tables of an open database, one in each step. Leaves out tables that LevelDB writes
- * or replaces in the meantime.
+ * or replaces in the meantime. `guard` learns which blocks are damaged.
  */
-export async function* scrubTables(database: LevelDatabase): AsyncGenerator<ScrubStep> {
+export async function* scrubTables(
+  database: LevelDatabase,
+  guard?: TableGuard,
+): AsyncGenerator<ScrubStep> {
   const checker = new TableChecker(database.path);
   let live = database.tables();
   let numbers = new Set(live.map(({ number }) => number));
@@ -43,6 +49,7 @@ export async function* scrubTables(database: LevelDatabase): AsyncGenerator<Scru
     if (why === null) {
       yield { bytes: table.bytes, damage: null };
     } else if (numbers.has(table.number)) {
+      guard?.inspectLive(table.number);
       yield { bytes: table.bytes, damage: { why, keys: [await rangeOf(database, table)] } };
     }
   }
@@ -51,7 +58,7 @@ export async function* scrubTables(database: LevelDatabase): AsyncGenerator<Scru
 /** Verifies the values in the payload files of an open store, one file in each step. */
 export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
   for (const { file, bytes } of payloads.sizes) {
-    yield { bytes, damage: await payloads.verify(file) };
+    yield { bytes, damage: await damageOf(payloads, file) };
   }
 }
 
@@ -59,9 +66,14 @@ export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<Scr
 export async function* scrubSuspects(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
   const sizes = new Map(payloads.sizes.map(({ file, bytes }) => [file, bytes]));
   for (const file of [...payloads.suspects]) {
-    const damage = await payloads.verify(file);
+    const damage = await damageOf(payloads, file);
     yield { bytes: sizes.get(file) ?? 0, damage, suspect: payloads.nameOf(file) };
   }
+}
+
+async function damageOf(payloads: PayloadStore, file: number): Promise<FoundDamage | null> {
+  const damage = await payloads.verify(file);
+  return damage && { ...damage, isOfValues: !damage.isOfReferences };
 }
 
 /** Returns all keys if a compaction has just copied the damage to other tables. */

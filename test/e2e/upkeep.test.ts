@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { open, readdir, readFile, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -14,6 +14,7 @@ import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
+const commandPath = join(import.meta.dirname, "../../client/cli/flotilla.mjs");
 const MB = 1_000_000;
 const scrubQuickly = ["--scrub-interval", "1s", "--scrub-bytes-per-second", "64MiB"];
 
@@ -111,12 +112,30 @@ test("a single node", async (context) => {
     await damage(await largestTable(data));
     assert.equal(await metric(url, "storage_damaged_files"), 1);
     await eventually("the advice", limits.settleMs, () =>
-      Promise.resolve(lines.find((line) => line.includes("take a backup")) ?? null),
+      Promise.resolve(lines.find((line) => line.includes("save the intact keys")) ?? null),
     );
     const [result] = await client.compact();
     assert.match(result?.ok === false ? result.error.message : "", /is damaged/);
     await client.put("a", "b");
   });
+});
+
+test("a lone node starts with a damaged table, and exports its intact keys", async (context) => {
+  const options = { nodes: 1, shards: 1, replicationFactor: 1 };
+  const { cluster, urls, directory } = await startCluster(context, options);
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  await fill(client, "key/", 200);
+  assert.equal((await client.compact())[0]?.ok, true);
+  await cluster.stop("n1");
+  await damage(await largestTable(join(directory, "n1")));
+  await cluster.restart("n1");
+  await cluster.ready(limits.settleMs);
+  const command = [commandPath, "--endpoints", urls.join(), "export", "--stale"];
+  const { status, stdout, stderr } = spawnSync(process.execPath, command, { encoding: "utf8" });
+  const saved = stdout.trim().split("\n").length;
+  assert.ok(saved >= 190 && saved < 200, `${saved} keys: ${stderr}`);
+  assert.match(stderr, /shard 1 from "key\/.* up to "key\/.* are damaged/);
+  assert.ok(status !== 0 && !stdout.includes("export_count"), "the export is not complete");
 });
 
 test("a running node repairs damage that scrubbing finds", async (context) => {

@@ -15,6 +15,7 @@ import { Disaster, type Manner } from "./parts/disaster.ts";
 import { drains, factor, joins, shards } from "./parts/jobs.ts";
 import { keys } from "./parts/keys.ts";
 import { large } from "./parts/large.ts";
+import { flippedBits } from "./parts/flipped-bits.ts";
 import { leaders } from "./parts/leaders.ts";
 import { drawMachines, sharedMachines } from "./parts/machines.ts";
 import { NamespaceWork, tenants } from "./parts/namespaces.ts";
@@ -174,6 +175,8 @@ function all(seed: number, random: Prng): Plan {
     own.chance(0.2 * density) && snapshotLists,
   ];
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
+  const keepsCopies = !recovers && !parts.includes(factor);
+  moments.push(keepsCopies && new Prng(seed ^ 0xb17).chance(0.2) && flippedBits);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });

@@ -185,7 +185,7 @@ async function outcome(
 function refusal(error: unknown): "refused" {
   assert.ok(error instanceof StoreFailure, String(error));
   assert.equal(error.code, "corrupt", error.message);
-  assert.match(error.message, /from a backup/);
+  assert.match(error.message, /restore a backup into a new cluster/);
   return "refused";
 }
 

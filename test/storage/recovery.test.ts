@@ -254,7 +254,7 @@ test("a store that has lost all records of its replicas is refused when other no
   const alone = { ...noDamage, isReplicated: () => false };
   for (let opening = 0; opening < 2; opening++) {
     const store = new DatabaseLogStore(database, witness, undefined, alone);
-    await assert.rejects(store.recover(), /from a backup/);
+    await assert.rejects(store.recover(), /restore a backup into a new cluster/);
   }
   const replicated = new DatabaseLogStore(database, witness);
   assert.deepEqual(await replicated.recover(), []);

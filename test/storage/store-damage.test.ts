@@ -9,6 +9,8 @@ import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
+import { tablePath } from "../../storage/directory/table-checker.ts";
+import { saveVoters } from "../../storage/directory/voters-file.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
 import {
   recordKind,
@@ -100,18 +102,33 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
   await directory.close();
 });
 
-test("a node of a cluster of two refuses a damaged store and does not change it", async (context) => {
+test("a node that nobody can restore refuses a store without its first block, and does not change it", async (context) => {
   const options = await writtenDirectory(context, ["n1", "n2"].map(NodeId));
   const store = join(options.path, "store");
   const [table] = (await readManifest(store)).tables;
   assert.ok(table !== undefined);
-  await damageTable(store, table);
+  await flipBit(tablePath(store, table), 0);
   const before = await contents(store);
   for (let start = 0; start < 2; start++) {
-    await assert.rejects(DataDirectory.open(options), /too few are known.*from a backup/);
+    await assert.rejects(DataDirectory.open(options), /Too few other nodes.*Nothing was changed/);
   }
   assert.deepEqual(await contents(store), before);
   await assert.rejects(access(join(options.path, "damaged")));
+});
+
+test("the voters of the map decide whether damage is repaired, not the founders", async (context) => {
+  const options = await writtenDirectory(context, [NodeId("n1")]);
+  const store = join(options.path, "store");
+  const table = (await readManifest(store)).tables.at(-1);
+  assert.ok(table !== undefined);
+  await damageTable(store, table);
+  const alone = await openAndClose(options);
+  assert.deepEqual([alone.damage.lost.all.length, alone.damage.keys.length], [1, 0]);
+
+  const voters = ["n1", "n2", "n3"].map(NodeId);
+  await saveVoters(options.path, new Map(shards.map((shard) => [shard, voters])));
+  const grown = await openAndClose(options);
+  assert.ok(grown.damage.keys.length > 0);
 });
 
 test("a damaged log of a node without peers is kept when LevelDB has deleted it", async (context) => {
@@ -120,7 +137,7 @@ test("a damaged log of a node without peers is kept when LevelDB has deleted it"
   const [name = ""] = (await readdir(store)).filter((file) => file.endsWith(".log"));
   await flipBit(join(store, name), 20);
   const bytes = await readFile(join(store, name));
-  await assert.rejects(recover(options), /only if they are a majority.*from a backup/);
+  await assert.rejects(recover(options), /too few other nodes have them/);
   assert.deepEqual(await readFile(join(options.path, "damaged", `store-${name}`)), bytes);
 });
 

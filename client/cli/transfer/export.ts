@@ -50,13 +50,16 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
       }
     }
     const missing = salvage?.missing ?? [];
-    await file.end(missing.length + lost === 0 ? count : null);
+    const ranges = [...(salvage?.lostRanges ?? [])];
+    await file.end(missing.length + ranges.length + lost === 0 ? count : null);
     await noteOmissions(caller);
+    ranges.forEach((range) => note(range));
     if (missing.length > 0) {
       throw new Exit(exitCodes.unavailable, missingText(missing, count));
     }
-    if (lost > 0) {
-      const text = `The export is incomplete: it has ${counted(count, "key")}, and lacks ${lost}. \`flotilla import --partial\` accepts it.`;
+    if (lost + ranges.length > 0) {
+      const lacking = ranges.length > 0 ? "those that are named above" : lost;
+      const text = `The export is incomplete: it has ${counted(count, "key")}, and lacks ${lacking}. \`flotilla import --partial\` accepts it.`;
       throw new Exit(exitCodes.unavailable, text);
     }
   } catch (error) {
@@ -177,6 +180,15 @@ function missingText(shards: readonly string[], count: number): string {
   ].join("\n");
 }
 
+function lostText({ shard, start, end }: wire.Document): string {
+  const name = (bound: unknown): string => {
+    const { key, key64 } = bound as { key?: string; key64?: string };
+    return JSON.stringify(key ?? Buffer.from(key64 ?? "", "base64").toString());
+  };
+  const to = end === undefined ? "on" : `up to ${name(end)}`;
+  return `The keys of shard ${String(shard)} from ${name(start)} ${to} are damaged on the disk.`;
+}
+
 function fieldsOf(entry: Entry): Readonly<Record<string, unknown>> {
   // Nodes report times outside the range that they accept, such as 0 for a key that is due.
   const left =
@@ -195,6 +207,8 @@ function textOf(line: object): string {
 class Salvage {
   /** The shards whose keys are missing, wholly or in part. */
   missing: readonly string[] = [];
+  /** A sentence for each range of keys that is damaged on the disk. */
+  readonly lostRanges = new Set<string>();
   readonly #caller: Caller;
   readonly #prefix: string;
   readonly #size = new PageSize();
@@ -210,6 +224,7 @@ class Salvage {
       const page = await this.#page(cursor);
       const missing = page["missing_shards"];
       this.missing = Array.isArray(missing) ? missing.map(String) : this.missing;
+      wire.listOf(page["lost_ranges"] ?? []).forEach((it) => this.lostRanges.add(lostText(it)));
       yield* wire.listOf(page["items"]).map((item) => wire.entryOf(item));
       cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
     } while (cursor !== undefined);
@@ -217,13 +232,17 @@ class Salvage {
 
   /** Gives up the first shard only after the usual retries, because its node may be restarting. */
   async #page(cursor: string | undefined): Promise<wire.Document> {
-    if (this.missing.length > 0) {
+    if (this.missing.length + this.lostRanges.size > 0) {
       return this.#read(cursor, true);
     }
     try {
       return await this.#read(cursor, false);
     } catch (error) {
-      if (!hasCode(error, "no_leader") && !hasCode(error, "timeout")) {
+      if (
+        !hasCode(error, "no_leader") &&
+        !hasCode(error, "timeout") &&
+        !hasCode(error, "damaged")
+      ) {
         throw error;
       }
       return this.#read(cursor, true).catch((second: unknown) => {

@@ -20,6 +20,8 @@ export class StateProgress {
   #largeBytes = 0;
   #isUrgent = false;
   #isInstalling = false;
+  /** Whether an entry was applied only in part. Nothing of such a state may reach the disk. */
+  isTorn = false;
 
   constructor(shard: ShardId, machine: StateMachine, durableIndex: LogIndex) {
     this.#shard = shard;
@@ -34,7 +36,7 @@ export class StateProgress {
 
   /** Whether there are changes that a batch can take. */
   get isDirty(): boolean {
-    return this.#machine.isDirty && !this.#isInstalling;
+    return this.#machine.isDirty && !this.#isInstalling && !this.isTorn;
   }
 
   /** Size of the entries or rows that are in no batch yet, whichever is larger. */

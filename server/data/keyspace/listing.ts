@@ -65,6 +65,11 @@ export class Listing {
     return this.#scan.missing.toSorted((a, b) => a - b);
   }
 
+  /** The damaged ranges that a partial scan has left out so far. */
+  get lostKeys(): MergedScan["lost"] {
+    return this.#scan.lost;
+  }
+
   async hasMore(): Promise<boolean> {
     return (await this.#scan.peek()) !== null;
   }

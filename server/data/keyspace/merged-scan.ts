@@ -4,6 +4,7 @@ import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, HeldPart } from "../../base/api/service.ts";
+import { KeysLost, type LostKeys } from "../../routing/damage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
@@ -40,6 +41,8 @@ interface ShardPart {
   at: number;
   start: Uint8Array;
   hasMore: boolean;
+  /** The next damaged keys. A partial scan reads up to them, and continues after them. */
+  gap?: LostKeys | undefined;
   /** Number of keys that the scan had returned when the current chunk was read. */
   takenBefore: number;
 }
@@ -55,6 +58,8 @@ const chunkBytesMin = 64 * 1024;
 export class MergedScan {
   /** The shards whose keys a partial scan has left out, wholly or from some key on. */
   readonly missing: ShardId[];
+  /** The damaged ranges that a partial scan has left out. */
+  readonly lost: LostKeys[] = [];
   readonly #guard: Guard;
   readonly #call: Call;
   readonly #range: ScanRange;
@@ -183,12 +188,26 @@ export class MergedScan {
       await this.#read(part);
     } catch (error) {
       const isUnreachable = error instanceof ServiceError && error.code === "no_leader";
-      if (this.#range.partial === undefined || !isUnreachable) {
+      if (this.#range.partial === undefined || !(isUnreachable || error instanceof KeysLost)) {
         throw error;
       }
-      part.hasMore = false;
-      this.missing.push(part.shard);
+      const keys = error instanceof KeysLost ? error.keys : null;
+      if (keys !== null && isAhead(keys, part, this.#range.end)) {
+        part.gap = keys;
+      } else {
+        [part.hasMore, part.gap] = [false, undefined];
+        this.missing.push(part.shard);
+      }
     }
+    const { gap } = part;
+    if (gap === undefined || part.at < part.items.length) {
+      return;
+    }
+    if (!part.hasMore) {
+      this.lost.push(gap);
+      [part.start, part.hasMore, part.gap] = [gap.end ?? part.start, gap.end !== null, undefined];
+    }
+    await this.#refill(part);
   }
 
   async #read(part: ShardPart): Promise<void> {
@@ -196,7 +215,8 @@ export class MergedScan {
     if (!part.hasMore) {
       return;
     }
-    const { end, keysOnly, withGroups, consistency } = this.#range;
+    const { keysOnly, withGroups, consistency } = this.#range;
+    const end = part.gap?.start ?? this.#range.end;
     if (end !== null && Buffer.compare(part.start, end) >= 0) {
       part.hasMore = false;
       return;
@@ -235,6 +255,15 @@ export class MergedScan {
     const expected = chunkItemsMin + Math.ceil(share * (limit - (this.#taken % limit)));
     return Math.max(this.#chunkItems, Math.min(limit, expected));
   }
+}
+
+/** Returns whether damaged keys are among those that a part reads next, so that skipping helps. */
+function isAhead({ start, end }: LostKeys, part: ShardPart, last: Uint8Array | null): boolean {
+  const limit = part.gap?.start ?? last;
+  return (
+    (end === null || Buffer.compare(part.start, end) < 0) &&
+    (limit === null || Buffer.compare(start, limit) < 0)
+  );
 }
 
 function sorted(parts: readonly ShardPart[]): ShardPart[] {

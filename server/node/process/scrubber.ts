@@ -1,3 +1,5 @@
+import type { KeyRange } from "../../../storage/disk/database.ts";
+import { covers } from "../../../storage/disk/lost-ranges.ts";
 import type { FoundDamage, ScrubStep } from "../../../storage/upkeep/scrub.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -13,6 +15,8 @@ export interface ScrubberOptions {
   readonly suspects: () => AsyncIterable<ScrubStep>;
   /** Starts the repair. Rejects with the reason if other nodes cannot restore the data now. */
   readonly repair: (damage: readonly FoundDamage[]) => Promise<void>;
+  /** Called for the damage that a pass has found. */
+  readonly onFound?: (damage: FoundDamage) => void;
   readonly stopping: AbortSignal;
   readonly instruments: Instruments;
   readonly log: Log;
@@ -63,6 +67,19 @@ export class Scrubber {
     this.#options.instruments.scrubPasses.inc(1);
   }
 
+  /** Logs new damage with `message`, and starts its repair. */
+  report({ why, keys }: FoundDamage, message: string): void {
+    const { instruments, log } = this.#options;
+    const known = this.#found.get(why);
+    const isNew = (range: KeyRange): boolean => !known?.keys.some((it) => covers(it, range));
+    this.#found.set(why, { why, keys: [...(known?.keys ?? []), ...keys.filter(isNew)] });
+    if (known === undefined) {
+      instruments.damagedFiles.set(this.#found.size);
+      log.error({ found: why }, message);
+      this.#repairing ??= this.#repair();
+    }
+  }
+
   async #repeat(pauseMs: number, work: () => Promise<void>): Promise<void> {
     const { stopping, log } = this.#options;
     while (!stopping.aborted) {
@@ -87,11 +104,9 @@ export class Scrubber {
       if (damage === null && suspect !== undefined) {
         log.warn({ file: suspect }, "a read has met damage, but no current value is affected");
       }
-      if (damage !== null && !this.#found.has(damage.why)) {
-        this.#found.set(damage.why, damage);
-        instruments.damagedFiles.set(this.#found.size);
-        log.error({ found: damage.why }, "scrubbing has found a damaged file");
-        this.#repairing ??= this.#repair();
+      if (damage !== null) {
+        this.#options.onFound?.(damage);
+        this.report(damage, "scrubbing has found a damaged file");
       }
       await onFile(bytes);
     }
@@ -107,7 +122,7 @@ export class Scrubber {
         if (attempt === 0) {
           log.error(
             { reason: error instanceof Error ? error.message : String(error) },
-            "other nodes cannot restore the damaged data now: take a backup before this node stops, see docs/damaged-disks.md",
+            "other nodes cannot restore the damaged data now: bring them back, or save the intact keys; see docs/damaged-disks.md",
           );
         }
       }

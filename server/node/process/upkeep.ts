@@ -1,8 +1,10 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { knownPeers } from "../../../storage/directory/data-directory.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
 import { StoreDamage } from "../../../storage/directory/store-damage.ts";
+import { saveVoters, type ShardVoters } from "../../../storage/directory/voters-file.ts";
+import { recordKind } from "../../../storage/disk/keys.ts";
 import type { DatabaseLongLog } from "../../../storage/log/database-long-log.ts";
 import { Reclaimer } from "../../../storage/upkeep/reclaimer.ts";
 import {
@@ -50,6 +52,10 @@ export class DiskUpkeep {
   #saving: Promise<void> | null = null;
   #nextSaveMs = 0;
   #savedPeers = "";
+  #savedVoters = "";
+  #savedEpoch = 0;
+  /** Number of the lost ranges that the scrubber knows. */
+  #reported = 0;
 
   constructor(parts: NodeParts, cluster: UpkeepCluster) {
     this.#parts = parts;
@@ -72,13 +78,13 @@ export class DiskUpkeep {
     this.#scrubber = new Scrubber({
       config,
       async *pass() {
-        for (const level of levels) {
-          yield* scrubTables(level);
-        }
+        yield* scrubTables(directory.levels.state, directory.guard);
+        yield* scrubTables(directory.levels.log);
         yield* scrubPayloads(directory.payloads);
       },
       suspects: () => scrubSuspects(directory.payloads),
       repair: (damage) => this.#repair(damage),
+      onFound: (damage) => this.#loseValues(damage),
       stopping: this.#stopping.signal,
       instruments,
       log,
@@ -107,7 +113,16 @@ export class DiskUpkeep {
       return;
     }
     this.#running ??= Promise.all([this.compactions.run(signal), this.#scrubber.run()]);
-    if (this.#saving === null && performance.now() >= this.#nextSaveMs) {
+    const { guard, damage } = this.#parts.directory;
+    guard.follow();
+    for (const { why, gte, lt } of damage.lost.all.slice(this.#reported)) {
+      this.#scrubber.report({ why, keys: [{ gte, lt }] }, "stored rows are damaged");
+      this.#reported += 1;
+    }
+    const epoch = this.#cluster.map()?.epoch ?? 0;
+    const isDue = epoch !== this.#savedEpoch || performance.now() >= this.#nextSaveMs;
+    if (this.#saving === null && isDue) {
+      this.#savedEpoch = epoch;
       this.#nextSaveMs = performance.now() + saveMs;
       this.#saving = this.#saveHints().finally(() => (this.#saving = null));
     }
@@ -157,6 +172,36 @@ export class DiskUpkeep {
         log.debug({ error }, "the addresses of the other nodes could not be saved");
       }
     }
+    await this.#saveVoters().catch((error: unknown) =>
+      log.debug({ error }, "the voters of the shards could not be saved"),
+    );
+  }
+
+  /** Resolves to the voters of this node's shards when they are saved. Null without a map. */
+  async #saveVoters(): Promise<ShardVoters | null> {
+    const { data, nodeId } = this.#parts.config;
+    const shards = this.#cluster
+      .map()
+      ?.shards.filter(({ voters, learners }) => [...voters, ...learners].includes(nodeId));
+    if (shards === undefined) {
+      return null;
+    }
+    const voters = new Map(shards.map(({ id, voters: ids }) => [id, ids]));
+    const text = JSON.stringify([...voters]);
+    if (text !== this.#savedVoters) {
+      await saveVoters(data, voters);
+      this.#savedVoters = text;
+    }
+    return voters;
+  }
+
+  /** Makes reads refuse the rows whose values are damaged. The guard does that for tables. */
+  #loseValues({ why, keys, isOfValues }: FoundDamage): void {
+    for (const range of isOfValues === true ? keys : []) {
+      if (range.gte[0] === recordKind.state) {
+        this.#parts.directory.damage.lost.add({ ...range, why });
+      }
+    }
   }
 
   /**
@@ -164,17 +209,25 @@ export class DiskUpkeep {
    * checksums, where the check at the start would not find it.
    */
   async #repair(damage: readonly FoundDamage[]): Promise<void> {
-    const [objection] = (await this.#cluster.canStop()).objections;
-    if (objection !== undefined) {
-      throw new Error(`shard ${objection.shard} needs this node: ${objection.detail}`);
+    const { objections } = await this.#cluster.canStop();
+    await this.#saving;
+    const { config, directory } = this.#parts;
+    const { data: path, nodeId } = config;
+    // The next start counts the saved voters, and refuses damage if they are too few.
+    const voters = await this.#saveVoters();
+    if (voters === null) {
+      throw new Error("this node does not know the cluster map");
     }
-    // Count the peers as the next start will, which refuses damage if they are too few.
-    const { data: path, nodeId, initialCluster } = this.#parts.config;
-    const peers = knownPeers(
-      { nodeId, peers: initialCluster.keys() },
-      this.#parts.directory.identity,
-    );
-    const record = await StoreDamage.open({ path, nodeId, peers });
+    const repairsPairs = hasFeature(directory.identity.featureLevel, "pair_repair");
+    const led = [...this.#cluster.replicas()].filter(({ raft }) => raft.leader !== null);
+    for (const { shard, detail } of objections) {
+      // A working shard with two voters pauses for the restart, because waiting would not help it.
+      const isPair = voters.get(shard)?.length === 2 && led.some((it) => it.shard === shard);
+      if (!repairsPairs || !isPair) {
+        throw new Error(`shard ${shard} needs this node: ${detail}`);
+      }
+    }
+    const record = await StoreDamage.open({ path, nodeId, voters, repairsPairs });
     await record.add(
       damage.map(({ why }) => why),
       damage.flatMap(({ keys }) => keys),

@@ -1,4 +1,8 @@
+import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { RecoveredShard } from "../../../cluster/multiraft/store.ts";
+import type { KeyRange } from "../../../storage/disk/database.ts";
+import { recordKind, shardRange } from "../../../storage/disk/keys.ts";
+import { overlaps } from "../../../storage/disk/lost-ranges.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
 
@@ -9,6 +13,7 @@ import type { ClusterNodeOptions } from "./node-options.ts";
 export class Healing {
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore;
+  readonly #marked = new WeakSet<Replica>();
   #isOpen: boolean;
 
   constructor(node: ClusterNodeOptions, core: NodeCore) {
@@ -34,8 +39,16 @@ export class Healing {
     }
   }
 
-  /** Deletes the damaged files if all replicas are complete. Call this periodically. */
+  /**
+   * Marks the replicas that have lost rows, and deletes the damaged files if all replicas are
+   * complete. Call this periodically.
+   */
   check(): void {
+    const lost = this.#node.home.database.lost?.all ?? [];
+    if (lost.length > 0) {
+      this.#markDamaged(lost);
+      return;
+    }
     if (!this.#isOpen || !this.#isComplete()) {
       return;
     }
@@ -45,6 +58,20 @@ export class Healing {
       () => log.info({}, "all replicas are complete again after damage to the store"),
       (error: unknown) => log.warn({ error }, "the damaged files could not be deleted"),
     );
+  }
+
+  #markDamaged(lost: readonly KeyRange[]): void {
+    const { log, events } = this.#node;
+    for (const replica of this.#core.replicas.multiRaft.replicas()) {
+      const { shard } = replica;
+      const rows = shardRange(recordKind.state, shard);
+      if (!this.#marked.has(replica) && lost.some((it) => overlaps(it, rows))) {
+        this.#marked.add(replica);
+        replica.isDamaged = true;
+        events.onDamaged?.(shard);
+        log.error({ shard }, "a replica is damaged: it does not serve the lost keys");
+      }
+    }
   }
 
   #isComplete(): boolean {

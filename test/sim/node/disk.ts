@@ -83,6 +83,8 @@ export class Disk {
   /** The rewinds of the directory at its last `rollBack`. */
   #rewindsBefore = -1;
   #damagedKeys: readonly KeyRange[] = [];
+  /** The database of the state in the newest process. */
+  #state: SimulatedDatabase | null = null;
   /** Whether `rot` was called since the disk was empty. */
   hasRotted = false;
   /** Whether the disk has no space left, so that every write fails. */
@@ -152,7 +154,12 @@ export class Disk {
     // The memory database has all records when `write` returns, before the promise resolves. So no
     // fault can change the disk while it is being opened.
     void batch.write(true);
-    return new SimulatedDatabase((...write) => this.#write(loop, folder, ...write), memory);
+    const database = new SimulatedDatabase(
+      (...write) => this.#write(loop, folder, ...write),
+      memory,
+    );
+    this.#state = folder === "state" ? database : this.#state;
+    return database;
   }
 
   /**
@@ -291,6 +298,24 @@ export class Disk {
       table.filter(() => random.chance(0.7)).forEach((key) => this.#image.delete(key));
       this.#damagedKeys = [...this.#damagedKeys, { gte, lt: Buffer.concat([last, Buffer.of(0)]) }];
     }
+  }
+
+  /**
+   * Flips a bit in a block of rows while a process runs. The next start finds the damage, too.
+   * `choose` picks the keys of the block from those of all rows. Returns false if it picks none.
+   */
+  flipBit(choose: (keys: readonly Uint8Array[]) => readonly Uint8Array[]): boolean {
+    const keys = recordsOf(this.#image.freeze(), "state").map(([key]) => key);
+    const block = choose(keys.filter((key) => key[0] === recordKind.state));
+    const [gte, last] = [block[0], block.at(-1)];
+    if (gte === undefined || last === undefined) {
+      return false;
+    }
+    const range = { gte, lt: Buffer.concat([last, Buffer.of(0)]) };
+    this.hasRotted = true;
+    this.#state?.damage(range);
+    this.addDamage([range]);
+    return true;
   }
 
   /** Deletes all records of these databases, but keeps the identity of the node. */

@@ -7,6 +7,8 @@ import type {
   KeyRange,
 } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
+import { keyAfter } from "../../../storage/disk/key-ranges.ts";
+import { LostRanges, overlaps } from "../../../storage/disk/lost-ranges.ts";
 import type { MemoryDatabase } from "../../storage/memory-database.ts";
 
 /** A key and its new value, or null to delete it. */
@@ -18,6 +20,9 @@ type DiskWrite = (changes: Changes, sync: boolean, done: (error: Error | null) =
 
 /** A MemoryDatabase whose writes take time, and may be lost when the process ends. */
 export class SimulatedDatabase implements Database {
+  readonly lost = new LostRanges();
+  /** Damaged blocks. They become `lost` when a read meets them, as with `TableGuard`. */
+  readonly #damaged: KeyRange[] = [];
   readonly #toDisk: DiskWrite;
   readonly #memory: MemoryDatabase;
   #failure: Error | null = null;
@@ -31,12 +36,42 @@ export class SimulatedDatabase implements Database {
     return this.#failure;
   }
 
+  /** Damages a block, and hides its first record from any reader that ignores the error. */
+  damage(block: KeyRange): void {
+    this.#damaged.push(block);
+    const batch = this.#memory.batch();
+    batch.del(block.gte);
+    void batch.write(true);
+  }
+
   getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+    if (this.#damaged.length > 0) {
+      this.#verify({ gte: key, lt: keyAfter(key) });
+    }
     return this.#memory.getSync(key, snapshot);
   }
 
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator {
-    return this.#memory.iterate(range, options);
+    const iterator = this.#memory.iterate(range, options);
+    if (this.#damaged.length === 0) {
+      return iterator;
+    }
+    return {
+      next: async (count) => {
+        const pairs = await iterator.next(count);
+        const last = options?.reverse === true ? undefined : pairs.at(-1)?.[0];
+        this.#verify({ gte: range.gte, lt: last === undefined ? range.lt : keyAfter(last) });
+        return pairs;
+      },
+      close: () => iterator.close(),
+    };
+  }
+
+  #verify(range: KeyRange): void {
+    for (const block of this.#damaged.filter((each) => overlaps(each, range))) {
+      this.lost.add({ ...block, why: "a block is damaged" });
+    }
+    this.lost.refuse(range);
   }
 
   batch(): DatabaseBatch {
@@ -60,7 +95,7 @@ export class SimulatedDatabase implements Database {
 
   async clear(range: KeyRange): Promise<void> {
     const batch = this.batch();
-    const iterator = this.iterate(range, { keysOnly: true });
+    const iterator = this.#memory.iterate(range, { keysOnly: true });
     for (const [key] of await iterator.next(Number.MAX_SAFE_INTEGER)) {
       batch.del(key);
     }

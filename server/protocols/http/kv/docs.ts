@@ -195,6 +195,15 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
             prefixes: Type.Optional(Type.Array(Type.Object(keySchema))),
             more: Type.Boolean(),
             missing_shards: Type.Optional(Type.Array(Type.Integer())),
+            lost_ranges: Type.Optional(
+              Type.Array(
+                Type.Object({
+                  shard: Type.Integer(),
+                  start: Type.Object(keySchema),
+                  end: Type.Optional(Type.Object(keySchema)),
+                }),
+              ),
+            ),
             next_cursor: Type.Optional(Type.String()),
           }),
         },

@@ -63,7 +63,7 @@ export function scanForm(kit: RouteKit) {
     }),
     keys_only: switchParameter("Leave out the values."),
     partial: switchParameter(
-      "Leave out the shards that cannot be read, and name them in `missing_shards`.",
+      "Leave out the shards that cannot be read, and name them in `missing_shards`. Damaged keys are left out, too, and named in `lost_ranges`.",
     ),
     skip_shard: listParameter(
       numberParameter({
@@ -128,10 +128,15 @@ export async function scan(
     ...(form.delimiter === null ? {} : { prefixes }),
     more,
     ...(form.partial ? { missing_shards: listing.missingShards } : {}),
+    ...(listing.lostKeys.length > 0 ? { lost_ranges: listing.lostKeys.map(jsonLost) } : {}),
     ...(cursor === null ? {} : { next_cursor: cursor }),
   };
   const links = cursor === null ? [] : [...nextLink(request.raw, cursor)];
   await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+}
+
+function jsonLost({ shard, start, end }: Listing["lostKeys"][number]): object {
+  return { shard, start: jsonKey(start), ...(end === null ? {} : { end: jsonKey(end) }) };
 }
 
 function listingOf(

@@ -1,0 +1,9 @@
+/** The error of a read that has met damage in one state. The store still works. */
+export interface ConfinedDamage {
+  readonly isConfined: true;
+}
+
+/** Returns whether an error is a `ConfinedDamage`. */
+export function isConfinedDamage(error: unknown): boolean {
+  return error instanceof Error && "isConfined" in error;
+}

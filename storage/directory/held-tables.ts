@@ -1,0 +1,196 @@
+import { closeSync, linkSync, mkdirSync, openSync, readSync, rmSync } from "node:fs";
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
+import type { KeyRange } from "../disk/database.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
+import { logBlockBytes, readLevelLog } from "./level-log.ts";
+import { damagedFile, type LiveTable, readEdit } from "./level-manifest.ts";
+import { tablePath } from "./table-checker.ts";
+
+/** Name of the folder in a store that has a second link to each table. */
+export const heldFolder = "held";
+
+/** A table whose file stays readable after LevelDB has deleted it. */
+export interface HeldTable extends LiveTable {
+  /** The second link. On a file system without hard links, it is LevelDB's own file. */
+  readonly path: string;
+}
+
+/** Called with a table that a compaction has read, and with the keys of the whole compaction. */
+type OnCompacted = (table: HeldTable, keys: KeyRange) => void;
+
+/**
+ * Follows the tables of an open store by reading the end of its manifest. LevelDB appends a change
+ * there before it takes effect, so the list is never behind a read that has already ended.
+ */
+export class HeldTables {
+  readonly #store: string;
+  readonly #onCompacted: OnCompacted;
+  readonly #live = new Map<number, HeldTable>();
+  /** The tables of each level, ordered by their largest keys. Only those of level 0 overlap. */
+  readonly #levels: HeldTable[][] = [];
+  /** Tables that compactions have read, until `release`. */
+  readonly #compacted = new Set<HeldTable>();
+  #manifest: { readonly file: number; readonly path: string } | null = null;
+  /** Offset in the manifest at which the next record begins. */
+  #end = 0;
+
+  /** The caller must have the lock of the store, or have checked that nobody has. */
+  constructor(store: string, onCompacted: OnCompacted) {
+    [this.#store, this.#onCompacted] = [store, onCompacted];
+    rmSync(join(store, heldFolder), { recursive: true, force: true });
+  }
+
+  /** Begins to follow the manifest that LevelDB has written when it opened the store. */
+  attach(path: string): void {
+    this.#manifest = { file: openSync(path, "r"), path };
+    this.follow();
+  }
+
+  /** Reads the new records of the manifest. Costs one system call if there are none. */
+  follow(): void {
+    if (this.#manifest === null || readSync(this.#manifest.file, probe, 0, 1, this.#end) === 0) {
+      return;
+    }
+    const { file, path } = this.#manifest;
+    const start = this.#end - (this.#end % logBlockBytes);
+    const { records, end, damagedAt } = readLevelLog(readFrom(file, start), this.#end - start);
+    if (damagedAt !== null) {
+      throw damagedFile(path, `wrong checksum at byte ${start + damagedAt}`);
+    }
+    this.#end = start + end;
+    for (const record of records) {
+      const { added, deleted } = readEdit(record, path);
+      const gone = deleted.flatMap((number) => this.#live.get(number) ?? []);
+      // A table that moves to another level is deleted and added.
+      const inputs = gone.filter(({ number }) => !added.some((each) => each.number === number));
+      inputs.forEach((table) => this.#remove(table));
+      added.forEach((table) => this.hold(table));
+      for (const table of inputs) {
+        this.#compacted.add(table);
+        this.#onCompacted(table, spanOf(inputs));
+      }
+    }
+  }
+
+  /** Adds a table, or changes its level. */
+  hold(table: LiveTable): HeldTable {
+    const known = this.#live.get(table.number);
+    if (known !== undefined) {
+      this.#remove(known);
+    }
+    const held = { ...table, path: known?.path ?? this.#link(table) };
+    const level = (this.#levels[table.level] ??= []);
+    level.splice(firstReaching(level, table.largest), 0, held);
+    this.#live.set(table.number, held);
+    return held;
+  }
+
+  table(number: number): HeldTable | null {
+    return this.#live.get(number) ?? null;
+  }
+
+  /** Returns the tables that may have keys of the range, also those that are not released yet. */
+  overlapping({ gte, lt }: KeyRange): readonly HeldTable[] {
+    const found: HeldTable[] = [];
+    this.#levels.forEach((level, depth) => {
+      for (let at = firstReaching(level, gte), table; (table = level[at]) !== undefined; at++) {
+        if (compare(table.smallest, lt) < 0) {
+          found.push(table);
+        } else if (depth > 0) {
+          break;
+        }
+      }
+    });
+    for (const table of this.#compacted) {
+      if (compare(table.smallest, lt) < 0 && compare(table.largest, gte) >= 0) {
+        found.push(table);
+      }
+    }
+    return found;
+  }
+
+  /** Frees the space of a table that a compaction has read. */
+  async release(table: HeldTable): Promise<void> {
+    this.#compacted.delete(table);
+    await rm(this.#linkOf(table), { force: true });
+  }
+
+  async close(): Promise<void> {
+    if (this.#manifest !== null) {
+      closeSync(this.#manifest.file);
+      this.#manifest = null;
+    }
+    await rm(join(this.#store, heldFolder), { recursive: true, force: true });
+  }
+
+  #remove(table: HeldTable): void {
+    const level = this.#levels[table.level] ?? [];
+    level.splice(level.indexOf(table), 1);
+    this.#live.delete(table.number);
+  }
+
+  #linkOf({ number }: LiveTable): string {
+    return join(this.#store, heldFolder, String(number));
+  }
+
+  #link(table: LiveTable): string {
+    const [original, link] = [tablePath(this.#store, table), this.#linkOf(table)];
+    try {
+      mkdirSync(join(this.#store, heldFolder), { recursive: true });
+      linkSync(original, link);
+      return link;
+    } catch {
+      // The table is gone already, the disk is full, or the file system has no hard links.
+      return original;
+    }
+  }
+}
+
+const probe = new Uint8Array(1);
+
+function readFrom(file: number, start: number): Buffer {
+  const blocks: Buffer[] = [];
+  for (let at = start; ; at += logBlockBytes) {
+    const block = Buffer.allocUnsafe(logBlockBytes);
+    const length = readSync(file, block, 0, logBlockBytes, at);
+    blocks.push(block.subarray(0, length));
+    if (length < logBlockBytes) {
+      return Buffer.concat(blocks);
+    }
+  }
+}
+
+/** Returns the position of the first table whose largest key is not below `key`. */
+function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
+  let [low, high] = [0, level.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (compare(level[middle]?.largest ?? key, key) < 0) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return low;
+}
+
+/** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
+function compare(one: Uint8Array, other: Uint8Array): number {
+  for (let i = 0; i < one.length && i < other.length; i++) {
+    if (one[i] !== other[i]) {
+      return (one[i] ?? 0) - (other[i] ?? 0);
+    }
+  }
+  return one.length - other.length;
+}
+
+/** Returns the smallest range with all keys of these tables. */
+export function spanOf(tables: readonly LiveTable[]): KeyRange {
+  const lowest = (one: Uint8Array, other: Uint8Array) => (compare(one, other) < 0 ? one : other);
+  const highest = (one: Uint8Array, other: Uint8Array) => (compare(one, other) > 0 ? one : other);
+  return {
+    gte: tables.map(({ smallest }) => smallest).reduce(lowest),
+    lt: keyAfter(tables.map(({ largest }) => largest).reduce(highest)),
+  };
+}

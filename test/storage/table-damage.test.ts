@@ -1,0 +1,146 @@
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { open, readdir, readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { NodeId } from "../../cluster/types.ts";
+import { DataDirectory } from "../../storage/directory/data-directory.ts";
+import { tablePath } from "../../storage/directory/table-checker.ts";
+import { type Database, type KeyRange, pairsOf } from "../../storage/disk/database.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
+import { Prng } from "../support/prng.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+const rows = 60;
+const keyOf = (row: number): Buffer => Buffer.from(`\x20${"ab".repeat(row % 4 ? 1 : 70)}-${row}`);
+const all: KeyRange = { gte: Buffer.of(0x20), lt: Buffer.of(0x21) };
+
+/** Returns a value that LevelDB compresses only if `isDull`. */
+function valueOf(text: string, isDull: boolean): Buffer {
+  const hash = createHash("shake256", { outputLength: 300 }).update(text).digest();
+  return isDull ? Buffer.alloc(300, hash.subarray(0, 30)) : hash;
+}
+
+/** Opens a store with two tables. The newer one replaces or deletes two thirds of the rows. */
+async function twoTables(context: TestContext, isDull = false) {
+  const options = {
+    path: join(await temporaryDirectory(context), "data"),
+    nodeId: NodeId("n1"),
+    clusterId: null,
+  };
+  const directory = await DataDirectory.open(options);
+  const level = directory.levels.state;
+  const expected = new Map<number, Buffer>();
+  for (const round of [0, 1]) {
+    const batch = level.batch();
+    for (let row = 0; row < rows; row++) {
+      if (round === 1 && row % 3 === 1) {
+        expected.delete(row);
+        batch.del(keyOf(row));
+      } else if (round === 0 || row % 3 === 0) {
+        expected.set(row, valueOf(`${round} ${row}`, isDull));
+        batch.put(keyOf(row), valueOf(`${round} ${row}`, isDull));
+      }
+    }
+    await batch.write(true);
+    await level.flush();
+  }
+  const newer = level.tables().reduce((one, other) => (one.number > other.number ? one : other));
+  return { options, directory, level, expected, path: tablePath(level.path, newer) };
+}
+
+async function flip(path: string, at: number, bit = 0): Promise<void> {
+  await using file = await open(path, "r+");
+  const { buffer } = await file.read(Buffer.alloc(1), 0, 1, at);
+  await file.write(Buffer.of(buffer.readUInt8(0) ^ (1 << bit)), 0, 1, at);
+}
+
+async function unlessDamaged(check: () => unknown): Promise<number> {
+  try {
+    await check();
+    return 0;
+  } catch (error) {
+    assert.ok(error instanceof DamagedRead, String(error));
+    return 1;
+  }
+}
+
+async function keysIn(database: Database, range: KeyRange): Promise<readonly string[]> {
+  return (await Array.fromAsync(pairsOf(database, range))).map(([key]) => hex(key));
+}
+
+function hex(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString("hex");
+}
+
+test("a flipped bit anywhere in a table gives right answers or errors", async (context) => {
+  const random = new Prng(1);
+  let errors = 0;
+  for (let round = 0; round < 16; round++) {
+    const { directory, level, expected, path } = await twoTables(context, round % 4 === 0);
+    const bytes = await readFile(path);
+    // Most bytes are values, so aim at keys with their sequence numbers, and at filter and index.
+    const key = bytes.indexOf(`-${3 * random.between(1, 19)}`);
+    const isInKey = round % 2 === 1 && key > 0;
+    const at = isInKey ? key + (round % 4 === 1 ? 1 : random.between(0, 11)) : bytes.length - random.between(1, 400);
+    await flip(path, round % 8 === 0 ? random.between(0, 999) : at, random.between(0, 7));
+    const listed = [...expected.keys()].map((row) => hex(keyOf(row))).sort();
+    const list = async () => assert.deepEqual(await keysIn(level, all), listed);
+    errors += isInKey && at < key + 2 ? await unlessDamaged(list) : 0;
+    for (let row = 0; row < rows; row++) {
+      errors += await unlessDamaged(() => {
+        const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
+        assert.equal(found && hex(found), wanted && hex(wanted), `round ${round}, row ${row}`);
+      });
+    }
+    errors += await unlessDamaged(list);
+    assert.equal(level.failure, null);
+    await directory.close();
+  }
+  assert.ok(errors > 0);
+});
+
+test("a miss is verified even when reads have no time left", async (context) => {
+  const { directory, level, path } = await twoTables(context);
+  context.mock.method(directory.guard, "verifyKeyIfIdle", () => false);
+  // The type of the record changes from a value to a deletion.
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+  await directory.close();
+});
+
+test("only the damaged block is lost, even if it cannot be uncompressed", async (context) => {
+  const { directory, level, expected, path } = await twoTables(context, true);
+  const bytes = await readFile(path);
+  await using file = await open(path, "r+");
+  await file.write(
+    Buffer.alloc(16, 0xff),
+    0,
+    16,
+    bytes.indexOf(expected.get(9)?.subarray(0, 8) ?? "") - 20,
+  );
+  await assert.rejects(keysIn(level, all), DamagedRead);
+  const [lost, ...others] = directory.damage.lost.all;
+  assert.ok(lost !== undefined && others.length === 0);
+  const isIntact = (key: string): boolean => key < hex(lost.gte) || key >= hex(lost.lt);
+  const intact = [...expected.keys()].map((row) => hex(keyOf(row))).filter(isIntact);
+  const before = await keysIn(level, { gte: all.gte, lt: lost.gte });
+  const after = await keysIn(level, { gte: lost.lt, lt: all.lt });
+  assert.ok(intact.length > 10);
+  assert.deepEqual([...before, ...after], intact.sort());
+  await directory.close();
+});
+
+test("damage that a compaction has copied stays an error, also after a restart", async (context) => {
+  const { options, directory, level, path } = await twoTables(context);
+  assert.ok(level.getSync(keyOf(57)) !== undefined);
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
+  await level.compact();
+  assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+  const held = await readdir(join(level.path, "held"));
+  assert.equal(held.length, level.tables().length);
+  await directory.close();
+  const again = await DataDirectory.open(options);
+  assert.throws(() => again.database.getSync(keyOf(57)), DamagedRead);
+  await again.close();
+});
