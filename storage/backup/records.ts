@@ -205,7 +205,7 @@ export const recordBytesMax = 64 * 1024 * 1024;
 export const blockBytes = 256 * 1024;
 
 /** Each record follows its length, a big-endian u32. */
-const lengthBytes = 4;
+export const lengthBytes = 4;
 
 /** Code of the frame with which a sender says why its stream ends early. Text follows. */
 const failureCode = 0;
@@ -258,6 +258,11 @@ export function encodeFailure(reason: string): Buffer {
   ]);
   block.writeUInt32BE(block.length - lengthBytes, 0);
   return block;
+}
+
+/** Returns whether a block begins with the frame of `encodeFailure`. */
+export function isFailure(block: Uint8Array): boolean {
+  return block[lengthBytes] === failureCode;
 }
 
 /**
@@ -352,7 +357,7 @@ export function decodeBlock(block: Buffer): BackupRecord[] {
 }
 
 /** Returns the size of the record at an offset with its length, as far as `input` tells it. */
-function frameBytesAt(input: Buffer, at: number): number {
+export function frameBytesAt(input: Buffer, at: number): number {
   const length = at + lengthBytes <= input.length ? input.readUInt32BE(at) : 0;
   if (length > recordBytesMax) {
     throw new CodecError("malformed", `a record of a backup claims to have ${length} bytes`);

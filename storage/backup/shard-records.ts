@@ -12,15 +12,15 @@ import {
 import { decodeStoredGroup, groupNameIn } from "../machine/ttl-groups.ts";
 import { frozenRecords } from "../namespace/frozen.ts";
 import type { NamespaceStatus } from "../namespace/requests.ts";
-import { StateDigest } from "../state/digest.ts";
 import { expiryClockOf, remainingAt } from "../state/expiry-clock.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { type CommitOf, DecidedWrites } from "./decided-writes.ts";
 import { countRecord, noRecords, type RecordCounts } from "./counts.ts";
+import { IntactRows } from "./intact-rows.ts";
 import type { NamedSettings } from "./namespace-records.ts";
-import { type BackupRecord, blockBytes, RecordWriter } from "./records.ts";
+import { type BackupRecord, blockBytes, encodeFailure, RecordWriter } from "./records.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { UploadRecord } from "./large-records.ts";
 
@@ -80,7 +80,8 @@ const noChunks = { chunk: () => null, hasChunks: () => false };
 
 /**
  * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match
- * its seal, or if all rows together do not match `digest`.
+ * its seal, or if all rows together do not match `digest`. Rows that were known to be damaged at the
+ * call are left out, and the last block is then a failure that names them.
  *
  * @param commitOf says which prepared parts count as finished. It is not called before `next`.
  */
@@ -90,16 +91,14 @@ export function dataRecords(
   commitOf: CommitOf = () => null,
 ): ShardRecords {
   let hasChunks = false;
-  const records = recordsOf(state, digest, commitOf, () => (hasChunks = true));
+  const intact = new IntactRows(state);
+  const records = recordsOf(intact, digest, commitOf, () => (hasChunks = true));
   return {
-    ...inBlocks(records, () => state.close()),
+    ...inBlocks(records, () => state.close(), intact.loss),
     chunk: (chunkKey) => state.get(stateTable.chunks, chunkKey),
     hasChunks: () => hasChunks,
   };
 }
-
-/** Number of rows per read. Requests wait while the event loop handles them. */
-const rowsPerStep = 500;
 
 const copiedTables: readonly number[] = [
   stateTable.groups,
@@ -109,24 +108,24 @@ const copiedTables: readonly number[] = [
 ];
 
 async function* recordsOf(
-  state: FrozenState,
+  intact: IntactRows,
   expected: string,
   commitOf: CommitOf,
   onChunks: () => void,
 ): AsyncGenerator<BackupRecord[]> {
-  const digest = new StateDigest();
+  const { state, digest } = intact;
   const clockMs = expiryClockOf(state);
   const ownership = ownershipOf(state);
   const isOwn = ({ key }: StateRow): boolean => ownership.owns(key);
-  for await (const rows of rowsOf(state, stateTable.groups, digest, isOwn)) {
+  for await (const rows of intact.of(stateTable.groups, isOwn)) {
     yield rows.map(({ key, body }) => {
       const { ttlMs, ...time } = decodeStoredGroup(body);
       return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, clockMs) };
     });
   }
-  yield* keysOf(state, digest, isOwn, new DecidedWrites(state, commitOf));
+  yield* keysOf(intact, isOwn, new DecidedWrites(state, commitOf));
   const isOwnAnswer = ({ body }: StateRow): boolean => ownership.owns(decodeAnswer(body).resource);
-  for await (const rows of rowsOf(state, stateTable.answers, digest, isOwnAnswer)) {
+  for await (const rows of intact.of(stateTable.answers, isOwnAnswer)) {
     yield rows.map(({ key, body }) => {
       const { resource, client, fingerprint, outcome } = decodeAnswer(body);
       return { type: "answer", name: key, resource, client, fingerprint, outcome };
@@ -134,37 +133,40 @@ async function* recordsOf(
   }
   // The digest also covers the rows that a backup leaves out.
   for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
-    for await (const _rows of rowsOf(state, table, digest)) {
+    for await (const _rows of intact.of(table)) {
       if (table === stateTable.chunks) {
         onChunks();
       }
       yield [];
     }
   }
-  if (digest.toString() !== expected) {
+  if (intact.loss === null && digest.toString() !== expected) {
     throw new StoreFailure("corrupt", "the rows of the shard do not match its digest");
   }
 }
 
 /** Joins keys, deadlines and decided writes. All have one order, and each deadline has its key. */
 async function* keysOf(
-  state: FrozenState,
-  digest: StateDigest,
+  intact: IntactRows,
   isOwn: (row: StateRow) => boolean,
   writes: DecidedWrites,
 ): AsyncGenerator<BackupRecord[]> {
+  const { state } = intact;
   const clockMs = expiryClockOf(state);
-  const steps = rowsOf(state, stateTable.deadlines, digest, isOwn);
+  const steps = intact.of(stateTable.deadlines, isOwn);
   try {
     let deadlines: readonly StateRow[] = [];
     let at = 0;
-    for await (const rows of rowsOf(state, stateTable.keys, digest, isOwn)) {
+    for await (const rows of intact.of(stateTable.keys, isOwn)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
         addNewKeys(records, state, writes, key);
         const stored = decodeStoredRecord(body);
         let remainingMs: number | null = null;
-        if (hasOwnDeadline(stored)) {
+        if (intact.loss !== null) {
+          // Deadlines and keys no longer match, and the full time is never too short.
+          remainingMs = fullTimeOf(stored);
+        } else if (hasOwnDeadline(stored)) {
           for (let step; at === deadlines.length && !(step = await steps.next()).done; at = 0) {
             deadlines = step.value;
           }
@@ -244,27 +246,14 @@ function keyRecord(
   });
 }
 
-async function* rowsOf(
-  state: FrozenState,
-  table: number,
-  digest: StateDigest,
-  isWanted: (row: StateRow) => boolean = () => true,
-): AsyncGenerator<readonly StateRow[], void> {
-  const scan = state.scan(table, digest);
-  try {
-    let rows = await scan.next(rowsPerStep);
-    for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
-      yield rows.filter(isWanted);
-    }
-  } finally {
-    await scan.close();
-  }
-}
-
 type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;
 
-function inBlocks(steps: Steps, free: () => Promise<void>): Pick<ShardRecords, "next" | "close"> {
-  const blocks = blocksOf(steps);
+function inBlocks(
+  steps: Steps,
+  free: () => Promise<void>,
+  loss: string | null = null,
+): Pick<ShardRecords, "next" | "close"> {
+  const blocks = blocksOf(steps, loss);
   return {
     next: async () => (await blocks.next()).value,
     close: () => blocks.return(null).then(free, free),
@@ -274,7 +263,7 @@ function inBlocks(steps: Steps, free: () => Promise<void>): Pick<ShardRecords, "
 /** Number of reads without a record after which an empty block shows that the shard progresses. */
 const silentStepsMax = 64;
 
-async function* blocksOf(steps: Steps): AsyncGenerator<RecordBlock, null> {
+async function* blocksOf(steps: Steps, loss: string | null): AsyncGenerator<RecordBlock, null> {
   const writer = new RecordWriter();
   let counts = { ...noRecords };
   const take = (upload: UploadRecord | null): RecordBlock => {
@@ -303,6 +292,9 @@ async function* blocksOf(steps: Steps): AsyncGenerator<RecordBlock, null> {
   }
   if (writer.length > 0) {
     yield take(null);
+  }
+  if (loss !== null) {
+    yield { bytes: encodeFailure(loss), counts: noRecords, upload: null };
   }
   return null;
 }

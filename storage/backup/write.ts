@@ -15,6 +15,7 @@ import {
   manifestFile,
   segmentVersion,
 } from "./manifest.ts";
+import { partialManifestFile } from "./partial.ts";
 import { RecordReader, type BeginRecord } from "./records.ts";
 import type { SegmentRecord } from "./segment-records.ts";
 import { pathOf, type Target } from "./target.ts";
@@ -31,6 +32,8 @@ export interface WriteOptions {
   readonly onNamespace?: (name: string) => void;
   /** Size of the blocks after which the next data file begins. */
   readonly fileBytes?: number;
+  /** Returns whether keys are missing; see partial.ts. It is called when the stream has ended. */
+  readonly isPartial?: () => boolean;
   /** Returns the lineage of a segment. It is called when the stream has ended. */
   readonly lineage?: (() => Lineage) | undefined;
 }
@@ -62,6 +65,9 @@ export async function writeBackup(
           `${problem.message}, and is never replaced: choose another target`,
         )
       : taken(target);
+  }
+  if (before?.files.includes(partialManifestFile) === true) {
+    throw taken(target);
   }
   const writer = new BackupWriter(target, options);
   try {
@@ -124,7 +130,8 @@ class BackupWriter {
       throw new BackupError("target", `${path} was deleted while the backup was written`);
     }
     signal?.throwIfAborted();
-    if (await this.#target.publish(manifestFile, encodeManifest(manifest, this.#cipher))) {
+    const file = this.#options.isPartial?.() === true ? partialManifestFile : manifestFile;
+    if (await this.#target.publish(file, encodeManifest(manifest, this.#cipher))) {
       // The files of killed and of slower writers can no longer become a backup.
       const others = present.filter((name) => isLeftover(name) && !this.names.includes(name));
       await removeAll(this.#target, others);

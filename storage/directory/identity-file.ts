@@ -172,10 +172,7 @@ export async function syncDirectory(directory: string): Promise<void> {
 
 function parse(path: string, text: string): StoredIdentity {
   const damaged = (why: string): StoreFailure =>
-    new StoreFailure(
-      "corrupt",
-      `${path} is damaged (${why}): ${rejoinAdvice}`,
-    );
+    new StoreFailure("corrupt", `${path} is damaged (${why}): ${rejoinAdvice}`);
   let content: unknown;
   try {
     content = JSON.parse(text);

@@ -122,7 +122,7 @@ export class TableGuard implements ReadGuard {
     try {
       file = openSync(table.path, "r");
       const map = this.#mapOf(file, table);
-      if (key !== null && !map.mayHave(key)) {
+      if (key !== null && (!map.mayHave(key) || map.lacks(file, key))) {
         return;
       }
       if (!map.isIndexIntact(file, key !== null)) {

@@ -2,6 +2,7 @@ import { readSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
+import { readU32 } from "../disk/keys.ts";
 import { LittleEndianReader } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
@@ -15,7 +16,7 @@ import {
 } from "./table-checker.ts";
 
 /** Receives the blocks of all tables, unless they are larger. */
-const scratch = Buffer.allocUnsafeSlow(64 * 1024);
+const scratch = Buffer.allocUnsafeSlow(256 * 1024);
 
 /**
  * A verified copy of the index and the Bloom filters of one table. It says which blocks LevelDB
@@ -97,6 +98,37 @@ export class TableMap {
     return true;
   }
 
+  /**
+   * Returns true if the block for a key is intact and has no record of it. Filters often take a
+   * key for another, and this costs less than verifying the index.
+   */
+  lacks(file: number, key: Uint8Array): boolean {
+    const handle = this.#entry(this.find(key));
+    const stored = read(file, handle.offset, handle.size + blockTrailerBytes);
+    if (!matches(stored, handle.size)) {
+      return false;
+    }
+    const block = readBlock(stored, handle, "", handle.offset);
+    const restarts = readU32(block.subarray(-4).toReversed(), 0);
+    const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), this.#malformed);
+    // A record stores only the end of its key, after the bytes that it shares with the one before.
+    for (let equal = 0; reader.remaining > 0; ) {
+      const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
+      const rest = reader.take(own);
+      equal = Math.min(equal, shared);
+      if (equal === shared) {
+        while (equal < key.length && rest[equal - shared] === key[equal]) {
+          equal += 1;
+        }
+      }
+      if (equal === key.length && shared + own === key.length + sequenceBytes) {
+        return false;
+      }
+      reader.skip(valueBytes);
+    }
+    return true;
+  }
+
   /** Returns whether the file still has the index, and if asked the filters, of this copy. */
   isIndexIntact(file: number, withFilters: boolean): boolean {
     return isIntact(file, this.#indexAt) && (!withFilters || isIntact(file, this.#filtersAt));
@@ -159,7 +191,10 @@ function read(file: number, offset: number, length: number): Buffer {
 }
 
 function isIntact(file: number, { offset, size }: BlockHandle): boolean {
-  const bytes = read(file, offset, size + blockTrailerBytes);
+  return matches(read(file, offset, size + blockTrailerBytes), size);
+}
+
+function matches(bytes: Buffer, size: number): boolean {
   return (
     bytes.length === size + blockTrailerBytes &&
     checksumOf(bytes, 0, size + 1) === bytes.readUInt32LE(size + 1)

@@ -1,6 +1,7 @@
 import { openRecord } from "../disk/checksum.ts";
-import type { Database, DatabaseSnapshot } from "../disk/database.ts";
+import type { Database, DatabaseSnapshot, KeyRange } from "../disk/database.ts";
 import { stateKey, statePrefixBytes, stateRange } from "../disk/keys.ts";
+import { overlaps } from "../disk/lost-ranges.ts";
 import type { StateDigest } from "./digest.ts";
 import type { OverlayRow } from "./overlay.ts";
 import { StateScan, stateRowId } from "./state-scan.ts";
@@ -36,14 +37,35 @@ export class FrozenState {
     return record ? openRecord(rowKey, record, statePrefixBytes) : null;
   }
 
-  /** Returns a scan of a table, which adds each row to `digest`. The caller must close it. */
-  scan(table: number, digest: StateDigest): StateScan {
-    const range = stateRange(this.#prefix, table, soleRow, null);
+  /**
+   * Returns a scan of a table, which adds each row to `digest`. The caller must close it.
+   *
+   * @param range the keys of the database to read, within `rangeOf(table)`
+   */
+  scan(table: number, digest: StateDigest, range = this.rangeOf(table)): StateScan {
+    const [first, end] = [stateRowId(range.gte), stateRowId(range.lt)];
     return new StateScan(
       this.#database.iterate(range, { snapshot: this.#snapshot }),
-      [...this.#overlay.values()].filter(({ key }) => key[statePrefixBytes] === table),
+      [...this.#overlay.values()].filter(({ id }) => first <= id && id < end),
       digest,
     );
+  }
+
+  /** Returns the keys that a table has in the database. */
+  rangeOf(table: number): KeyRange {
+    return stateRange(this.#prefix, table, soleRow, null);
+  }
+
+  /** Returns the parts of a table that are known to be damaged, in order and within the table. */
+  lostIn(table: number): readonly KeyRange[] {
+    const whole = this.rangeOf(table);
+    return (this.#database.lost?.all ?? [])
+      .filter((lost) => overlaps(lost, whole))
+      .map(({ gte, lt }) => ({
+        gte: Buffer.compare(gte, whole.gte) < 0 ? whole.gte : gte,
+        lt: Buffer.compare(lt, whole.lt) > 0 ? whole.lt : lt,
+      }))
+      .sort((a, b) => Buffer.compare(a.gte, b.gte));
   }
 
   close(): Promise<void> {

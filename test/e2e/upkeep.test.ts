@@ -120,7 +120,7 @@ test("a single node", async (context) => {
   });
 });
 
-test("a lone node starts with a damaged table, and exports its intact keys", async (context) => {
+test("a lone node starts with a damaged table, and saves its intact keys", async (context) => {
   const options = { nodes: 1, shards: 1, replicationFactor: 1 };
   const { cluster, urls, directory } = await startCluster(context, options);
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
@@ -130,12 +130,22 @@ test("a lone node starts with a damaged table, and exports its intact keys", asy
   await damage(await largestTable(join(directory, "n1")));
   await cluster.restart("n1");
   await cluster.ready(limits.settleMs);
-  const command = [commandPath, "--endpoints", urls.join(), "export", "--stale"];
-  const { status, stdout, stderr } = spawnSync(process.execPath, command, { encoding: "utf8" });
+  const run = (...words: readonly string[]) =>
+    spawnSync(process.execPath, [commandPath, "--endpoints", urls.join(), ...words], {
+      encoding: "utf8",
+    });
+  const { status, stdout, stderr } = run("export", "--stale");
   const saved = stdout.trim().split("\n").length;
   assert.ok(saved >= 190 && saved < 200, `${saved} keys: ${stderr}`);
   assert.match(stderr, /shard 1 from "key\/.* up to "key\/.* are damaged/);
   assert.ok(status !== 0 && !stdout.includes("export_count"), "the export is not complete");
+
+  const folder = join(directory, "rescued");
+  const backup = run("backup", folder);
+  assert.match(backup.stderr, new RegExp(`the keys from "key/.*other ${saved} keys`, "s"));
+  assert.ok(backup.status !== 0 && run("verify", folder).status !== 0, "it does not count");
+  await rename(join(folder, "manifest.partial.json"), join(folder, "manifest.json"));
+  assert.equal(run("verify", folder).status, 0);
 });
 
 test("a running node repairs damage that scrubbing finds", async (context) => {

@@ -139,7 +139,11 @@ for (const name of ["store", "log"]) {
     const options = await existing(context);
     const store = join(options.path, name);
     await rename(store, `${store}.kept`);
-    await refuses(options, "corrupt", /CURRENT is damaged \(it is missing\).*restore a backup into a new cluster/);
+    await refuses(
+      options,
+      "corrupt",
+      /CURRENT is damaged \(it is missing\).*restore a backup into a new cluster/,
+    );
 
     const other = await existing(context);
     await rm(store, { recursive: true, force: true });

@@ -82,7 +82,9 @@ test("a flipped bit anywhere in a table gives right answers or errors", async (c
     // Most bytes are values, so aim at keys with their sequence numbers, and at filter and index.
     const key = bytes.indexOf(`-${3 * random.between(1, 19)}`);
     const isInKey = round % 2 === 1 && key > 0;
-    const at = isInKey ? key + (round % 4 === 1 ? 1 : random.between(0, 11)) : bytes.length - random.between(1, 400);
+    const at = isInKey
+      ? key + (round % 4 === 1 ? 1 : random.between(0, 11))
+      : bytes.length - random.between(1, 400);
     await flip(path, round % 8 === 0 ? random.between(0, 999) : at, random.between(0, 7));
     const listed = [...expected.keys()].map((row) => hex(keyOf(row))).sort();
     const list = async () => assert.deepEqual(await keysIn(level, all), listed);
@@ -140,7 +142,25 @@ test("damage that a compaction has copied stays an error, also after a restart",
   const held = await readdir(join(level.path, "held"));
   assert.equal(held.length, level.tables().length);
   await directory.close();
-  const again = await DataDirectory.open(options);
-  assert.throws(() => again.database.getSync(keyOf(57)), DamagedRead);
-  await again.close();
+  // The compaction has also rewritten the records that a start needs.
+  await assert.rejects(DataDirectory.open(options), /a compaction has copied damage/);
+});
+
+test("a filter that is damaged after its first use hides no key", async (context) => {
+  for (let back = 30; back < 60; back += 10) {
+    const { directory, level, expected, path } = await twoTables(context);
+    // The guard and LevelDB have both loaded the table before the damage.
+    assert.ok(level.getSync(keyOf(0)) !== undefined);
+    const bytes = await readFile(path);
+    await using file = await open(path, "r+");
+    const end = bytes.indexOf("filter.leveldb");
+    await file.write(Buffer.alloc(1), 0, 1, end - back);
+    for (let row = 0; row < rows; row++) {
+      await unlessDamaged(() => {
+        const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
+        assert.equal(found && hex(found), wanted && hex(wanted));
+      });
+    }
+    await directory.close();
+  }
 });

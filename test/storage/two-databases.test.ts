@@ -32,7 +32,10 @@ for (const folder of ["log", "store"]) {
         await cp(older, join(path, folder), { recursive: true });
       }
       const alone = withStore(path, false, async () => {});
-      await assert.rejects(alone, { code: "corrupt", message: /restore a backup into a new cluster/ });
+      await assert.rejects(alone, {
+        code: "corrupt",
+        message: /restore a backup into a new cluster/,
+      });
       await withStore(path, true, async (store) => assert.ok(store.hasLostTurns));
     });
   }

@@ -1,7 +1,8 @@
 import { resolve } from "node:path";
 import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { hasCode } from "../../../storage/backup/failure.ts";
-import { storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
+import { manifestFile, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
+import { acceptingLoss, partialManifestFile } from "../../../storage/backup/partial.ts";
 import { BackupAborted } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
@@ -11,7 +12,7 @@ import { jsonBody } from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { Interrupts } from "../guard/interrupts.ts";
 import type { Input } from "../input.ts";
-import { note } from "../output.ts";
+import { counted, note } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { keyOf, targetOf } from "./arguments.ts";
@@ -33,20 +34,34 @@ export async function backup(input: Input, { caller, client }: Connection): Prom
   const onKeys = (count: number): void => progress.advance(count);
   const stored = new Set<string>();
   const onNamespace = (name: string): void => void stored.add(name);
+  const lost: string[] = [];
   try {
-    const writing = writeBackup(target, client.backup({ signal }), {
+    const stream = acceptingLoss(client.backup({ signal }), (text) => lost.push(text));
+    const writing = writeBackup(target, stream, {
+      isPartial: () => lost.length > 0,
       key,
       signal,
       onKeys,
       onNamespace,
     });
     const manifest = await writing.finally(() => progress.end());
+    if (lost.length > 0) {
+      const lines = [
+        `the backup is not complete: ${lost.join()}`,
+        `${target.name} has the other ${counted(allKeysOf(manifest.counts), "key")}, but does not count as a backup.`,
+        `To accept the loss and restore them, rename its file ${partialManifestFile} to ${manifestFile}.`,
+      ];
+      throw new Exit(exitCodes.unavailable, lines.join("\n"));
+    }
     const omitted = await noteOmissions(client, stored, signal);
     printSummary(input, `The backup in ${target.name} is complete`, target, manifest, {
       omitted_namespaces: omitted,
     });
     await reportBackup(caller, target, manifest);
   } catch (error) {
+    if (error instanceof Exit) {
+      throw error;
+    }
     if (hasCode(error, "unknown")) {
       const advice = "The backup may be complete: check it with `flotilla verify`.";
       throw new Exit(exitCodes.unavailable, `${error.message}\n${advice}`);

@@ -4,7 +4,13 @@ import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { allKeysOf, noRecords, sumOf } from "../../../storage/backup/counts.ts";
-import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  encodeFailure,
+  isFailure,
+  lengthBytes,
+} from "../../../storage/backup/records.ts";
 import { backupUnreadMs } from "../../base/api/backups.ts";
 import { notStarted, ServiceError } from "../../base/api/errors.ts";
 import type { BackupSource } from "../../base/api/operations.ts";
@@ -131,9 +137,21 @@ export class Backups implements BackupSource {
     yield blockOf(beginOf(run, cut));
     let counts = noRecords;
     const ring = new Ring(cut.map);
+    const lost: string[] = [];
     for await (const block of run.reader.blocks((chunkKey) => ring.shardOf(chunkKey))) {
+      if (isFailure(block.bytes)) {
+        lost.push(Buffer.from(block.bytes).toString("utf8", lengthBytes + 1));
+        continue;
+      }
       counts = sumOf(counts, block.counts);
       yield block.bytes;
+    }
+    if (lost.length > 0) {
+      // Only a reader that expects this takes the records; see storage/backup/partial.ts.
+      const detail = `damage on the disk has destroyed ${lost.join(", ")}`;
+      this.#end(run, "failed", `backup ${id} has failed: ${detail}`);
+      yield Buffer.concat([encodeFailure(detail), blockOf({ type: "end", ...counts })]);
+      throw new ServiceError("damaged", detail);
     }
     this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
+import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { statePrefixBytes, userKeysTable } from "../../../storage/disk/keys.ts";
 import { make } from "../../support/shard-harness.ts";
 import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
@@ -9,7 +10,7 @@ import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
 const shard = ShardId(1);
 
 /** Starts a cluster with the keys a, b and c, and damages the row of b on the leader. */
-async function damagedLeader(nodes: number) {
+async function damagedLeader(nodes: number, isLater = false) {
   // Without a cache, every read reaches the database.
   const config = { shards: 1, replicationFactor: nodes, rowCacheBytes: 0 };
   const cluster = await ScriptedCluster.start(nodes, config);
@@ -20,8 +21,11 @@ async function damagedLeader(nodes: number) {
   const name = cluster.node("n1").multiRaft.replica(shard)?.raft.leader ?? "";
   const isOfB = (key: Uint8Array): boolean =>
     key[statePrefixBytes] === userKeysTable && key.at(-1) === "b".charCodeAt(0);
-  assert.ok(cluster.machine(name).disk.flipBit((keys) => keys.filter(isOfB)));
-  return { cluster, name };
+  const flip = () => assert.ok(cluster.machine(name).disk.flipBit((keys) => keys.filter(isOfB)));
+  if (!isLater) {
+    flip();
+  }
+  return { cluster, name, flip };
 }
 
 function codeOf(error: unknown): string {
@@ -43,9 +47,7 @@ function put(cluster: ScriptedCluster, name: string, key: string, value: string)
 
 function get(cluster: ScriptedCluster, name: string, text: string, isStale = false) {
   const key = Buffer.from(text);
-  const consistency = isStale
-    ? ({ type: "stale" } as const)
-    : ({ type: "linearizable" } as const);
+  const consistency = isStale ? ({ type: "stale" } as const) : ({ type: "linearizable" } as const);
   return cluster.run(
     name,
     ({ router }) =>
@@ -102,8 +104,15 @@ test("a lone damaged node refuses the lost keys, and serves the others", async (
 });
 
 test("a lone node whose write meets damage applies no more, and serves stale reads", async () => {
-  const { cluster } = await damagedLeader(1);
-  assert.equal(await put(cluster, "n1", "b", "new"), "outcome_unknown");
+  const { cluster, flip } = await damagedLeader(1, true);
+  const command = make.put("b", "new");
+  const write = ({ router }: ClusterNode): Promise<string> => {
+    const writing = router.execute(command.key, command, cluster.context("n1"), null);
+    // The write is admitted, but not applied yet.
+    flip();
+    return writing.then(() => "stored", codeOf);
+  };
+  assert.equal(await cluster.run("n1", write, 60_000), "outcome_unknown");
   const replica = cluster.node("n1").multiRaft.replica(shard);
   const durable = replica?.state.durableIndex;
   await cluster.pass(5000);

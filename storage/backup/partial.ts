@@ -1,0 +1,41 @@
+import { frameBytesAt, isFailure, lengthBytes } from "./records.ts";
+
+/** The manifest of a backup that lacks damaged keys. Under this name, it makes no backup count. */
+export const partialManifestFile = "manifest.partial.json";
+
+/**
+ * Turns the stream of a damaged cluster into a whole one, and reports what it lacks. Such a stream
+ * has a failure just before its record `end`, so that every other reader refuses it. Passes all
+ * other streams on unchanged.
+ */
+export async function* acceptingLoss(
+  stream: AsyncIterable<Uint8Array>,
+  onLoss: (sentences: string) => void,
+): AsyncGenerator<Uint8Array> {
+  /** The beginning of a frame whose type is not known yet, or all bytes from a failure on. */
+  let held = Buffer.alloc(0);
+  /** Offset of the next frame from the beginning of `held`. */
+  let at = 0;
+  try {
+    for await (const chunk of stream) {
+      const input = Buffer.concat([held, chunk]);
+      while (at + lengthBytes < input.length && !isFailure(input.subarray(at))) {
+        at += frameBytesAt(input, at);
+      }
+      const passed = Math.min(at, input.length);
+      [held, at] = [input.subarray(passed), at - passed];
+      yield input.subarray(0, passed);
+      const end = held.subarray(frameBytesAt(held, 0));
+      if (end.length > lengthBytes && end.length >= frameBytesAt(end, 0)) {
+        onLoss(held.toString("utf8", lengthBytes + 1, held.length - end.length));
+        yield end.subarray(0, frameBytesAt(end, 0));
+        return;
+      }
+    }
+  } catch (error) {
+    // The reader must see the sender's reason before the broken connection.
+    yield held;
+    throw error;
+  }
+  yield held;
+}
