@@ -112,7 +112,7 @@ export class TableMap {
     const restarts = readU32(block.subarray(-4).toReversed(), 0);
     const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), this.#malformed);
     // A record stores only the end of its key, after the bytes that it shares with the one before.
-    for (let equal = 0; reader.remaining > 0; ) {
+    for (let equal = 0; reader.remaining > 0;) {
       const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
       const rest = reader.take(own);
       equal = Math.min(equal, shared);
