@@ -5,7 +5,7 @@ import type { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { ServiceError } from "../base/api/errors.ts";
 
 /** Keys of one shard that cannot be read. `end` is the first key after them, or null. */
-export interface LostKeys {
+export interface DamagedKeys {
   readonly shard: ShardId;
   readonly start: Uint8Array;
   readonly end: Uint8Array | null;
@@ -16,7 +16,7 @@ const advice = "save the intact keys with `flotilla export --stale`, and see doc
 /** The error of a read that needs damaged rows which no other replica can supply. */
 export class KeysLost extends ServiceError {
   /** Null if the damaged rows are not those of keys. */
-  readonly keys: LostKeys | null;
+  readonly keys: DamagedKeys | null;
 
   constructor(shard: ShardId, cause: DamagedRead) {
     const detail = `the request needs rows of shard ${shard} that are damaged on the disk: ${advice}`;
@@ -32,7 +32,7 @@ export function writeRefused(shard: ShardId): ServiceError {
 }
 
 /** Converts a range of the database, which may begin or end in another shard or table. */
-function keysIn(shard: ShardId, { gte, lt }: KeyRange): LostKeys | null {
+function keysIn(shard: ShardId, { gte, lt }: KeyRange): DamagedKeys | null {
   const sideOf = (key: Uint8Array): number => {
     const bytes = Buffer.concat([key], statePrefixBytes + 1);
     const tableSide = (bytes[statePrefixBytes] ?? 0) - userKeysTable;

@@ -80,8 +80,8 @@ const noChunks = { chunk: () => null, hasChunks: () => false };
 
 /**
  * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match
- * its seal, or if all rows together do not match `digest`. Rows that were known to be damaged at the
- * call are left out, and the last block is then a failure that names them.
+ * its seal, or if all rows together do not match `digest`. Rows that were known to be damaged at
+ * the call are left out, and the last block is then a failure that names them.
  *
  * @param commitOf says which prepared parts count as finished. It is not called before `next`.
  */

@@ -1,4 +1,3 @@
-import type { LostRanges } from "./lost-ranges.ts";
 import type { ReadAhead } from "./read-ahead.ts";
 
 /**
@@ -42,10 +41,17 @@ export interface Database {
   /** Returns a view that later writes do not change. The caller must close it. */
   snapshot(): DatabaseSnapshot;
   /** The damaged ranges, whose reads throw `DamagedRead`. Absent if reads are not verified. */
-  readonly lost?: LostRanges | undefined;
+  readonly lost?: DatabaseLoss | undefined;
   /** Error that stopped the database, or null. */
   readonly failure: Error | null;
   close(): Promise<void>;
+}
+
+/** The damaged ranges of a database; see `LostRanges`. */
+export interface DatabaseLoss {
+  readonly all: readonly KeyRange[];
+  /** Throws `DamagedRead` if a range overlaps one of them. */
+  refuse(range: KeyRange): void;
 }
 
 /** Reads records on other threads; see `ReadAhead`. */

@@ -4,7 +4,7 @@ import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, HeldPart } from "../../base/api/service.ts";
-import { KeysLost, type LostKeys } from "../../routing/damage.ts";
+import { KeysLost, type DamagedKeys } from "../../routing/damage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
@@ -42,7 +42,7 @@ interface ShardPart {
   start: Uint8Array;
   hasMore: boolean;
   /** The next damaged keys. A partial scan reads up to them, and continues after them. */
-  gap?: LostKeys | undefined;
+  gap?: DamagedKeys | undefined;
   /** Number of keys that the scan had returned when the current chunk was read. */
   takenBefore: number;
 }
@@ -59,7 +59,7 @@ export class MergedScan {
   /** The shards whose keys a partial scan has left out, wholly or from some key on. */
   readonly missing: ShardId[];
   /** The damaged ranges that a partial scan has left out. */
-  readonly lost: LostKeys[] = [];
+  readonly lost: DamagedKeys[] = [];
   readonly #guard: Guard;
   readonly #call: Call;
   readonly #range: ScanRange;
@@ -258,7 +258,7 @@ export class MergedScan {
 }
 
 /** Returns whether damaged keys are among those that a part reads next, so that skipping helps. */
-function isAhead({ start, end }: LostKeys, part: ShardPart, last: Uint8Array | null): boolean {
+function isAhead({ start, end }: DamagedKeys, part: ShardPart, last: Uint8Array | null): boolean {
   const limit = part.gap?.start ?? last;
   return (
     (end === null || Buffer.compare(part.start, end) < 0) &&
