@@ -182,7 +182,7 @@ export const rules = {
     alert: "FlotillaRepairBlocked",
     find: ofFacts(({ damagedFiles }, id) =>
       when(damagedFiles > 0, [
-        `${id} has damaged files (${damagedFiles}) whose repair has not begun, so keys may appear to be missing.`,
+        `${id} has damaged files (${damagedFiles}) whose repair has not begun, so it cannot serve some keys.`,
         `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names.`,
       ]),
     ),
@@ -408,11 +408,11 @@ export const rules = {
   },
   disk_damaged: {
     level: "risk",
-    meaning: "A node has found damaged replicas at its start",
+    meaning: "A node has found damaged replicas on its disk",
     alert: "FlotillaDiskDamaged",
     find: ofFacts(({ damagedReplicas }, id) =>
       when(damagedReplicas > 0, [
-        `${id} found damaged replicas (${damagedReplicas}) on its disk when it started.`,
+        `${id} found damaged replicas (${damagedReplicas}) on its disk.`,
         `Check the disk, and replace it when \`flotilla can-stop ${id}\` says yes. A restart ends this finding.`,
       ]),
     ),

@@ -190,7 +190,7 @@ export class Oracle {
   look(machines: readonly Machine[], isObserved = (_replica: Replica): boolean => true): void {
     for (const { id, place: at, process, agreedLevel } of machines) {
       const replicas = [...(process?.node.multiRaft.replicas() ?? [])].filter(isObserved);
-      for (const { shard, raft, machine } of replicas) {
+      for (const { shard, raft, machine, state } of replicas) {
         if (shard === metaShard) {
           this.#lookAtJobs(process?.node.meta.jobs ?? []);
         }
@@ -213,7 +213,7 @@ export class Oracle {
           // The process may have ended after it had installed the snapshot, but before it could
           // report this. Then the digest shows that the replica has recovered.
           this.#isRenewed = this.#digests.get(place) === machine.digest;
-        } else if (!raft.isQuarantined) {
+        } else if (!raft.isQuarantined && !state.isTorn) {
           this.#same(this.#digests, place, machine.digest, "same-digest", "digests at");
         }
       }

@@ -1,3 +1,4 @@
+import { statePrefixBytes, userKeysTable } from "../../../storage/disk/keys.ts";
 import { DamagedRead } from "../../../storage/disk/lost-ranges.ts";
 import { Prng } from "../../support/prng.ts";
 import type { Part } from "../engine/part.ts";
@@ -5,7 +6,7 @@ import type { Stage } from "../engine/stage.ts";
 import type { Machine } from "../node/machine.ts";
 
 /**
- * Damages a block of rows on a running node, and restarts the node later, as its repair does. Until
+ * Damages a block of keys on a running node, and restarts the node later, as its repair does. Until
  * then the node runs without a row, so the checks of all other parts see any answer that uses it.
  */
 export function flippedBits(stage: Stage): Part {
@@ -24,8 +25,10 @@ export function flippedBits(stage: Stage): Part {
     }
     const machine = random.pick(stage.machines);
     const isFlipped = machine.disk.flipBit((keys) => {
-      const first = random.between(0, keys.length);
-      return keys.slice(first, first + random.between(1, 40));
+      const rows = keys.filter((key) => key[statePrefixBytes] === userKeysTable);
+      const block = rows.slice(random.between(0, rows.length)).slice(0, random.between(1, 20));
+      const stateOf = (key: Uint8Array): string => key.subarray(0, statePrefixBytes).join();
+      return block.filter((key) => stateOf(key) === stateOf(block[0] ?? key));
     });
     if (isFlipped) {
       // The cluster promises to survive only the loss of a minority.
