@@ -1,3 +1,4 @@
+import { assert } from "../assert.ts";
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Revision as toRevision } from "../types.ts";
 import { CommitNotices } from "./commit-notices.ts";
@@ -330,6 +331,7 @@ export class TurnLoop {
       return;
     }
     const { clock, store, events } = this.#host.options;
+    assert(this.#writeStartedMs === null, "one write to the log is in flight at a time");
     const batch = store.batch();
     for (const replica of replicas) {
       replica.fill(batch);

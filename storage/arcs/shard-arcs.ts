@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import {
   type ArcMove,
   containsKey,
@@ -36,6 +37,19 @@ const rowField = versioned("the transfer of arcs", 1, transferField);
 
 /** Number of changes at which a donor gives up a move, because its taker does not follow. */
 const changesMax = 1_000_000;
+
+type Stage = ArcTransfer["stage"] | "none";
+
+/** The stages that may follow each stage. Nothing leads from a release back to the export. */
+const nextStages: Readonly<Record<Stage, readonly Stage[]>> = {
+  none: ["exporting", "importing", "purging"],
+  exporting: ["exporting", "released", "cancelled"],
+  released: ["purging", "none"],
+  purging: ["purging", "none"],
+  importing: ["importing", "active", "cancelled"],
+  active: ["active", "none"],
+  cancelled: ["cancelled", "none"],
+};
 
 /** The arcs of a shard and its part in a move. `ArcSteps` changes them. */
 export class ShardArcs {
@@ -196,8 +210,17 @@ export class ShardArcs {
 
   /** Replaces the transfer. Null ends it. */
   set(transfer: ArcTransfer | null): void {
-    this.#transfer = transfer;
+    const [from, to] = [this.#transfer?.stage ?? "none", transfer?.stage ?? "none"] as const;
+    assert(
+      nextStages[from].includes(to),
+      `an arc move of shard ${this.#store.shard} goes from the stage ${from} to ${to}`,
+    );
+    this.#use(transfer);
     this.#isChanged = true;
+  }
+
+  #use(transfer: ArcTransfer | null): void {
+    this.#transfer = transfer;
     this.#store.onChange =
       transfer?.stage === "exporting" ? (table, row) => this.#noteChange(table, row) : null;
   }
@@ -251,7 +274,7 @@ export class ShardArcs {
   /** Reads everything from the current state. */
   reload(): void {
     this.#ownership = ownershipOf(this.#store);
-    this.set(transferOf(this.#store));
+    this.#use(transferOf(this.#store));
     this.#isChanged = false;
   }
 

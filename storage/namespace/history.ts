@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import { uint } from "../codec/fields.ts";
 import { ByteReader, decodeWith } from "../codec/wire-codec.ts";
 import { textOf } from "../disk/key-ranges.ts";
@@ -42,6 +43,7 @@ export class History {
   readonly #leaseKeys: KeyTree;
   /** The changes of the revision that is being made. */
   #pending: Change[] = [];
+  #savedRevision = 0;
 
   constructor(store: StateStore) {
     this.#store = store;
@@ -59,6 +61,7 @@ export class History {
   reload(): void {
     const body = this.#store.get(stateTable.namespaceCounters, soleRow);
     this.counters = body === null ? { ...firstCounters } : decodeWith(countersField.read, body);
+    this.#savedRevision = this.counters.revision;
     this.#keys.reload();
     this.#leaseKeys.reload();
   }
@@ -71,6 +74,14 @@ export class History {
 
   /** Writes the counters. */
   saveCounters(): void {
+    const { revision, compacted, swept } = this.counters;
+    assert(this.#pending.length === 0, "a command of a namespace ends its revision");
+    assert(revision >= this.#savedRevision, "the revision of a namespace only grows");
+    assert(
+      compacted <= revision && swept <= Math.max(0, compacted),
+      "a namespace compacts only revisions that it has, and sweeps only compacted ones",
+    );
+    this.#savedRevision = revision;
     const row = this.#store.find(stateTable.namespaceCounters, soleRow);
     this.#store.put(row, countersField.write, this.counters);
   }

@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import type { Use } from "../commands/description.ts";
 import { textOf } from "../disk/key-ranges.ts";
 
@@ -29,6 +30,10 @@ export class KeyLocks<Holder extends Locker> {
   readonly #readers = new Map<string, Set<Holder>>();
 
   add(holder: Holder): void {
+    assert(
+      holder.locks.every((lock) => this.rivalOf(lock) === null),
+      "a name that one transaction may change is locked by no other",
+    );
     for (const { name, changes } of holder.locks) {
       if (changes) {
         this.#writers.set(name, holder);

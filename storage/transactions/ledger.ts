@@ -1,3 +1,4 @@
+import { assert } from "../../cluster/assert.ts";
 import { Revision } from "../../cluster/types.ts";
 import { textOf } from "../disk/key-ranges.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -82,6 +83,7 @@ export class Ledger {
   }
 
   addPart(part: PreparedPart): void {
+    assert(!this.#parts.has(part.attempt.id), "an attempt has one prepared part in a shard");
     const aged = { ...part, sinceMs: this.#clock() };
     this.#parts.set(part.attempt.id, aged);
     this.locks.add(aged);
@@ -91,6 +93,7 @@ export class Ledger {
 
   /** Unlocks the names of a part. Returns the expirations that need wait no longer. */
   removePart(part: LedgerRecord<PreparedPart>): readonly Overdue[] {
+    assert(this.#parts.get(part.attempt.id) === part, "only a prepared part gives up its locks");
     this.#parts.delete(part.attempt.id);
     this.locks.remove(part);
     this.#partBytes -= part.bytes.length;

@@ -1,3 +1,4 @@
+import { assert } from "../../assert.ts";
 import type { MultiRaftOptions } from "../options.ts";
 import type { Replica } from "../replica.ts";
 
@@ -101,8 +102,14 @@ export class StateWriter {
 
   #written(replicas: readonly Replica[]): void {
     this.#startedMs = null;
-    for (const { state } of replicas) {
+    for (const { shard, state, machine } of replicas) {
+      const before = state.durableIndex;
       state.written();
+      // The log is compacted up to this index.
+      assert(
+        before <= state.durableIndex && state.durableIndex <= machine.appliedIndex,
+        `the durable index of shard ${shard} only grows, and does not pass the applied index`,
+      );
     }
     this.#host.written(replicas);
   }

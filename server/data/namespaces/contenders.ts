@@ -152,7 +152,7 @@ export class Contenders {
     );
   }
 
-  /** Takes a change back. The node does this itself, because the client may have lost its rights. */
+  /** Takes a change back as the node, because the client may have lost its rights. */
   async #undo(changed: string, undo: () => Promise<unknown>): Promise<void> {
     const { call } = this.#contest;
     call.principal = nodeItself;
