@@ -2,7 +2,9 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
+import { writeCursor } from "../../server/protocols/http/forms/cursor.ts";
 import { parseSession } from "../../server/protocols/http/forms/session-token.ts";
+import { momentOf } from "../../server/data/keyspace/moments.ts";
 import { make } from "../support/shard-harness.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -36,10 +38,12 @@ describe("several keys in one request", () => {
     const calls = [
       [keys, () => post("/v1/batch", { operations: puts })],
       [keys, () => post("/v1/batch", { operations: gets })],
+      [keys, () => send("GET", "/v1/kv?prefix=s/")],
+      [keys, () => send("GET", "/v1/kv?prefix=s/", { accept: "application/x-ndjson" })],
       [["s/1"], () => send("PUT", "/v1/kv/s/1", { "if-none-match": "*" })],
       [["s/1"], () => send("GET", "/v1/kv/s/1", { "if-match": '"999999"' })],
       [["s/1"], () => send("POST", "/v1/queues/s/1")],
-      [["s/2"], () => send("POST", "/v1/locks/s/2?owner=a&ttl=1m")],
+      [["s/2"], () => post("/v1/locks/s/2", { owner: "a", ttl: "1m" })],
       [keys, () => send("DELETE", "/v1/kv?prefix=s/")],
     ] as const;
     for (const [shown, call] of calls) {
@@ -52,6 +56,16 @@ describe("several keys in one request", () => {
         assert.equal(seen.get(shard), now.get(shard), String(call));
       }
     }
+  });
+
+  test("the cursor of a snapshot has expired in another cluster", async () => {
+    const list = async (tag: string) => {
+      const cursor = writeCursor(Buffer.from("a"), momentOf(0, 0), tag);
+      const answer = await server.request({ url: `/v1/kv?consistency=snapshot&cursor=${cursor}` });
+      return answer.statusCode;
+    };
+    assert.equal(await list("0123456789ab"), 410);
+    assert.deepEqual([await list("c1a5c1a5c1a5"), await list("")], [200, 200]);
   });
 
   test("each operation of a batch has a result of its own, in their order", async () => {

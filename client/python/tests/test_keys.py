@@ -123,3 +123,11 @@ def test_many_tasks_share_a_client(key):
             return await asyncio.gather(*(client.increment(key) for _ in range(50)))
 
     assert sorted(asyncio.run(count())) == list(range(1, 51))
+
+
+def test_a_session_read_names_what_a_list_has_shown(connect, client, proxy, key):
+    client.put(key, "1")
+    reader = connect(proxy.url)
+    assert [entry.text for entry in reader.list(key)] == ["1"]
+    assert reader.get(key, consistency="session").text == "1"
+    assert b"".join(proxy.requests).count(b"flotilla-session: ") == 1

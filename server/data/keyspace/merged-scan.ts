@@ -237,6 +237,7 @@ export class MergedScan {
       consistency,
       { ...this.#call.step(), hold: part.held.hold },
     );
+    this.#call.saw({ shard: part.shard, lastMove: this.#guard.map.lastMove, value });
     const last = value.items.at(-1);
     part.items = value.items;
     part.at = 0;

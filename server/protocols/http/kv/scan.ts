@@ -12,6 +12,7 @@ import {
   readMomentCursor,
   writeCursor,
 } from "../forms/cursor.ts";
+import { sessionHeader } from "../forms/session-token.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -122,7 +123,8 @@ export async function scan(
     }
   }
   const more = await listing.hasMore();
-  const cursor = more ? writeCursor(listing.position, listing.moment) : null;
+  const tag = listing.moment && kit.keyspace.writtenTag;
+  const cursor = more ? writeCursor(listing.position, listing.moment, tag) : null;
   const page = {
     items,
     ...(form.delimiter === null ? {} : { prefixes }),
@@ -201,12 +203,19 @@ function sendLines(
   options: LineOptions,
 ): void {
   const headers = commonHeaders(request.exchange);
-  headers.push("Content-Type", "application/x-ndjson");
+  const session = () => sessionHeader(request.headers, request.exchange.seen);
+  headers.push("Content-Type", "application/x-ndjson", ...session());
   request.exchange.isLasting = true;
   reply.hijack();
   reply.raw.writeHead(200, headers);
   // If the client disconnects, nothing reads this stream any more, so the scan stops.
-  Readable.from(lines(request.exchange, listing, options)).pipe(reply.raw);
+  Readable.from(lines(request.exchange, listing, options))
+    .once("end", () => {
+      // Later chunks may be newer than the header.
+      const trailer = session();
+      reply.raw.addTrailers(trailer.length === 0 ? [] : [trailer]);
+    })
+    .pipe(reply.raw);
 }
 
 async function* lines(
