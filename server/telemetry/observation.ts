@@ -357,7 +357,7 @@ export class Observation {
         revision: machine.revision,
         digest: machine.digest,
         lagEntries: Object.fromEntries(lags),
-        ...{ lagBytes: Object.fromEntries(lagBytesOf({ replica, status })) },
+        lagBytes: Object.fromEntries(lagBytesOf({ replica, status })),
       },
     };
   }

@@ -308,6 +308,7 @@ export class MemoryService implements ClusterService {
           revision: machine.revision,
           digest: machine.digest,
           lagEntries: {},
+          lagBytes: {},
         },
       })),
     };

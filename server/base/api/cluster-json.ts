@@ -72,6 +72,6 @@ function jsonNode(node: NodeView): NodeBody {
 function jsonShard(shard: ShardView): ShardBody {
   const { id, namespace, local, usage } = shard;
   const { usedBytes, quotaBytes, isLoading } = usage ?? {};
-  const replica = local && { ...local, usedBytes, quotaBytes, isLoading };
+  const replica = local && { ...local, lagBytes: local.lagBytes, usedBytes, quotaBytes, isLoading };
   return jsonOf(shardSchema, { ...shard, shard: id, namespace, local: replica });
 }

@@ -318,5 +318,7 @@ export interface ShardView {
      * lead the shard.
      */
     readonly lagEntries: Readonly<Record<string, number>>;
+    /** Estimated size of the applied ones among these entries. Null if it is not known. */
+    readonly lagBytes: Readonly<Record<string, number | null>>;
   } | null;
 }
