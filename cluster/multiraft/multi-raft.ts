@@ -12,6 +12,7 @@ import type { ProposalDone, ProposalLogged } from "./proposals.ts";
 import { QuietLinks } from "./quiet-links.ts";
 import type { ReadDone } from "./reads.ts";
 import { Replica } from "./replica.ts";
+import { writtenBytesOf } from "./retention.ts";
 import { Snapshots } from "./snapshots/transfers.ts";
 import { Freshness } from "./staleness/freshness.ts";
 import type { RecoveredShard } from "./store.ts";
@@ -98,6 +99,7 @@ export class MultiRaft {
         return self.#epoch;
       },
       isReader: this.#peers.isReader,
+      writtenBytes: () => writtenBytesOf(this.#replicas.values()),
       wake: (shard) => this.wake(shard),
       replica: (shard) => this.replica(shard),
     });

@@ -6,7 +6,11 @@ import { LogRetention } from "../../cluster/multiraft/retention.ts";
 import { CopyProgress } from "../../cluster/multiraft/snapshots/copy-progress.ts";
 import type { SnapshotHost } from "../../cluster/multiraft/snapshots/host.ts";
 import { LogHolds } from "../../cluster/multiraft/snapshots/log-holds.ts";
-import { pauseAfterChunk, transferShare } from "../../cluster/multiraft/snapshots/pace.ts";
+import {
+  isOutrun,
+  pauseAfterChunk,
+  transferShare,
+} from "../../cluster/multiraft/snapshots/pace.ts";
 import { Receptions } from "../../cluster/multiraft/snapshots/receptions.ts";
 import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
 import type { SnapshotHeader, Transport } from "../../cluster/multiraft/transport.ts";
@@ -36,6 +40,7 @@ function beginTransfers(transfers: readonly (readonly [shard: number, to: string
     epoch: 1,
     wake: () => {},
     replica: () => null,
+    writtenBytes: () => 0,
     space: () => "ok",
   });
   for (const [id, to] of transfers) {
@@ -102,6 +107,14 @@ test("copying is faster if the group lacks a replica, or if its log grows", () =
   assert.equal(transferShare(group(true, n1, n2), n3, 0), 0.2);
   assert.equal(transferShare(complete, n4, 0.25), 0.25);
   assert.equal(transferShare(complete, n4, 0.6), 1);
+});
+
+test("the copy of a missing replica does not pause while clients write nearly as much", () => {
+  const status = { configuration: votersOf(n1, n2, n3), progress: new Map() };
+  const [missing, moving] = [transferShare(status, n3, 0), transferShare(status, NodeId("n4"), 0)];
+  assert.equal(isOutrun(missing, 100, 50), true);
+  assert.equal(isOutrun(missing, 100, 10), false);
+  assert.equal(isOutrun(moving, 100, 50), false);
 });
 
 test("overlapping transfers hold only their own entries, and hurry after holding too many", () => {

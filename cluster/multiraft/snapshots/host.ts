@@ -22,6 +22,8 @@ export interface SnapshotHost {
   readonly space: () => SpaceState;
   /** Makes a turn handle this shard soon, because Raft has new input. */
   wake(shard: ShardId): void;
+  /** Returns the size of all entries that the present replicas have applied. */
+  writtenBytes(): number;
   replica(shard: ShardId): Replica | null;
 }
 

@@ -37,6 +37,14 @@ export function transferShare(
 }
 
 /**
+ * Returns whether a transfer with this `share` must not pause: its group lacks a replica, and it
+ * has sent too little for what clients have written in the same time.
+ */
+export function isOutrun(share: number, sentBytes: number, writtenBytes: number): boolean {
+  return share >= restoreShare && sentBytes < catchUpGain * writtenBytes;
+}
+
+/**
  * Returns for how long a transfer pauses after a chunk that took `tookMs`. While both nodes have
  * time to spare, it does not pause. While one of them is busy, it uses only `share` of the time. A
  * load that is not known causes no pause.

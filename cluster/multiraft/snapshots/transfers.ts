@@ -8,7 +8,7 @@ import { asError, Meter, type SnapshotHost, type RunningTransfer } from "./host.
 import { Interrupted } from "./interrupted.ts";
 import { LogHolds } from "./log-holds.ts";
 import { Outgoing } from "./outgoing.ts";
-import { pauseAfterChunk, transferShare } from "./pace.ts";
+import { isOutrun, pauseAfterChunk, transferShare } from "./pace.ts";
 import { Receptions } from "./receptions.ts";
 
 /**
@@ -184,14 +184,16 @@ export class Snapshots {
     meter: Meter,
   ): AsyncGenerator<Uint8Array> {
     const { nodeId, clock, after, loadOf } = this.#host;
-    let startedMs = clock();
+    let [startedMs, writtenBefore] = [clock(), this.#host.writtenBytes()];
     for await (const chunk of chunks) {
       yield chunk;
       const loads = [loadOf(nodeId), loadOf(to)];
       const transfers = this.sendingCount + this.receivingCount;
       const share = transferShare(replica.raft.status(), to, this.holds.urgencyOf(replica));
       const pauseMs = pauseAfterChunk(clock() - startedMs, loads, share / transfers);
-      if (pauseMs >= 1) {
+      const written = this.#host.writtenBytes() - writtenBefore;
+      writtenBefore += written;
+      if (pauseMs >= 1 && !isOutrun(share, transfers * chunk.length, written)) {
         await new Promise<void>((resolve) => void after(pauseMs, resolve));
         meter.pausedMs += pauseMs;
       }
