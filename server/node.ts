@@ -327,6 +327,7 @@ export class Node {
       transport: this.#transport,
       detector: this.#detector,
       troubles: this.#troubles,
+      isOldCopy: (id) => this.#cluster.member.oldCopy.waits(id),
       clock,
     });
   }

@@ -21,7 +21,8 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["storage/power-loss"],
   },
   membership: {
-    pattern: /founding|joining|leave|member|placement|balance|can-stop|node\/moves|machines/,
+    pattern:
+      /founding|joining|old-copy|leave|member|placement|balance|can-stop|node\/moves|machines/,
     gate: ["e2e/joining"],
   },
   readers: { pattern: /readers|reader-/, gate: ["e2e/readers"] },

@@ -32,6 +32,7 @@ export const nodeSchema = Type.Object({
   is_link_unstable: Type.Optional(
     Type.Boolean("Present while the link to it keeps breaking or losing packets."),
   ),
+  is_old_copy: Type.Optional(Type.Boolean("Present while it waits with an old copy of its data.")),
   is_banned: Type.Optional(Type.Boolean("Present if a recovery has banned its data directory.")),
   suspicion: Type.Number("Phi-accrual suspicion; 3 means a 0.1 % chance that the node is alive."),
   round_trip_ms: Type.Nullable(Type.Number()),

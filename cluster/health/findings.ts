@@ -112,6 +112,18 @@ export const rules = {
       ]);
     },
   },
+  old_copy: {
+    level: "problem",
+    meaning: "A node has started from an old copy of its data directory, and does not vote",
+    alert: "FlotillaQuorumAtRisk",
+    find: ({ state }) =>
+      state.nodes
+        .filter((node) => node.isOldCopy)
+        .map(({ id }) => [
+          `${id} has an old copy of its data directory, and waits until the other nodes have a majority without it.`,
+          `Start the nodes that are down, or start ${id} with its newest directory. If you have put all nodes back on purpose, start them once with --accept-old-copy.`,
+        ]),
+  },
   node_unreachable: {
     level: "problem",
     meaning: "A node is down, paused or cut off",

@@ -67,7 +67,9 @@ export function situationOf(evidence: Evidence): Situation {
     working,
     short: working.filter((shard) => copiesOf(shard, nodes) < wanted(shard)),
     wanted,
-    away: nodes.filter((node) => !node.isUp && !empty.has(node.id) && !isLeaving(node)),
+    away: nodes.filter(
+      (node) => !node.isUp && !node.isOldCopy && !empty.has(node.id) && !isLeaving(node),
+    ),
     low,
     refusing: working.filter(
       ({ voters }) => voters.some(isLow) && 2 * voters.filter(cannotStore).length >= voters.length,

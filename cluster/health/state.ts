@@ -19,6 +19,8 @@ export interface ReportedNode {
   readonly isCutOff?: boolean;
   /** Present if a recovery has banned its data directory. Earlier releases do not tell it. */
   readonly isBanned?: true;
+  /** Present while it waits with an old copy of its data directory. */
+  readonly isOldCopy?: true;
   /** The reason why the node has not answered, or null. */
   readonly silence?: string | null;
   /** The highest feature level that the node agrees to. Null if no node can tell. */

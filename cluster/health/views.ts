@@ -156,10 +156,15 @@ function nodesOf(
       role: node.role,
       isCutOff,
       ...(node.is_banned === true && { isBanned: true }),
+      ...(views.some((view) => callsOld(view, id)) && { isOldCopy: true }),
       silence: unreached.has(id) ? null : (silence ?? null),
       featureLevel: levelOf(id, views),
     };
   });
+}
+
+function callsOld({ document }: View, id: string): boolean {
+  return document.nodes.some((node) => node.node_id === id && node.is_old_copy);
 }
 
 /** Returns the feature level of a node from its own view, or else from that of a peer. */

@@ -49,6 +49,8 @@ export interface ObservationOptions {
   readonly leaderOf: (shard: ShardId) => NodeId | null;
   readonly transport: Transport;
   readonly detector: FailureDetector;
+  /** Returns whether a node waits with an old copy of its data directory. */
+  readonly isOldCopy: (id: NodeId) => boolean;
   readonly troubles: Pick<Troubles, "isUnstable">;
   readonly clock: () => number;
 }
@@ -316,6 +318,7 @@ export class Observation {
       isConnected: isSelf || (multiRaft.isConnected(node.id) && !isSilent),
       ...(this.#options.troubles.isUnstable(node.id) && { isLinkUnstable: true }),
       ...(isBanned(node) && { isBanned: true }),
+      ...(this.#options.isOldCopy(node.id) && { isOldCopy: true }),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
       roundTripMs: isSelf ? 0 : (this.#roundTripMs.get(node.id) ?? null),
       featureLevel: isSelf

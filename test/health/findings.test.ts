@@ -131,6 +131,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /gone from n2, n3.*recover plan/,
     /is back/,
   ],
+  "one node away and one on an old copy": [
+    { down: ["n2", "n3"], ...leaderless(["n3"]), nodes: { n3: { is_old_copy: true } } },
+    "bad majority_lost old_copy node_unreachable",
+    /n3 has an old copy.*--accept-old-copy/s,
+    /n3 is not reachable/,
+  ],
   "an election": [leaderless(), "bad no_leader", undefined, /recover/],
   "a leader that denies its leadership": [
     { shard: (id) => (id === "n1" ? { leader: null, leader_unknown_ms: 25_000 } : {}) },

@@ -13,6 +13,7 @@ test("a silent node is shown as not connected after 1.5 s, although its connecti
     clock: () => lone.nowMs,
     meta: { newestMap: { nodes: [{ id: n2, instanceId: "i2" }], shards: [] }, jobs: [] },
     detector: { suspicion: () => 0 },
+    isOldCopy: () => false,
     troubles: { isUnstable: () => false },
     transport: { status: () => new Map() },
   } as unknown as ObservationOptions);

@@ -65,8 +65,8 @@ function withApiNames(load: NodeLoad) {
 }
 
 function jsonNode(node: NodeView): NodeBody {
-  const { id: nodeId, machine, isBanned, isLinkUnstable } = node;
-  return jsonOf(nodeSchema, { ...node, nodeId, machine, isBanned, isLinkUnstable });
+  const { id: nodeId, machine, isBanned, isOldCopy, isLinkUnstable } = node;
+  return jsonOf(nodeSchema, { ...node, nodeId, machine, isBanned, isOldCopy, isLinkUnstable });
 }
 
 function jsonShard(shard: ShardView): ShardBody {

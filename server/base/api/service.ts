@@ -280,6 +280,8 @@ export interface NodeView extends Omit<CamelCased<typeof nodeSchema>, "nodeId"> 
   readonly role: "voter" | "reader";
   /** Present if a recovery has banned its data directory, and no other has come. */
   readonly isBanned?: true;
+  /** Present while it waits with an old copy of its data directory. */
+  readonly isOldCopy?: true;
   /** The highest feature level that the member supports. Null while the member is not connected. */
   readonly featureLevel: FeatureLevel | null;
 }

@@ -22,6 +22,8 @@ import { isCopyOf } from "./standing.ts";
 const startsMax = 1000;
 /** Number of peers above which the positions of removed nodes are forgotten. */
 const seenMax = 256;
+/** Time for which a peer counts as an old copy after it has said so. It repeats that. */
+const rememberedMs = 5000;
 /**
  * Election timeouts for which an old copy waits at least. Meanwhile, a leader that needs it steps
  * down and forgets what it has acknowledged, and other old copies find out that they are old.
@@ -56,6 +58,8 @@ export class OldCopy {
   /** Whether this process has gone back together with its directory. */
   #isProcessOld = false;
   #complaint = "";
+  /** The time at which each peer has last said that it is an old copy. */
+  readonly #oldPeers = new Map<NodeId, number>();
 
   constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
     this.#node = node;
@@ -76,6 +80,13 @@ export class OldCopy {
   /** Whether this directory is known to be an old copy, and waits. */
   get isWaiting(): boolean {
     return this.#starts.missed !== null;
+  }
+
+  /** Returns whether a node, which may be this one, waits as an old copy. */
+  waits(id: NodeId): boolean {
+    const { config, clock } = this.#node;
+    const saidMs = this.#oldPeers.get(id) ?? -Infinity;
+    return id === config.nodeId ? this.isWaiting : clock() - saidMs < rememberedMs;
   }
 
   /** Records this start. Must be called after the store has recovered. */
@@ -116,8 +127,13 @@ export class OldCopy {
   }
 
   /** Checks what a peer has seen of this node. */
-  check({ nodeId: peer, peerAddress, seen }: Hello): void {
-    const { home, log, events } = this.#node;
+  check({ nodeId: peer, peerAddress, seen, isOldCopy }: Hello): void {
+    const { home, log, events, clock } = this.#node;
+    if (isOldCopy === true) {
+      this.#oldPeers.set(peer, clock());
+    } else {
+      this.#oldPeers.delete(peer);
+    }
     const { missed } = this.#starts;
     if (
       seen === undefined ||

@@ -26,6 +26,7 @@ export function nodeSnapshot(role: "leader" | "follower" = "follower"): Scraped 
     directory: { space: {} },
     transport,
     detector: { suspicion: () => 0 },
+    isOldCopy: () => false,
     troubles: { isUnstable: () => false },
     clock: loop.clock,
   } as unknown as ObservationOptions);

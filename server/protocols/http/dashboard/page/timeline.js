@@ -25,7 +25,14 @@ const titles = new Map([
   ["recovered", "Recovery"],
 ]);
 const levels = Object.entries({
-  bad: ["node_lost", "backup_failed", "backup_lacks_namespace", "majority_lost", "cluster_split"],
+  bad: [
+    "node_lost",
+    "backup_failed",
+    "backup_lacks_namespace",
+    "majority_lost",
+    "cluster_split",
+    "old_copy_found",
+  ],
   warn: ["prefix_deleted", "range_deleted", "namespace_deleted", "backup_gap", "recovered"],
   good: ["node_connected", "node_started", "prefix_restored", "backup_complete"],
 });
