@@ -127,7 +127,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has a damaged file that other nodes cannot restore now"
-          description: "The node keeps serving, because a shard would lose its majority without it. Keys in the file may appear to be missing."
+          description: "The node keeps running, because a shard would lose its majority without it. It forwards or refuses requests for the damaged keys."
           runbook: docs/runbook.md#flotillarepairblocked
       - alert: FlotillaFollowerLagging
         # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
