@@ -176,7 +176,7 @@ function all(seed: number, random: Prng): Plan {
   ];
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
   const keepsCopies = !recovers && !parts.includes(factor);
-  moments.push(keepsCopies && new Prng(seed ^ 0xb17).chance(0.2) && flippedBits);
+  moments.push(keepsCopies && new Prng(seed ^ 0xb17).chance(0.6) && flippedBits);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });
