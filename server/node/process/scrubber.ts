@@ -1,5 +1,5 @@
 import type { KeyRange } from "../../../storage/disk/database.ts";
-import { covers } from "../../../storage/disk/lost-ranges.ts";
+import { covers, overlaps } from "../../../storage/disk/lost-ranges.ts";
 import type { FoundDamage, ScrubStep } from "../../../storage/upkeep/scrub.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -70,9 +70,16 @@ export class Scrubber {
   /** Logs new damage with `message`, and starts its repair. */
   report({ why, keys }: FoundDamage, message: string): void {
     const { instruments, log } = this.#options;
-    const known = this.#found.get(why);
+    // A read and a pass describe the damage to one file in different sentences.
+    const isSame = (other: FoundDamage): boolean =>
+      other.why === why || other.keys.some((it) => keys.some((range) => overlaps(it, range)));
+    const known = [...this.#found.values()].find(isSame);
     const isNew = (range: KeyRange): boolean => !known?.keys.some((it) => covers(it, range));
-    this.#found.set(why, { why, keys: [...(known?.keys ?? []), ...keys.filter(isNew)] });
+    const merged = {
+      why: known?.why ?? why,
+      keys: [...(known?.keys ?? []), ...keys.filter(isNew)],
+    };
+    this.#found.set(merged.why, merged);
     if (known === undefined) {
       instruments.damagedFiles.set(this.#found.size);
       log.error({ found: why }, message);
