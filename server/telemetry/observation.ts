@@ -2,6 +2,7 @@ import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { measureSpace } from "../../storage/directory/disk-space.ts";
+import { heldFolder } from "../../storage/directory/held-tables.ts";
 import { processesFolder } from "../../storage/directory/process-directories.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
@@ -417,7 +418,7 @@ export async function sizeOfFiles(directory: string): Promise<number> {
   let bytes = 0;
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name);
-    if (entry.isDirectory() && entry.name !== processesFolder) {
+    if (entry.isDirectory() && entry.name !== processesFolder && entry.name !== heldFolder) {
       bytes += await sizeOfFiles(path).catch(() => 0);
     } else if (entry.isFile()) {
       const found = await stat(path).catch(() => null);
