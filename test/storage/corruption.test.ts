@@ -6,6 +6,7 @@ import { NodeId } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { Actor, dump } from "./actor.ts";
 import { usedLength } from "../support/bit-flip.ts";
@@ -66,7 +67,10 @@ type Outcome = "harmless" | "refused" | "healing";
 
 for (const [world, isAlone] of [
   ["a node with peers notices damage to any file of LevelDB and gives up what it cost", false],
-  ["a node without peers notices damage to any file of LevelDB and refuses to start", true],
+  [
+    "a node without peers notices damage to any file of LevelDB and refuses to start or to read it",
+    true,
+  ],
 ] as const) {
   test(`${world} (seed ${seed})`, async (context) => {
     const random = new Prng(seed);
@@ -185,7 +189,9 @@ async function outcome(
 function refusal(error: unknown): "refused" {
   assert.ok(error instanceof StoreFailure, String(error));
   assert.equal(error.code, "corrupt", error.message);
-  assert.match(error.message, /restore a backup into a new cluster/);
+  if (!(error instanceof DamagedRead)) {
+    assert.match(error.message, /restore a backup into a new cluster/);
+  }
   return "refused";
 }
 
