@@ -6,7 +6,6 @@ import { NodeId } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
-import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { Actor, dump } from "./actor.ts";
 import { usedLength } from "../support/bit-flip.ts";
@@ -159,6 +158,12 @@ async function outcome(
   }
   try {
     const { database, databases, witness, damage } = directory;
+    // LevelDB may abort the process if a scan comes near a block of garbage.
+    const [lost] = damage.lost.all;
+    if (lost !== undefined) {
+      assert.throws(() => database.getSync(lost.gte), { code: "corrupt" });
+      return "refused";
+    }
     const store = new DatabaseLogStore(databases, witness, undefined, {
       keys: damage.keys,
       isReplicated: () => !isAlone,
@@ -189,9 +194,7 @@ async function outcome(
 function refusal(error: unknown): "refused" {
   assert.ok(error instanceof StoreFailure, String(error));
   assert.equal(error.code, "corrupt", error.message);
-  if (!(error instanceof DamagedRead)) {
-    assert.match(error.message, /restore a backup into a new cluster/);
-  }
+  assert.match(error.message, /restore a backup into a new cluster/);
   return "refused";
 }
 
