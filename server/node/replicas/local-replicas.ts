@@ -339,6 +339,6 @@ function raftLimits(config: Config): MultiRaftLimits {
     silentPeerTicks: 2 * config.heartbeatTicks + 2,
     superviseTicks: Math.max(1, Math.floor(config.electionTicks / 4)),
     rebalanceTicks: 5 * config.electionTicks,
-    compareTicks: 10 * config.electionTicks,
+    compareTicks: config.electionTicks - config.heartbeatTicks,
   };
 }
