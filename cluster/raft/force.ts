@@ -1,14 +1,22 @@
 import { assert } from "../assert.ts";
 import { type Configuration, LogIndex, type NodeId, Term } from "../types.ts";
-import { becomeFollower, type Core, createCore, isInstalling, isPromotable, send } from "./core.ts";
+import {
+  becomeFollower,
+  type Core,
+  createCore,
+  isBoundToLeader,
+  isInstalling,
+  isPromotable,
+  send,
+} from "./core.ts";
 import { encodeConfiguration } from "./membership.ts";
 import type { Message } from "./message.ts";
 import { wakeUp } from "./quiesce.ts";
 
 /**
- * The forced restart of a group that has lost its majority for good. It commits entries
- * without a quorum, so it breaks Raft's guarantees: entries that only the lost
- * members had are gone, and their indexes are used again.
+ * The forced restart of a group that has lost its majority for good. It commits entries without a
+ * quorum, so it breaks Raft's guarantees: entries that only the lost members had are gone, and
+ * their indexes are used again.
  *
  * The history before and after the restart are two **eras**. The era is the high part of the term,
  * so every message and every entry names its era. A replica of a newer era refuses the leaders of
@@ -66,6 +74,10 @@ export function outlivePartner(core: Core, partner: NodeId): boolean {
   const { voters, votersOutgoing, learners } = configuration;
   const isPair = voters.length === 2 && voters.includes(partner) && votersOutgoing.length === 0;
   if (!isPair || partner === id || !isPromotable(core)) {
+    return false;
+  }
+  // The report may be old, and the partner may lead again and have a lease (R12).
+  if (core.role.type !== "leader" && isBoundToLeader(core)) {
     return false;
   }
   // A later configuration may have a quorum without this replica.
