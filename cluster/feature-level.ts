@@ -120,6 +120,8 @@ export const featureLevels = {
   clock_jumps: 6,
   /** The command that opens a restored namespace names the number of its keys. */
   counted_loads: 6,
+  /** One of two voters goes on alone when the other is quarantined, and then restores it. */
+  pair_repair: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -2,6 +2,7 @@ import { randomInt, randomUUID } from "node:crypto";
 import { access } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
+import { hasFeature } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { openRecord, sealRecord } from "../disk/checksum.ts";
 import type { Database, DatabasePair, Databases } from "../disk/database.ts";
@@ -26,7 +27,7 @@ import { DiskSpace, measureSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
 import { PositionFiles } from "./positions.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
-import { allKeys, pairRepairLevel, StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
+import { allKeys, StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
 import { loadPeers } from "./peers-file.ts";
 import { TableGuard } from "./table-guard.ts";
 import { loadVoters } from "./voters-file.ts";
@@ -249,7 +250,7 @@ async function openDamage(
     path,
     nodeId,
     voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
-    repairsPairs: identity !== null && identity.featureLevel >= pairRepairLevel,
+    repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
   });
 }
 

@@ -14,9 +14,6 @@ import { syncDirectory } from "./identity-file.ts";
 /** The range of all keys of a store. */
 export const allKeys: KeyRange = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) };
 
-/** Feature level from which one of two voters goes on alone when the other is quarantined. */
-export const pairRepairLevel = 6;
-
 /** The data directory, and the nodes that may have copies of its data. */
 export interface StoreDamageOptions {
   readonly path: string;

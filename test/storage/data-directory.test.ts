@@ -54,7 +54,7 @@ test("a directory records its format and its feature level", async (context) => 
   assert.equal(again.identity.featureLevel, newestFeatureLevel);
   await again.remember({ featureLevel: newestFeatureLevel + 1 });
   await again.close();
-  await refuses(options, "other_format", /has feature level 6, this release reads levels up to 5/);
+  await refuses(options, "other_format", /has feature level 7, this release reads levels up to 6/);
 });
 
 test("two new directories have different instances", async (context) => {

@@ -180,7 +180,7 @@ function missingText(shards: readonly string[], count: number): string {
   ].join("\n");
 }
 
-function lostText({ shard, start, end }: wire.Document): string {
+function lostText({ shard, range_start: start, range_end: end }: wire.Document): string {
   const name = (bound: unknown): string => {
     const { key, key64 } = bound as { key?: string; key64?: string };
     return JSON.stringify(key ?? Buffer.from(key64 ?? "", "base64").toString());

@@ -1,7 +1,8 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
-import { pairRepairLevel, StoreDamage } from "../../../storage/directory/store-damage.ts";
+import { StoreDamage } from "../../../storage/directory/store-damage.ts";
 import { saveVoters, type ShardVoters } from "../../../storage/directory/voters-file.ts";
 import { recordKind } from "../../../storage/disk/keys.ts";
 import type { DatabaseLongLog } from "../../../storage/log/database-long-log.ts";
@@ -217,7 +218,7 @@ export class DiskUpkeep {
     if (voters === null) {
       throw new Error("this node does not know the cluster map");
     }
-    const repairsPairs = directory.identity.featureLevel >= pairRepairLevel;
+    const repairsPairs = hasFeature(directory.identity.featureLevel, "pair_repair");
     const led = [...this.#cluster.replicas()].filter(({ raft }) => raft.leader !== null);
     for (const { shard, detail } of objections) {
       // A working shard with two voters pauses for the restart, because waiting would not help it.

@@ -199,8 +199,8 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
               Type.Array(
                 Type.Object({
                   shard: Type.Integer(),
-                  start: Type.Object(keySchema),
-                  end: Type.Optional(Type.Object(keySchema)),
+                  range_start: Type.Object(keySchema),
+                  range_end: Type.Optional(Type.Object(keySchema)),
                 }),
               ),
             ),

@@ -138,7 +138,7 @@ export async function scan(
 }
 
 function jsonLost({ shard, start, end }: Listing["lostKeys"][number]): object {
-  return { shard, start: jsonKey(start), ...(end === null ? {} : { end: jsonKey(end) }) };
+  return { shard, range_start: jsonKey(start), ...(end !== null && { range_end: jsonKey(end) }) };
 }
 
 function listingOf(
