@@ -52,7 +52,7 @@ export interface WatchAccess {
   confirm(shard: ShardId): Promise<boolean>;
   /**
    * Reads a page of keys, linearizably unless this node `standsAlone`. Resolves to null if no
-   * replica could serve the read in time.
+   * replica could serve the read in time. Rejects if the only copy of the keys is damaged.
    */
   scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null>;
   /** Returns the other voters of the shard. Readers are left out, because they may be far away. */
@@ -178,13 +178,13 @@ export class NodeWatchAccess implements WatchAccess {
 
 /**
  * Resolves to null if the request failed with an error for clients. A watch does not report such
- * errors, but tries again.
+ * errors, but tries again. Only lost keys are reported, because they never return.
  */
 async function unlessRefused<T>(answer: Promise<T>): Promise<T | null> {
   try {
     return await answer;
   } catch (error) {
-    if (error instanceof ServiceError) {
+    if (error instanceof ServiceError && error.code !== "damaged") {
       return null;
     }
     throw error;

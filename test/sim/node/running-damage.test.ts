@@ -103,6 +103,20 @@ test("a lone damaged node refuses the lost keys, and serves the others", async (
   assert.equal(await get(cluster, "n1", "c"), "new");
 });
 
+test("a watch that needs lost keys says so, instead of trying for ever", async () => {
+  const { cluster } = await damagedLeader(1);
+  const watch = async ({ watches }: ClusterNode): Promise<string> => {
+    const filter = { type: "prefix", prefix: Buffer.from("") } as const;
+    const { signal } = new AbortController();
+    const request = { filter, after: null, initial: true, wantPrevious: false, signal };
+    return Array.fromAsync(watches.watch({ ...request, failsIfStalled: true })).then(
+      () => "ended",
+      codeOf,
+    );
+  };
+  assert.equal(await cluster.run("n1", watch, 60_000), "damaged");
+});
+
 test("a lone node whose write meets damage applies no more, and serves stale reads", async () => {
   const { cluster, flip } = await damagedLeader(1, true);
   const command = make.put("b", "new");
