@@ -180,6 +180,11 @@ export class MultiRaft {
     return this.#turn.floor;
   }
 
+  /** Makes all changes that this node proposes from now on take revisions above this one. */
+  raiseFloor(revision: Revision): void {
+    this.#turn.raiseFloor(revision);
+  }
+
   get snapshotCounts(): { readonly sending: number; readonly receiving: number } {
     return { sending: this.#snapshots.sendingCount, receiving: this.#snapshots.receivingCount };
   }

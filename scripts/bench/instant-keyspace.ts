@@ -37,6 +37,7 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     locks: { acquire: unused },
     takes: { take: unused },
     clusterId: () => "c1a5".repeat(8),
+    ids: { issuer: [0, 0, 0], isUndone: () => false },
     restore: () => null,
     access,
     audit,

@@ -61,7 +61,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     storeOf: options.archive ?? null,
     onArchived: (marks) => (core.replicas.stamps.archived = marks),
   });
-  const data = buildData(core, options, archiver);
+  const data = buildData(core, options, archiver, member.oldCopy);
   const jobs = new Jobs(core, () => options.events.onRemoved());
   const namespaces = new NamespaceDirectory({
     ...env,

@@ -12,6 +12,7 @@ import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
 import { Finisher } from "../data/transactions/finisher.ts";
 import { Resolutions } from "../data/transactions/resolutions.ts";
 import { currentMsOf, NodeWatchAccess } from "../data/watch/access.ts";
+import type { IdIssuer } from "../data/watch/positions.ts";
 import { WatchService } from "../data/watch/service.ts";
 import { lossOf } from "../routing/failures.ts";
 import type { NodeCore } from "../routing/node-core.ts";
@@ -41,6 +42,7 @@ export function buildData(
   core: WholeCore,
   options: ClusterNodeOptions,
   archiver: Archiver,
+  ids: IdIssuer,
 ): DataParts {
   const { env, meta, router, multiRaft, majorities, leaders, loads } = core;
   const watches = watchesOf(core);
@@ -71,6 +73,7 @@ export function buildData(
     access: core.access,
     budget: core.budget,
     restore: () => meta.restore,
+    ids,
     clusterId: () => (router.hasTable ? (meta.newestMap?.clusterId ?? null) : null),
     large: (guard) =>
       new Transfers(guard, {

@@ -78,6 +78,7 @@ function partsOf(
     coordinate: () => null,
     watches: service,
     clusterId: () => "c1a5".repeat(8),
+    ids: { issuer: [1, 2, 36], isUndone: (issuer) => issuer.join() !== "1,2,36" },
     restore: () => service.restores.mark,
     locks: service.locks,
     takes: service.takes,

@@ -212,7 +212,7 @@ describe("watching over HTTP", () => {
     again.response.destroy();
   });
 
-  test("an id of another cluster gives a reset, and one of an earlier release resumes", async () => {
+  test("an id of another history gives a reset, and one of an earlier release resumes", async () => {
     const reader = await Reader.open(`${base}/v1/watch`, { "flotilla-liveness": "true" });
     assert.equal(reader.response.headers["flotilla-liveness"], "true");
     assert.equal((await reader.next()).name, "live");
@@ -220,8 +220,13 @@ describe("watching over HTTP", () => {
     const { id } = await reader.next();
     reader.response.destroy();
     await put("a", "2");
-    const marks = { "v1-c1a5c1a5c1a5": "put", v1: "put", "v1-0123456789ab": "reset" };
-    assert.match(id, /^v1-c1a5c1a5c1a5~/);
+    const marks = {
+      "v1-c1a5c1a5c1a5_1_2_10": "put",
+      "v1-c1a5c1a5c1a5_1_3_10": "reset",
+      v1: "put",
+      "v1-0123456789ab_1_2_10": "reset",
+    };
+    assert.match(id, /^v1-c1a5c1a5c1a5_1_2_10~/);
     for (const [mark, first] of Object.entries(marks)) {
       const again = await Reader.open(`${base}/v1/watch?after=${id.replace(/^[^~]+/, mark)}`);
       assert.equal((await again.next()).name, first, mark);

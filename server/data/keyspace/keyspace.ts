@@ -18,7 +18,7 @@ import type {
 import type { Budget } from "../../base/budget/budget.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import { combine } from "../watch/filter.ts";
-import { clusterTagLength } from "../watch/positions.ts";
+import { clusterTagLength, type IdIssuer } from "../watch/positions.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
@@ -55,6 +55,7 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
   readonly leaderAddress: (shard: ShardId) => string | null;
   /** Returns the id of the cluster, or null while this node has no map. */
   readonly clusterId: () => string | null;
+  readonly ids: IdIssuer;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
   readonly onEvent?: DeletionLogOptions["onEvent"];
@@ -88,6 +89,8 @@ export class Keyspace {
   readonly large: LargeValues;
   /** Checks and records the operations of namespaces. */
   readonly checks: Pick<Guard, "run" | "admit" | "confirm">;
+  /** Recognises the watch ids of states that an old copy has undone. */
+  readonly ids: IdIssuer;
   readonly #guard: Guard;
   readonly #moments: Moments;
   readonly #clock: () => number;
@@ -98,6 +101,7 @@ export class Keyspace {
 
   constructor(options: KeyspaceOptions) {
     this.limits = options.limits;
+    this.ids = options.ids;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.openGrants = new OpenGrants(options.access, options.timers);
     this.#guard = new Guard({ ...options, openGrants: this.openGrants });

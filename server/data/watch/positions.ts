@@ -27,7 +27,16 @@ export function indexNeeded({ index, events }: WatchPosition): number {
 }
 
 const mark = "v1";
-const anyMark = /^v1(-[0-9a-f]{1,32})?$/;
+const anyMark = /^v1(-[0-9a-f]{1,32}((_[0-9a-z]{1,11}){3})?)?$/;
+
+/** The data directory that has issued an id, by a hash of its instance id, and its state then. */
+export type Issuer = readonly [directory: number, incarnation: number, turn: number];
+
+/** This node as the issuer of ids. */
+export interface IdIssuer {
+  readonly issuer: Issuer;
+  isUndone(issuer: Issuer): boolean;
+}
 
 /** Number of digits of the cluster's id that a watch id has. A lineage alone is shorter. */
 export const clusterTagLength = 12;
@@ -45,10 +54,19 @@ function markOf(lineage: string): string {
  * After an arc move, the text has `~0.move`: the id of the last move that the watch has passed.
  *
  * The text names its logs after `v1-`: by the `tag` of the cluster, and in a restored cluster by
- * `RestoreMark.lineage`. Without both, it begins with `v1` alone.
+ * `RestoreMark.lineage`. Without both, it begins with `v1` alone. The `issuer` follows a tag, as
+ * three numbers with `_` before each: an old copy of the same cluster uses its indexes again.
  */
-export function encodePositions(positions: WatchPositions, lineage = "", tag = ""): string {
+export function encodePositions(
+  positions: WatchPositions,
+  lineage = "",
+  tag = "",
+  issuer?: Issuer,
+): string {
   let text = markOf(positions.size === 0 ? lineage : tag + lineage);
+  if (issuer !== undefined && tag !== "" && positions.size > 0) {
+    text += `_${issuer[0].toString(36)}_${issuer[1].toString(36)}_${issuer[2].toString(36)}`;
+  }
   for (const [shard, { index, events }] of [...positions].sort(([a], [b]) => a - b)) {
     text += events === 0 ? `~${shard}.${index}` : `~${shard}.${index}-${events}`;
   }
@@ -60,8 +78,17 @@ export function encodePositions(positions: WatchPositions, lineage = "", tag = "
  * earlier releases have no tag, and count as ids of this cluster.
  */
 export function isForeignId(text: string, lineage: string, tag: string): boolean {
-  const [first] = text.split("~", 1);
+  const [first] = text.split(/[_~]/, 1);
   return first !== markOf(lineage) && first !== markOf(tag + lineage);
+}
+
+/** Returns the issuer of a valid id, or null if it names none. */
+export function issuerOf(text: string): Issuer | null {
+  const [first = ""] = text.split("~", 1);
+  const [, directory, incarnation = 0, turn = 0] = first
+    .split("_")
+    .map((part) => parseInt(part, 36));
+  return directory === undefined ? null : [directory, incarnation, turn];
 }
 
 /** Decodes positions that a client has sent. Returns null if the text is not valid. */

@@ -9,12 +9,15 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { decodeMap } from "../../../cluster/sharding/map-json.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Starts } from "../../../storage/directory/positions.ts";
+import { crc32c } from "../../../storage/disk/checksum.ts";
 import { Census } from "../../control/recovery/census/census.ts";
 import { shardNames } from "../../control/recovery/census/last-copy.ts";
+import type { Issuer } from "../../data/watch/positions.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
 import type { MapReconciler } from "../replicas/map-reconciler.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
+import { raiseRevisions } from "./new-revisions.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { isCopyOf } from "./standing.ts";
 
@@ -49,6 +52,7 @@ export class OldCopy {
   readonly places = new Map<NodeId, string>();
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore & Wiring;
+  readonly #directory: number;
   #starts: Starts;
   #isStartSaved = false;
   #saving: Promise<void> = Promise.resolve();
@@ -66,6 +70,7 @@ export class OldCopy {
     this.#core = core;
     const { instanceId } = node.home.identity;
     const { starts } = node.home.positions;
+    this.#directory = crc32c(Buffer.from(instanceId));
     this.#starts =
       starts?.instanceId === instanceId
         ? starts
@@ -75,6 +80,9 @@ export class OldCopy {
       .on("heard", (peer, turn) => this.#note(peer, turn))
       .on("map", (map) => this.#forgetOthers(map))
       .on("contradicted", (shard, leader) => this.#contradicted(shard, leader));
+    if (node.config.acceptOldCopy) {
+      raiseRevisions(core);
+    }
   }
 
   /** Whether this directory is known to be an old copy, and waits. */
@@ -87,6 +95,24 @@ export class OldCopy {
     const { config, clock } = this.#node;
     const saidMs = this.#oldPeers.get(id) ?? -Infinity;
     return id === config.nodeId ? this.isWaiting : clock() - saidMs < rememberedMs;
+  }
+
+  /** The present state of this directory, for the id of a watch's event. */
+  get issuer(): Issuer {
+    const { env, replicas } = this.#core;
+    return [this.#directory, env.incarnation, replicas.store.durableTurn];
+  }
+
+  /** Returns whether an id may come from a state that has been undone by an old copy. */
+  isUndone([directory, incarnation, turn]: Issuer): boolean {
+    if (directory !== this.#directory) {
+      // Only its issuer can tell. After a rollback of all nodes, only running processes are sure.
+      const isRunning = [...this.#peers.values()].some((peer) => peer.incarnation === incarnation);
+      return this.#node.config.acceptOldCopy && !isRunning;
+    }
+    const { instanceId, rewinds } = this.#starts;
+    const position = { instanceId, rewinds, incarnation, turn };
+    return !hasPassed(this.#starts, this.#core.replicas.store.durableTurn, position);
   }
 
   /** Records this start. Must be called after the store has recovered. */

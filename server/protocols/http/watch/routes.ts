@@ -2,7 +2,12 @@ import type { FastifyRequest } from "fastify";
 import { Type } from "../../../../cluster/documents/schema.ts";
 import type { ChangeEvent } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { decodePositions, encodePositions, isForeignId } from "../../../data/watch/positions.ts";
+import {
+  decodePositions,
+  encodePositions,
+  isForeignId,
+  issuerOf,
+} from "../../../data/watch/positions.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { type EventData, eventData, EventStream } from "../kit/event-stream.ts";
 import { StreamHeartbeats } from "../kit/heartbeats.ts";
@@ -70,12 +75,17 @@ class WatchIds {
 
   of(positions: WatchPositions): string {
     this.#lineage ??= this.#keyspace.lineage;
-    return encodePositions(positions, this.#lineage, this.#keyspace.writtenTag);
+    const { writtenTag, ids } = this.#keyspace;
+    return encodePositions(positions, this.#lineage, writtenTag, ids.issuer);
   }
 
   isForeign(id: string): boolean {
     this.#lineage ??= this.#keyspace.lineage;
-    return isForeignId(id, this.#lineage, this.#keyspace.clusterTag ?? "");
+    const { clusterTag, ids } = this.#keyspace;
+    const issuer = issuerOf(id);
+    return (
+      isForeignId(id, this.#lineage, clusterTag ?? "") || (issuer !== null && ids.isUndone(issuer))
+    );
   }
 }
 

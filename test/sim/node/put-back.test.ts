@@ -1,0 +1,75 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Operator } from "../recovery/operator.ts";
+import { on } from "./going-back.ts";
+import { todayMs } from "./machine.ts";
+import { isSettled } from "./scripted-cluster.ts";
+import { startReady } from "./transaction-operations.ts";
+
+/** A cluster with a namespace, and functions that copy and restart all its nodes. */
+async function start(count: number) {
+  const cluster = await startReady(count, { shards: 1, replicationFactor: count });
+  const { machines } = cluster;
+  machines.forEach((each) => (each.startOfTimeMs = todayMs));
+  const scene = {
+    cluster,
+    token: async (name: string) => (await new Operator(cluster).lock("n1", name, name)) ?? NaN,
+    revision: () =>
+      on(cluster, "n1", async ({ namespaces }, context) => {
+        const call = { step: () => context, timeoutMs: 10_000, isOpen: true };
+        return (await (await namespaces.open("default", call)).status(true, call)).revision;
+      }),
+    /** Copies all disks. The result puts the copies back. */
+    snapshot: () => {
+      const copies = machines.map(({ disk }) => [disk, disk.copy()] as const);
+      return () => copies.forEach(([disk, copy]) => disk.rollBack(copy));
+    },
+    restart: async (acceptOldCopy: boolean, meanwhile = (): void => {}) => {
+      machines.forEach((each) => each.end("killed"));
+      meanwhile();
+      machines.forEach((each) => each.configure({ acceptOldCopy }));
+      await Promise.all(machines.map((each) => each.start()));
+      await cluster.until(() => machines.every(isSettled), 30_000);
+      await cluster.pass(5000);
+    },
+    issuer: () => cluster.node("n1").keyspace.ids.issuer,
+    undone: (issuer: readonly [number, number, number]) =>
+      cluster.nodes.map(({ keyspace }) => keyspace.ids.isUndone(issuer)),
+  };
+  await scene.revision();
+  await cluster.pass(2000);
+  return scene;
+}
+
+for (const count of [1, 3]) {
+  test(`accepted copies of ${count} nodes use no revision and no watch id again`, async () => {
+    const { token, revision, snapshot, restart, issuer, undone } = await start(count);
+    const rollBack = snapshot();
+    const [lost, lostIssuer] = [await token("lost"), issuer()];
+    await restart(true, rollBack);
+    assert.deepEqual(undone(lostIssuer), Array(count).fill(true));
+    assert.deepEqual(undone(issuer()), Array(count).fill(false));
+    // The jump is durable although nobody has written.
+    await restart(false);
+    assert.ok((await token("new")) > Math.max(lost, 1000 * todayMs));
+    assert.ok((await revision()) > 1000 * todayMs);
+  });
+}
+
+test("a node tells the watch ids that its copy lacks from those of earlier starts", async () => {
+  const { cluster, token, snapshot, restart, issuer, undone } = await start(1);
+  const kept = issuer();
+  const rollBack = snapshot();
+  await token("same start");
+  const ofSameStart = issuer();
+  cluster.machine("n1").disk.incarnationStep = 1e9;
+  await restart(false);
+  assert.deepEqual([kept, ofSameStart].flatMap(undone), [false, false]);
+  const ofLaterStart = issuer();
+  cluster.machine("n1").disk.incarnationStep = 7;
+  await restart(false, rollBack);
+  for (let at = 0; at < 20; at++) {
+    await token(`new ${at}`);
+  }
+  assert.deepEqual([kept, ofSameStart, ofLaterStart].flatMap(undone), [false, true, true]);
+});
