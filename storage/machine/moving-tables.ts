@@ -1,3 +1,5 @@
+import { hash } from "node:crypto";
+import { followsClock } from "../../cluster/jumps.ts";
 import { Revision } from "../../cluster/types.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import { type MovingTable, storeRow } from "../arcs/moving-table.ts";
@@ -182,9 +184,16 @@ function ownId({ store, nextRevision }: MovingTablesOptions, id: Revision): Revi
   return own;
 }
 
-/** Joins the id of a TTL group with its shard. Recoveries only add multiples of 2^32 to ids. */
+/**
+ * Joins the id of a TTL group with its shard, in 52 bits. Recoveries of earlier releases only add
+ * multiples of 2^32 to ids. After a jump to the clock, all bits of an id count, so it is hashed.
+ */
 function distinctId({ store }: MovingTablesOptions, id: Revision): Revision {
-  return Revision((id % 2 ** 32) * 2 ** 20 + store.shard);
+  return Revision(
+    followsClock(id)
+      ? Number.parseInt(hash("sha256", `${store.shard} ${id}`).slice(0, 13), 16)
+      : (id % 2 ** 32) * 2 ** 20 + store.shard,
+  );
 }
 
 /** Returns a time that does not depend on the donor's expiry clock, and is never too short. */

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ownershipOf } from "../../storage/arcs/ownership.ts";
-import { make, plain } from "../support/shard-harness.ts";
+import { firstCursor } from "../../storage/commands/arc-commands.ts";
+import { decodeStoredGroup } from "../../storage/machine/ttl-groups.ts";
+import { bytes, make, plain } from "../support/shard-harness.ts";
 import { listed, MovingShards, nameThat } from "./moving-shards.ts";
 
 test("an alignment that takes keys away ends the history, so that watches start again", async () => {
@@ -20,6 +22,22 @@ test("an alignment that takes keys away ends the history, so that watches start 
     (await listed(donor)).map((line) => line.split(" ")[0]),
     [kept],
   );
+});
+
+test("an alignment keeps TTL groups from before and after a jump to the clock apart", async () => {
+  const { donor, taker } = await MovingShards.create();
+  const ids = new Set<number>();
+  for (const shard of [donor, taker]) {
+    // The clock can show any distance from the earlier revisions, also a multiple of 2^32.
+    for (const floor of [0, 400_000 * 2 ** 32, 400_001 * 2 ** 32]) {
+      shard.apply([plain({ type: "group_keep", group: bytes(`g${floor}`), ttlMs: 5000 })], floor);
+    }
+    const arcs = [{ first: 0, last: 2 ** 32 - 1 }];
+    const answer = await shard.machine.query({ type: "holding", arcs, from: firstCursor });
+    assert.ok(answer.type === "holding");
+    answer.page.rows.forEach(({ body }) => body && ids.add(decodeStoredGroup(body).id));
+  }
+  assert.equal(ids.size, 6);
 });
 
 test("a step with routing rules is refused, and changes nothing", async () => {
