@@ -97,7 +97,8 @@ export class HeldTables {
       for (let at = firstReaching(level, gte), table; (table = level[at]) !== undefined; at++) {
         if (compare(table.smallest, lt) < 0) {
           found.push(table);
-        } else if (depth > 0) {
+        } else if (depth > 0 && compare(table.smallest, table.largest) < 0) {
+          // A table with versions of only one key may stand before another that ends with that key.
           break;
         }
       }

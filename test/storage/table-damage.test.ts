@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { open, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
@@ -108,6 +108,31 @@ test("a miss is verified even when reads have no time left", async (context) => 
   // The type of the record changes from a value to a deletion.
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
+  await directory.close();
+});
+
+test("a table is verified although the next one has only versions of its last key", async (context) => {
+  const path = join(await temporaryDirectory(context), "data");
+  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null });
+  const level = directory.levels.state;
+  // A table ends after 2 MiB, even between two versions that snapshots keep.
+  const snapshots = [];
+  for (let version = 0; version < 4; version++) {
+    const batch = level.batch();
+    batch.put(keyOf(1), valueOf("first", false));
+    batch.put(keyOf(2), randomBytes(800_000));
+    await batch.write(false);
+    await level.flush();
+    snapshots.push(level.snapshot());
+  }
+  await level.compact();
+  const [first, second] = level.tables();
+  assert.ok(first !== undefined && second !== undefined);
+  const file = tablePath(level.path, first);
+  // The type of the newest record changes from a value to a deletion.
+  await flip(file, (await readFile(file)).indexOf(valueOf("first", false)) - 8);
+  assert.throws(() => level.getSync(keyOf(1)), DamagedRead);
+  await Promise.all(snapshots.map((snapshot) => snapshot.close()));
   await directory.close();
 });
 
