@@ -191,6 +191,8 @@ function endLoad(
   if (command.type === "import_end" && revision === command.revision) {
     // No key has the last revision of the source, so that revision has deleted some.
     tables.history.noteGap(revision, revision + 1);
+    // Clients watch from the revision of a read, so an empty revision follows the gap.
+    counters.revision += 1;
   }
   tables.leases.restart();
   return null;

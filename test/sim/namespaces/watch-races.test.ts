@@ -98,18 +98,18 @@ test("a watch from the last revision of an import is compacted, and one from the
     harness.send({ type: "load_begin" });
     harness.send({ type: "load", leases: [], kvs, quotaBytes: null });
     harness.send({ type: "import_end", revision: 4 });
-    const opened = modRevision + 1;
     await harness.restart();
     await add(1n, 4);
     await add(2n, 5);
-    assert.ok((await told()).includes("1 compacted 5"));
+    // Clients watch from the revision of a read, so that one must not be compacted.
+    assert.deepEqual((await told()).sort(), ["1 compacted 5", "1 created 5", "2 created 5"]);
     harness.run(put("a", "w"));
     await add(3n, 4);
     assert.deepEqual((await told()).sort(), [
-      `2 events ${modRevision}>${opened + 1}`,
+      `2 events ${modRevision}>6`,
       "3 compacted 5",
-      `3 created ${opened + 1}`,
+      "3 created 6",
     ]);
-    assert.deepEqual(harness.read(opened), ["a=v"]);
+    assert.deepEqual(harness.read(modRevision + 1), ["a=v"]);
   }
 });
