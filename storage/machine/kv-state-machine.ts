@@ -196,7 +196,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedOutcome[] {
     const before = this.position;
-    this.#state.advance(entry, configuration);
+    return this.#state.attempt(entry, configuration, () => this.#applyEntry(entry, before));
+  }
+
+  #applyEntry(entry: Entry, before: LogIndex): readonly AppliedOutcome[] {
     const wasLoading = this.isLoading;
     const { lastMove } = this.ownership;
     const { position } = this;

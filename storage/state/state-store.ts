@@ -155,6 +155,21 @@ export class StateStore {
     return this.#overlay.changedBytes;
   }
 
+  /**
+   * Runs `apply` with the applied index at `entry`. If it throws, index and revision go back,
+   * because watches take them for proof that they have all changes. The rows are torn then.
+   */
+  attempt<T>(entry: Entry, configuration: Configuration, apply: () => T): T {
+    const before = this.#applied;
+    this.advance(entry, configuration);
+    try {
+      return apply();
+    } catch (error) {
+      this.#applied = before;
+      throw error;
+    }
+  }
+
   /** Moves the applied index to `entry`. Call before making the changes of this entry. */
   advance(entry: Entry, configuration: Configuration): void {
     const { index, term } = entry;

@@ -126,7 +126,10 @@ test("a lone node whose write meets damage applies no more, and serves stale rea
     flip();
     return writing.then(() => "stored", codeOf);
   };
+  const machine = cluster.node("n1").replicas.machine(shard);
+  const position = machine?.position;
   assert.equal(await cluster.run("n1", write, 60_000), "outcome_unknown");
+  assert.equal(machine?.position, position, "a watch must not pass the entry without its events");
   const replica = cluster.node("n1").multiRaft.replica(shard);
   const durable = replica?.state.durableIndex;
   await cluster.pass(5000);
