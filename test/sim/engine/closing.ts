@@ -4,7 +4,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
+import { type BackupRecord, BackupAborted, RecordReader } from "../../../storage/backup/records.ts";
 import { make } from "../../support/shard-harness.ts";
 import { leftoverOf, read } from "../large/values.ts";
 import { checkDigests, disagreementOf } from "../node/agreement.ts";
@@ -106,6 +106,10 @@ export async function readBackup(
       await between();
     }
   } catch (error) {
+    if (error instanceof BackupAborted) {
+      // A damaged shard ends the stream in this way, after its intact keys.
+      throw new ServiceError("backup_failed", error.message);
+    }
     throw error === signal.reason ? new ServiceError("backup_failed", "it was cancelled") : error;
   }
   reader.end();
