@@ -120,6 +120,10 @@ export const featureLevels = {
   clock_jumps: 6,
   /** The command that opens a restored namespace names the number of its keys. */
   counted_loads: 6,
+  /** The mark with which a recovery closes a cluster cancels the jobs that change the shards. */
+  closing_marks: 6,
+  /** The cluster map records that a restore or an import has begun to load a namespace. */
+  noted_loads: 6,
   /** One of two voters goes on alone when the other is quarantined, and then restores it. */
   pair_repair: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;

@@ -1,3 +1,5 @@
+import { type FeatureLevel, hasFeature, newestFeatureLevel } from "./feature-level.ts";
+
 /*
  * The one rule by which restores, promotions and recoveries raise revisions. Each jump lands on the
  * time of day in microseconds. No cluster makes a revision per microsecond, so a jump passes all
@@ -5,11 +7,14 @@
  *
  * That holds only while no jump lands far ahead of the clock. So a jump adds its large gap only if
  * the clock is of no use.
+ *
+ * A standby of release 0.4.0 refuses native revisions with 16 digits. So below feature level 6 they
+ * follow the slower clock of that release, and each jump adds its gap.
  */
 
 /** Clocks before 2020 have never been set. Those after 2099 would use up the safe integers. */
 const [earliestMs, latestMs] = [Date.UTC(2020, 0), Date.UTC(2100, 0)];
-const revisionsPerMs = 1000;
+const [revisionsPerMs, slowRevisionsPerMs] = [1000, 256];
 /** Distance by which a clock may be behind the one of an earlier jump, and still be used. */
 const skewMax = 10_000 * revisionsPerMs;
 
@@ -20,8 +25,9 @@ export const jumpMin: number = 2000 * revisionsPerMs;
 export const minRevisionMax: number = 2 ** 52 - 2 ** 48;
 
 /** Returns the revision for a time of day, or 0 if that time cannot be right. */
-export function revisionOfClock(nowMs: number): number {
-  return nowMs >= earliestMs && nowMs < latestMs ? revisionsPerMs * Math.floor(nowMs) : 0;
+export function revisionOfClock(nowMs: number, level: FeatureLevel = newestFeatureLevel): number {
+  const perMs = hasFeature(level, "clock_jumps") ? revisionsPerMs : slowRevisionsPerMs;
+  return nowMs >= earliestMs && nowMs < latestMs ? perMs * Math.floor(nowMs) : 0;
 }
 
 /** Returns whether only a jump to the clock can have led to a revision. */
@@ -37,5 +43,6 @@ export function followsClock(revision: number): boolean {
  * @param gap the distance from `known` if the clock is wrong, or behind it
  */
 export function jumped(known: number, ofClock: number, gap: number): number {
-  return ofClock > Math.max(0, known - skewMax) ? Math.max(ofClock, known + jumpMin) : known + gap;
+  const isOfUse = followsClock(ofClock) && ofClock > known - skewMax;
+  return Math.max(ofClock, known + (isOfUse ? jumpMin : gap));
 }

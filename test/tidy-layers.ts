@@ -10,7 +10,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/assert.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
-  "cluster/jumps.ts": [],
+  "cluster/jumps.ts": ["cluster/feature-level.ts"],
   "cluster/diagnosis/": [],
   "cluster/daemon/": [],
   "cluster/documents/": [],

@@ -125,7 +125,7 @@ const optionsByMethod = {
   "terraform.versions": call,
   "terraform.restore": { ...call, idempotencyKey: "string", lockId: "string" },
   planRecovery: call,
-  applyRecovery: { ...call, empty: "any", minRevision: "string" },
+  applyRecovery: { ...call, empty: "any", halfLoaded: "any", minRevision: "string" },
 } satisfies Record<string, Members>;
 
 const keyed = { op: "string", key: "any" } as const;

@@ -19,6 +19,8 @@ export interface LostShard {
   readonly lostVoters: readonly string[];
   /** Says what the recovery may lose. */
   readonly mayLose: string;
+  /** Whether it would open without all keys of a restore, and must be named in `halfLoaded`. */
+  readonly isHalfLoaded?: boolean;
 }
 
 /** The effects that a recovery would have now. */
@@ -59,6 +61,8 @@ export interface RecoveryResult {
 export interface RecoveryOptions extends CallOptions {
   /** The shards without a survivor. They start again without any keys. */
   readonly empty?: readonly number[];
+  /** The shards that may open without all keys of a restore. */
+  readonly halfLoaded?: readonly number[];
   /** The revisions and fencing tokens of the revived shards continue above this one. */
   readonly minRevision?: string | undefined;
 }
@@ -75,14 +79,17 @@ export async function applyRecovery(
   planId: string,
   options: RecoveryOptions,
 ): Promise<RecoveryResult> {
-  const { empty = [] } = options;
+  const { empty = [], halfLoaded = [] } = options;
   if (typeof planId !== "string" || !/^[0-9a-f]+$/.test(planId)) {
     throw badRequest("that is no id of a plan: pass the planId of planRecovery");
   }
-  if (!Array.isArray(empty) || !empty.every(Number.isInteger)) {
-    throw badRequest("the option empty must be a list of shard numbers");
+  for (const [name, shards] of Object.entries({ empty, halfLoaded })) {
+    if (!Array.isArray(shards) || !shards.every(Number.isInteger)) {
+      throw badRequest(`the option ${name} must be a list of shard numbers`);
+    }
   }
-  const query = { empty: empty.map(String), min_revision: options.minRevision };
+  const lists = { empty: empty.map(String), half_loaded: halfLoaded.map(String) };
+  const query = { ...lists, min_revision: options.minRevision };
   const path = wire.pathWith(`${wire.paths.recovery}/plans/${planId}/apply`, query);
   return resultOf(recoveryResultSchema, await callJson(caller, "POST", path, options));
 }

@@ -407,6 +407,7 @@ const changeCommands: readonly CommandDescription[] = [
     group: "Changes of the cluster",
     options: {
       "--empty <shards>": "give up all keys of these shards without a survivor, as 3,7",
+      "--half-loaded <shards>": "open these shards without all keys of a restore, as 3,7",
       "--min-revision <number>": "continue the revisions and fencing tokens above this one",
     },
     examples: ["flotilla recover apply 3fa9c1d2e4b7 || flotilla recover plan"],

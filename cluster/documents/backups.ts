@@ -111,6 +111,11 @@ export const recoveryPlanSchema = Type.Object({
       ),
       lost_voters: nodeIds("Voters that do not answer or have lost their data."),
       may_lose: Type.String(),
+      is_half_loaded: Type.Optional(
+        Type.Boolean(
+          "It would open without all keys of a restore, and must be named in `half_loaded`.",
+        ),
+      ),
     }),
   ),
   lost_keys: Type.Array(

@@ -151,6 +151,8 @@ export type MapChange =
   | { readonly type: "setNamespace"; readonly id: ShardId; readonly settings: NamespaceSettings }
   /** Lets a namespace take requests, for ever. */
   | { readonly type: "openNamespace"; readonly id: ShardId }
+  /** Records that a restore or an import begins to fill a namespace. */
+  | { readonly type: "noteLoad"; readonly id: ShardId }
   /** Removes a data shard or a namespace. The meta shard refuses it while the shard has tokens. */
   | { readonly type: "removeShard"; readonly id: ShardId }
   /** Always refused; see `RoutingRule`. */

@@ -166,6 +166,15 @@ export function isRingJob(job: Job): job is RingJob {
   return job.ring !== undefined;
 }
 
+/** Returns a job as it ends at once. Only the alignment after a recovery can end its arc move. */
+export function cutOff(job: RingJob): RingJob {
+  const dropped = <T extends Pick<JobMove, "state">>(it: T): T =>
+    isOpen(it) ? { ...it, state: "dropped" } : it;
+  const moves = job.moves.map((it) => ({ ...dropped(it), waiting: null }));
+  const ring = { ...job.ring, transfers: job.ring.transfers.map(dropped), attempt: null };
+  return { ...job, state: "cancelled", waiting: null, moves, ring };
+}
+
 /** Returns the last active job that changes the ring before the job `id`. */
 export function jobBefore(jobs: readonly Job[], id: number): Job | undefined {
   return jobs.findLast((job) => job.id < id && isActive(job) && isRingJob(job));

@@ -136,6 +136,8 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
       return withNamespace(map, change.id, change.settings);
     case "openNamespace":
       return withNamespace(map, change.id, { isOpen: true });
+    case "noteLoad":
+      return withNamespace(map, change.id, { hasLoad: true });
     case "removeShard":
       return withoutShard(map, change.id);
     case "setRouting":

@@ -50,8 +50,8 @@ function inOrder(namespace: NamespaceRecord | undefined): NamespaceRecord | unde
   if (namespace === undefined) {
     return undefined;
   }
-  const { name, quotaBytes, historyMs, isOpen } = namespace;
-  return { name, quotaBytes, historyMs, isOpen };
+  const { name, quotaBytes, historyMs, isOpen, hasLoad } = namespace;
+  return { name, quotaBytes, historyMs, isOpen, hasLoad };
 }
 
 /**
@@ -190,7 +190,11 @@ function parseShard(value: unknown): ShardRecord {
 }
 
 function parseNamespace(value: unknown): NamespaceRecord {
-  const fields = record(value, "namespace", ["name", "quotaBytes", "historyMs", "isOpen"]);
+  const names = ["name", "quotaBytes", "historyMs", "isOpen"];
+  const fields = record(value, "namespace", names, ["hasLoad"]);
+  if (fields.has("hasLoad") && fields.get("hasLoad") !== true) {
+    throw new Malformed("hasLoad is true or absent");
+  }
   const isOpen = fields.get("isOpen");
   if (typeof isOpen !== "boolean") {
     throw new Malformed("isOpen is true or false");
@@ -200,6 +204,7 @@ function parseNamespace(value: unknown): NamespaceRecord {
     quotaBytes: number(fields.get("quotaBytes"), "quotaBytes"),
     historyMs: number(fields.get("historyMs"), "historyMs"),
     isOpen,
+    ...(fields.has("hasLoad") && { hasLoad: true }),
   };
 }
 

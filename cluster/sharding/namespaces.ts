@@ -13,6 +13,8 @@ export interface NamespaceRecord extends NamespaceSettings {
   readonly name: string;
   /** Whether the shard has had all its voters. Until then it takes no request. */
   readonly isOpen: boolean;
+  /** Whether a restore or an import has begun to fill it. Needs the feature `noted_loads`. */
+  readonly hasLoad?: true | undefined;
 }
 
 /**

@@ -232,7 +232,9 @@ export class RequestServer {
     // connection, and the answer would delay them.
     const hold = (bytes: number): ServiceError | null =>
       multiRaft.backlogBytes(from) + bytes > backlogBytesMax ? backlogged : holding.hold(bytes);
-    const isHere = localReads.hosts(request.shard);
+    // A recovery also asks survivors that the map no longer wants.
+    const isOfRecovery = query.type === "restore_progress" && consistency.type === "stale";
+    const isHere = isOfRecovery || localReads.hosts(request.shard);
     const read = isHere
       ? await localReads.read(request.shard, query, consistency, {
           deadlineMs,

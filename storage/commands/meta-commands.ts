@@ -124,6 +124,7 @@ const change = field.union<MapChange>("change of the map", {
   addNamespace: { code: 63, fields: { name: text, settings, node: nodeIdField } },
   setNamespace: { code: 64, fields: { id: shardIdField, settings } },
   openNamespace: { code: 65, fields: { id: shardIdField } },
+  noteLoad: { code: 68, fields: { id: shardIdField } },
   setRouting: { code: 6, fields: { routing: routingField } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   setLeaderZones: { code: 67, fields: { zones: list(text) } },

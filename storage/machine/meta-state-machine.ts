@@ -6,7 +6,7 @@ import type {
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import { isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
+import { cutOff, isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
 import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import {
@@ -240,16 +240,24 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   #mark({ mark, access, users }: RestoreMarkCommand): MetaOutcome {
     const epoch = this.#map?.epoch ?? 0;
     const before = this.#marks.mark;
-    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "restore")) {
+    const level = this.#map?.featureLevel ?? firstFeatureLevel;
+    if (!hasFeature(level, "restore")) {
       return { type: "refused", epoch, reason: upgradeFirst };
     }
-    const rival = this.jobs.filter(isRingJob).find(isActive);
-    if (rival !== undefined && isRestoring(mark)) {
+    const rivals = isRestoring(mark) ? this.jobs.filter(isRingJob).filter(isActive) : [];
+    const [rival] = rivals;
+    // A mark without a run is of a restore that a recovery has found. The jobs had ended before it.
+    const isFound = mark.run === "" && hasFeature(level, "closing_marks");
+    if (rival !== undefined && !isFound) {
       const reason = `job ${rival.id} changes the shards: restore when it has ended, or cancel it`;
       return { type: "refused", epoch, reason };
     }
     if (!this.#marks.replace(mark, users)) {
       return { type: "stale", epoch };
+    }
+    for (const job of rivals) {
+      this.#jobs.put(cutOff(job));
+      this.#options.onJobs?.();
     }
     if (access !== null) {
       this.#access.restore(access);

@@ -104,7 +104,8 @@ async function recover(stage: Stage): Promise<RecoveryPlan> {
     const current = (plan ??= await client.planRecovery());
     const empty = current.shards.filter((it) => it.survivor === null).map(({ shard }) => shard);
     try {
-      await client.applyRecovery(current.planId ?? "", { empty });
+      const halfLoaded = current.shards.filter((it) => it.isHalfLoaded).map(({ shard }) => shard);
+      await client.applyRecovery(current.planId ?? "", { empty, halfLoaded });
     } catch (error) {
       plan = current.planId === null || /has changed since/.test(String(error)) ? null : plan;
       throw error;

@@ -50,22 +50,38 @@ function adviceOf(plan: RecoveryPlan): readonly string[] {
   if (bare.length > 0) {
     lines.push(`--empty gives up all keys of shard ${bare.join(", ")}.`);
   }
+  const half = shards.filter(({ isHalfLoaded }) => isHalfLoaded).map(({ shard }) => shard);
+  if (half.length > 0) {
+    lines.push(
+      `HALF LOADED: --half-loaded opens shard ${half.join(", ")} without all keys of the last restore. Keep your programs away until you have brought these back.`,
+    );
+  }
   const empty = bare.length > 0 ? ` --empty ${bare.join()}` : "";
-  return [...lines, "To recover, run:", "", `  flotilla recover apply ${planId}${empty}`];
+  const halfLoaded = half.length > 0 ? ` --half-loaded ${half.join()}` : "";
+  const command = `  flotilla recover apply ${planId}${empty}${halfLoaded}`;
+  return [...lines, "To recover, run:", "", command];
+}
+
+function shardsOf(input: Input, option: "empty" | "halfLoaded"): readonly number[] {
+  const shards = input.text(option)?.split(",") ?? [];
+  if (!shards.every((shard) => /^\d+$/.test(shard))) {
+    throw new UsageError(
+      `--${option === "empty" ? option : "half-loaded"} needs numbers of shards, such as 3,7`,
+    );
+  }
+  return shards.map(Number);
 }
 
 /** Carries out a plan, or continues it. */
 export async function apply(input: Input, { client }: Connection): Promise<void> {
   const id = input.argument(0);
-  const empty = input.text("empty")?.split(",") ?? [];
   if (!/^[0-9a-f]+$/.test(id)) {
     throw new UsageError("name the id that flotilla recover plan has printed");
   }
-  if (!empty.every((shard) => /^\d+$/.test(shard))) {
-    throw new UsageError("--empty needs numbers of shards, such as 3,7");
-  }
+  const halfLoaded = shardsOf(input, "halfLoaded");
   const result = await client.applyRecovery(id, {
-    empty: empty.map(Number),
+    empty: shardsOf(input, "empty"),
+    halfLoaded,
     minRevision: minRevisionOf(input)?.toString(),
   });
   const lines = result.shards.map(
@@ -83,6 +99,12 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
           "A node that already waits with an empty directory is admitted now. " +
           "Or add other nodes with --join, and run flotilla remove for each lost node. Then run: flotilla status --wait healthy",
   );
+  const half = result.shards.map(({ shard }) => shard).filter((it) => halfLoaded.includes(it));
+  if (half.length > 0) {
+    lines.push(
+      `HALF LOADED: shard ${half.join(", ")} lacks keys of the last restore. Bring them back with: flotilla restore BACKUP --prefix "" --on-conflict skip`,
+    );
+  }
   if (result.stillClosed !== undefined) {
     lines.push(`Clients are still refused: ${result.stillClosed}.`);
   }

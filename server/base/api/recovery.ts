@@ -16,6 +16,8 @@ export interface LostShard {
   readonly lostVoters: readonly NodeId[];
   /** Says what the recovery may lose. */
   readonly mayLose: string;
+  /** Whether it would open without all keys of a restore. That needs the operator's consent. */
+  readonly isHalfLoaded?: boolean;
 }
 
 /** Keys that lose more than their last writes, because survivors have missed their move. */
@@ -57,6 +59,14 @@ export interface RecoveryResult {
   readonly stillClosed?: string;
 }
 
+/** The operator's choices that most recoveries do not need. */
+export interface RecoveryTerms {
+  /** The revived shards continue above this revision. */
+  readonly minRevision?: number;
+  /** The shards that may open without all keys of a restore. */
+  readonly halfLoaded?: readonly ShardId[];
+}
+
 /** Revives shards that have lost their majority for good. Needs no majority of any shard. */
 export interface RecoveryService {
   /** Changes nothing. */
@@ -67,12 +77,11 @@ export interface RecoveryService {
    * cluster any more.
    *
    * @param empty the shards without a survivor, which start without any data
-   * @param minRevision the revived shards continue above it
    */
   apply(
     id: string,
     empty: readonly ShardId[],
     deadlineMs: number,
-    minRevision?: number,
+    terms?: RecoveryTerms,
   ): Promise<RecoveryResult>;
 }

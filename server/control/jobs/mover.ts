@@ -150,7 +150,7 @@ export class Mover {
       hasFeature(current.featureLevel, "jobs") &&
       (jobs().some(isActive) ||
         silence.hasNews(current, jobs()) ||
-        this.#shards.hasNews(current) ||
+        this.#shards.hasNews(current, jobs()) ||
         clock() >= this.#surveyMs)
     );
   }

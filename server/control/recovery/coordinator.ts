@@ -5,7 +5,12 @@ import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { RecoveryPlan, RecoveryResult, RecoveryService } from "../../base/api/recovery.ts";
+import type {
+  RecoveryPlan,
+  RecoveryResult,
+  RecoveryService,
+  RecoveryTerms,
+} from "../../base/api/recovery.ts";
 import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { Writes } from "../../base/api/writes.ts";
 import type { Alignment } from "../jobs/arcs/alignment.ts";
@@ -20,12 +25,14 @@ import {
   absentNodes,
   again,
   floorAfter,
+  holdersOf,
   type NodeStates,
   intactReplicas,
   planOf,
   type PlanCore,
   recoveryOf,
   refusal,
+  refuseHalfLoaded,
 } from "./plan.ts";
 import { Survivor } from "./survivor.ts";
 
@@ -65,7 +72,7 @@ export class MajorityRecovery implements RecoveryService {
     const openTransactions = countOpen(isExpected ? census : await this.#census(map, lost));
     return {
       ...plan,
-      shards: await withRestoreLosses(this.#core, plan.shards),
+      shards: await withRestoreLosses(this.#core, plan.shards, holdersOf(census)),
       openTransactions,
     };
   }
@@ -74,13 +81,13 @@ export class MajorityRecovery implements RecoveryService {
     id: string,
     empty: readonly ShardId[],
     deadlineMs: number,
-    minRevision = 0,
+    { minRevision = 0, halfLoaded = [] }: RecoveryTerms = {},
   ): Promise<RecoveryResult> {
     return Writes.during(async (writes) => {
       const { recovery } = this.#core.meta;
       const isNews = recovery?.id !== id;
       if (isNews) {
-        await this.#ban(id, empty, minRevision, writes);
+        await this.#ban(id, empty, { minRevision, halfLoaded }, writes);
       } else if (minRevision > recovery.floor) {
         throw refusal(
           `recovery ${id} has begun with the revision ${recovery.floor}, so it is too late for a higher --min-revision: repeat the command without it`,
@@ -161,7 +168,7 @@ export class MajorityRecovery implements RecoveryService {
   async #ban(
     id: string,
     empty: readonly ShardId[],
-    minRevision: number,
+    { minRevision, halfLoaded }: Required<RecoveryTerms>,
     writes: Writes,
   ): Promise<void> {
     const census = await this.#census(this.#map());
@@ -172,6 +179,11 @@ export class MajorityRecovery implements RecoveryService {
     const plan = await this.#planOf(census);
     const floor = Math.max(minRevision, ...[...census.nodes].map((it) => this.#floorOf(...it)));
     const recovery = recoveryOf(census, plan, id, empty, this.#core.meta.recovery, floor);
+    refuseHalfLoaded(
+      id,
+      await withRestoreLosses(this.#core, plan.shards, holdersOf(census)),
+      halfLoaded,
+    );
     const lacksJumps = !hasFeature(census.map.featureLevel, "clock_jumps");
     if (minRevision > 0 && lacksJumps && plan.shards.some(({ shard }) => isNamespace(shard))) {
       throw refusal(
@@ -197,8 +209,9 @@ export class MajorityRecovery implements RecoveryService {
 
   /** Each node asks its own clock, so one that is behind does no harm. */
   #floorOf(id: NodeId, { floor }: SurvivorState): number {
-    const hasJumped = hasFeature(this.#core.levelOf(id) ?? firstFeatureLevel, "clock_jumps");
-    return hasJumped ? floor : floorAfter(floor, this.#core.env.wallClock());
+    const level = this.#core.levelOf(id) ?? firstFeatureLevel;
+    const nowMs = this.#core.env.wallClock();
+    return hasFeature(level, "clock_jumps") ? floor : floorAfter(floor, nowMs, level);
   }
 
   /** Makes the next step after the ban. Resolves to true if the recovery has ended. */

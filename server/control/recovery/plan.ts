@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
 import { nextEra } from "../../../cluster/raft/force.ts";
 import { isBanned, promotedReaders } from "../../../cluster/sharding/ban.ts";
@@ -26,6 +27,12 @@ export function intactReplicas({ nodes }: NodeStates, shard: ShardId): readonly 
       return replica?.isIntact === true ? [{ ...replica, node }] : [];
     })
     .sort((a, b) => b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex || votes(b) - votes(a));
+}
+
+/** Returns for each shard the node with its most recent intact replica. */
+export function holdersOf(census: NodeStates): ReadonlyMap<ShardId, NodeId> {
+  const best = census.map.shards.flatMap(({ id }) => intactReplicas(census, id).slice(0, 1));
+  return new Map(best.map(({ shard, node }) => [shard, node]));
 }
 
 /** Of equal logs, that of a voter is preferred. A removed replica is about to be deleted. */
@@ -132,9 +139,24 @@ export function recoveryOf(
   };
 }
 
+/** Throws unless the operator has named each shard that would open with a part of a backup. */
+export function refuseHalfLoaded(
+  id: string,
+  shards: readonly LostShard[],
+  named: readonly ShardId[],
+): void {
+  const halfLoaded = shards.filter(({ isHalfLoaded }) => isHalfLoaded).map(({ shard }) => shard);
+  if (halfLoaded.some((shard) => !named.includes(shard))) {
+    throw refusal(
+      `shard ${halfLoaded.join(", ")} would open half loaded, because its survivor has missed the end of a restore; nothing was changed. ` +
+        `Restore the backup into a new cluster, or accept the loss: repeat flotilla recover apply ${id} with --half-loaded ${halfLoaded.join()}`,
+    );
+  }
+}
+
 /** Returns the floor of a recovery for a node that knows this revision. */
-export function floorAfter(known: number, nowMs: number): number {
-  return jumped(known, revisionOfClock(nowMs), recoveryJump);
+export function floorAfter(known: number, nowMs: number, level: FeatureLevel): number {
+  return jumped(known, revisionOfClock(nowMs, level), recoveryJump);
 }
 
 function revivalOf({ map, nodes }: NodeStates, { shard, survivor }: LostShard): Revival {

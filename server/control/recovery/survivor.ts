@@ -7,14 +7,17 @@ import { attemptedMove, type Job } from "../../../cluster/sharding/jobs.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
 import { refillOf } from "../../../storage/arcs/holdings.ts";
+import { encodeWith } from "../../../storage/codec/wire-codec.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
+import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { closingMark } from "../restore/forgotten.ts";
+import { levelOfJump } from "../restore/outline.ts";
 import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts";
 import { openOn } from "./open-transactions.ts";
 import { floorAfter } from "./plan.ts";
@@ -48,15 +51,17 @@ export class Survivor {
         .flatMap((revival) => this.#revive(recovery, revival, mark) ?? []) ?? [];
     const known = Math.max(multiRaft.floor, meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0);
     const lostShards = new Set(lost);
+    const reachable =
+      map?.nodes.map(({ id }) => id).filter((id) => multiRaft.isReachable(id)) ?? [];
     return {
       instanceId,
       epoch: map?.epoch ?? 0,
       recoveryId: meta.recovery?.id ?? "",
       floor: hasFeature(env.config.featureLevel, "clock_jumps")
-        ? floorAfter(known, env.wallClock())
+        ? floorAfter(known, env.wallClock(), levelOfJump(this.#core, [nodeId, ...reachable]))
         : known,
       mayStartEmpty: true,
-      reachable: map?.nodes.map(({ id }) => id).filter((id) => multiRaft.isReachable(id)) ?? [],
+      reachable,
       replicas: [...multiRaft.replicas()].map((replica) => ({
         ...stateOf(replica),
         transactions: openOn(replica, lostShards),
@@ -133,6 +138,12 @@ export class Survivor {
     const { nodeId, log, onEvent, work } = env;
     const { lastIndex } = raft;
     const commands = revivalCommands(shard, recovery, meta, mark);
+    const record = meta.map?.shards.find(({ id }) => id === shard)?.namespace;
+    // This closes only a namespace that has never had a change. The settlement then deletes it.
+    if (record?.hasLoad === true && lastIndex > 0) {
+      const command = { type: "load_begin" } as const;
+      commands.unshift(encodeWith(envelopeField.write, { request: null, command }));
+    }
     raft.force(Term(recovery.term), encodeEntryPayload(Revision(recovery.floor), commands));
     // The lost members may have sent digests for indexes that now get other entries.
     comparison.clear();

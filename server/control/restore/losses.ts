@@ -1,4 +1,4 @@
-import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
+import { isNamespace, type NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import {
@@ -13,16 +13,24 @@ import type { LostShard } from "../../base/api/recovery.ts";
 import { queryReplica, readRemote } from "../../routing/replica-reads.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { hasLoaded } from "./marks.ts";
-import { fateOfIncomplete } from "./namespace-work.ts";
+import { fateOfIncomplete, isUsed } from "./namespace-work.ts";
+import { isOpenWithKeys, mayBeBehind, phaseAfterRecovery } from "./settlement.ts";
 
-/** Adds to the shards of a recovery's plan what they lose of a restore or an import. */
-export function withRestoreLosses(
+/**
+ * Adds to the shards of a recovery's plan what they lose of a restore or an import.
+ *
+ * @param holders the node with the most recent replica of each shard
+ */
+export async function withRestoreLosses(
   core: NodeCore,
   shards: readonly LostShard[],
+  holders: ReadonlyMap<ShardId, NodeId>,
 ): Promise<readonly LostShard[]> {
   const isMetaLost = shards.some(({ shard }) => shard === metaShard);
   const mark = core.meta.restore;
-  const lossOf = async (lost: LostShard): Promise<string> => {
+  const found = await survey(core, shards.length > 0 ? [...holders] : []);
+  const isHalfLoaded = halfLoadedTest(found, mark, isMetaLost);
+  const lossOf = (lost: LostShard): string => {
     const { shard, survivor, mayLose } = lost;
     if (shard === metaShard) {
       return ofMeta(mayLose, mark);
@@ -31,15 +39,73 @@ export function withRestoreLosses(
       return mayLose;
     }
     if (isNamespace(shard)) {
-      return ofNamespace(
-        lost,
-        await statusOn(core, survivor.node, shard),
-        core.meta.map?.shards.find(({ id }) => id === shard)?.namespace?.name,
-      );
+      const record = core.meta.map?.shards.find(({ id }) => id === shard)?.namespace;
+      return ofNamespace(lost, found.namespaces.get(shard) ?? null, record);
     }
-    return ofData(lost, await progressOn(core, survivor.node, shard), mark, isMetaLost);
+    return ofData(lost, found.data.get(shard) ?? null, mark, isMetaLost, isHalfLoaded(lost));
   };
-  return Promise.all(shards.map(async (lost) => ({ ...lost, mayLose: await lossOf(lost) })));
+  return shards.map((lost) => ({
+    ...lost,
+    mayLose: lossOf(lost),
+    ...(isHalfLoaded(lost) && { isHalfLoaded: true }),
+  }));
+}
+
+/** The states of the most recent replicas that have answered. */
+interface Survey {
+  readonly data: Map<ShardId, RestoreProgress>;
+  readonly namespaces: Map<ShardId, NamespaceStatus>;
+}
+
+async function survey(core: NodeCore, holders: readonly [ShardId, NodeId][]): Promise<Survey> {
+  const found: Survey = { data: new Map(), namespaces: new Map() };
+  const ask = async ([shard, node]: [ShardId, NodeId]): Promise<void> => {
+    if (isNamespace(shard)) {
+      const status = await statusOn(core, node, shard);
+      if (status !== null) {
+        found.namespaces.set(shard, status);
+      }
+    } else if (shard !== metaShard) {
+      const progress = await progressOn(core, node, shard);
+      if (progress !== null) {
+        found.data.set(shard, progress);
+      }
+    }
+  };
+  await Promise.all(holders.map(ask));
+  return found;
+}
+
+/** Returns the test whether a data shard would open without all keys of a restore. */
+function halfLoadedTest(
+  { data, namespaces }: Survey,
+  mark: RestoreMark | null,
+  isMetaLost: boolean,
+) {
+  const all = [...data.values()];
+  const mayHaveEnded = isMetaLost && mayBeBehind(mark, all);
+  const hasOpenKeys = mayHaveEnded && [...namespaces.values()].some(isOpenWithKeys);
+  const phase = phaseAfterRecovery(mark, all, isMetaLost, hasOpenKeys) ?? mark?.phase;
+  const newest = Math.max(0, ...all.map(({ attempt }) => attempt));
+  const isForgotten = isMetaLost && newest > (mark?.attempt ?? 0);
+  const loaded = all.reduce((sum, { keys }) => sum + keys, 0);
+  // The last request may add one attempt. No record says how many keys a standby should have.
+  const isCounted = isRestoring(mark) ? newest <= mark.attempt + 1 : !isForgotten;
+  const isWhole = mark !== null && isCounted && !mark.standby && loaded >= mark.keys;
+  return ({ shard, survivor }: LostShard): boolean => {
+    const own = data.get(shard);
+    const isOfData = survivor !== null && shard !== metaShard && !isNamespace(shard);
+    if (!isOfData || isWhole || (phase !== "opening" && phase !== "done")) {
+      return false;
+    }
+    if (own === undefined) {
+      // The survivor runs an older release. Each loaded key has taken one revision.
+      return isForgotten || survivor.revision <= (mark?.revision ?? 0) + (mark?.keys ?? 0);
+    }
+    // A shard that was added after the restore has no attempt either, but a higher revision.
+    const isBefore = isForgotten || survivor.revision <= (mark?.revision ?? 0);
+    return own.stage !== "open" || (isBefore && own.attempt < Math.max(newest, mark?.attempt ?? 0));
+  };
 }
 
 function ofMeta(mayLose: string, mark: RestoreMark | null): string {
@@ -53,6 +119,7 @@ function ofData(
   progress: RestoreProgress | null,
   mark: RestoreMark | null,
   isMetaLost: boolean,
+  isHalfLoaded: boolean,
 ): string {
   const { attempt = 0, stage = "open", keys = 0 } = progress ?? {};
   const isForgotten = isMetaLost && attempt > (mark?.attempt ?? 0);
@@ -69,7 +136,11 @@ function ofData(
       return `the last changes of the standby, whose replica on ${survivor?.node} stopped with ${keys} keys before the promotion, and ${mayLose}`;
     }
   }
-  if (isForgotten ? stage === "loading" : mark?.phase === "loading" && !hasOpened) {
+  if (isHalfLoaded && (isForgotten || mark === null || mark.phase === "checking")) {
+    return `the rest of the last restore, which on ${survivor?.node} stopped after ${keys} keys, and ${mayLose}`;
+  }
+  const isLoading = isForgotten ? stage === "loading" : mark?.phase === "loading" && !hasOpened;
+  if (isLoading && !isHalfLoaded) {
     return "all of its keys, because the unfinished restore is abandoned";
   }
   const isComplete = mark?.phase === "done" || hasRecords(mark);
@@ -88,13 +159,20 @@ function ofData(
 function ofNamespace(
   { survivor, mayLose }: LostShard,
   status: NamespaceStatus | null,
-  name: string | undefined,
+  record: NamespaceRecord | undefined,
 ): string {
-  if (status?.isLoading !== true) {
+  // A replica that the map no longer wants does not answer.
+  if (status === null && record?.hasLoad === true) {
+    return `${mayLose}. If ${survivor?.node} has missed the end of its load, it ${fateOfIncomplete(record.name)}`;
+  }
+  if (status === null || (!status.isLoading && isUsed(status))) {
     return mayLose;
   }
+  if (!status.isLoading && record?.hasLoad !== true) {
+    return `all ${mayLose}, even a restore or an import: it is empty on ${survivor?.node}`;
+  }
   const stopped = `on ${survivor?.node} stopped after ${status.keys} keys`;
-  return `${mayLose}, and the namespace itself: it ${fateOfIncomplete(name)}, because its load ${stopped}`;
+  return `${mayLose}, and the namespace itself: it ${fateOfIncomplete(record?.name)}, because its load ${stopped}`;
 }
 
 async function progressOn(core: NodeCore, node: NodeId, shard: ShardId) {

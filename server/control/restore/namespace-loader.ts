@@ -10,7 +10,7 @@ import type { NodeCore } from "../../routing/node-core.ts";
 
 /** The way to the namespaces. It works while a restore refuses clients. */
 export interface NamespaceLoader {
-  readonly admin: Pick<NamespaceRequests, "list" | "put" | "delete">;
+  readonly admin: Pick<NamespaceRequests, "list" | "put" | "noteLoad" | "delete">;
   readonly load: (shard: ShardId, step: LoadStep, context: RequestContext) => Promise<unknown>;
   /** Resolves to the counters with all changes that were made before the call. */
   readonly status: (shard: ShardId, context: RequestContext) => Promise<NamespaceStatus>;

@@ -287,6 +287,10 @@ export class NamespaceWork {
     const settings = quotaBytes > 0 ? { quotaBytes, historyMs } : {};
     const { id } = found?.namespace.isOpen === true ? found : await put(found ? {} : settings);
     await this.#load(head, id, { type: "load_begin" });
+    // A survivor that has missed the whole load could not tell it from an unused namespace.
+    if (this.#loader.has("noted_loads") && found?.namespace.hasLoad !== true) {
+      await this.#writes.of(this.#loader.admin.noteLoad(id, this.#context.deadlineMs));
+    }
     const isSame =
       found?.namespace.quotaBytes === quotaBytes && found.namespace.historyMs === historyMs;
     if (isWhole && found !== undefined && !isSame) {
@@ -357,7 +361,8 @@ function hasData({ keys, leases }: NamespaceStatus): boolean {
   return keys + leases > 0;
 }
 
-function isUsed(status: NamespaceStatus): boolean {
+/** Returns whether a namespace has ever had a change. */
+export function isUsed(status: NamespaceStatus): boolean {
   return status.revision > 1 || hasData(status);
 }
 

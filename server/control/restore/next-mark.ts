@@ -1,3 +1,4 @@
+import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumpMin } from "../../../cluster/jumps.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { standbyBackupId } from "../../../storage/backup/records.ts";
@@ -25,7 +26,7 @@ import { superseded } from "./shard-work.ts";
 export function standbyMark(
   now: RestoreMark | null,
   request: StandbyRequest,
-  { era, atMs }: { readonly era: number; readonly atMs: number },
+  { era, atMs, level }: Readonly<{ era: number; atMs: number; level: FeatureLevel }>,
 ): Omit<RestoreMark, "step"> {
   const { run, previousRun, place } = request;
   const before = placeOf(now);
@@ -46,7 +47,8 @@ export function standbyMark(
   if (!isNew && (isRepeated || isLate)) {
     return now;
   }
-  const summary = place && (before === null || isWhole(place)) ? summaryOf(request, atMs) : null;
+  const summary =
+    place && (before === null || isWhole(place)) ? summaryOf(request, atMs, level) : null;
   const pointMs = summary?.takenAtMs ?? before?.pointMs ?? 0;
   const standby = { ...(place ?? (before as StandbyPlace)), pointMs, seenMs: Math.floor(atMs) };
   return {

@@ -1,6 +1,10 @@
-import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
+import {
+  type FeatureLevel,
+  firstFeatureLevel,
+  newestFeatureLevel,
+} from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";
-import { recoveryJump, Revision } from "../../../cluster/types.ts";
+import { type NodeId, recoveryJump, Revision } from "../../../cluster/types.ts";
 import {
   hasAdministrator,
   objectionToRestored,
@@ -16,6 +20,7 @@ import type { RestoredAccess } from "../../../storage/commands/restore-commands.
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import { restoreNames, type RestoreRequest } from "../../base/api/restores.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 
 /**
  * Distance between the last revision of a backup and the first of the restored cluster, if the
@@ -29,6 +34,16 @@ const revisionMax = 2 ** 52;
 const administrator = "restore-admin";
 
 /**
+ * Returns the feature level that decides how revisions jump. If these nodes all support a higher
+ * one than the map has, the cluster is about to reach it, or a recovery has lost its rise.
+ */
+export function levelOfJump({ meta, levelOf }: NodeCore, nodes: readonly NodeId[]): FeatureLevel {
+  const levels = nodes.map((id) => levelOf(id) ?? firstFeatureLevel);
+  const supported = Math.min(newestFeatureLevel, ...levels);
+  return Math.max(meta.map?.featureLevel ?? firstFeatureLevel, supported);
+}
+
+/**
  * Returns the facts about a backup that the mark keeps.
  *
  * @param used the revision to which this cluster has jumped last
@@ -36,6 +51,7 @@ const administrator = "restore-admin";
 export function summaryOf(
   { outline, minRevision = 0 }: Pick<RestoreRequest, "outline" | "minRevision">,
   atMs: number,
+  level: FeatureLevel = newestFeatureLevel,
   used = 0,
 ) {
   const [begin] = outline;
@@ -51,7 +67,7 @@ export function summaryOf(
     const detail = `the backup is of a newer release, with the feature level ${begin.featureLevel}; upgrade this cluster first`;
     throw new ServiceError("cluster_refuses", detail);
   }
-  const [now, then] = [revisionOfClock(atMs), revisionOfClock(begin.takenAtMs)];
+  const [now, then] = [revisionOfClock(atMs, level), revisionOfClock(begin.takenAtMs, level)];
   // The age keeps two restores apart if the backup is ahead of the clock.
   const gap = revisionGap + (then > 0 ? Math.max(0, now - then) : 0);
   const revision = Revision(

@@ -1,4 +1,4 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
 import { revisionOfClock } from "../../../cluster/jumps.ts";
 import type { ShardId } from "../../../cluster/types.ts";
@@ -43,7 +43,7 @@ import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
-import { accessOf, summaryOf } from "./outline.ts";
+import { accessOf, levelOfJump, summaryOf } from "./outline.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
@@ -52,6 +52,7 @@ import { UploadFence } from "./upload-fence.ts";
 
 interface RestorerOptions extends SettlementOptions {
   readonly router: Router;
+  readonly jumpLevel: () => FeatureLevel;
   readonly limits: Limits;
   readonly loads: () => Promise<LoadByNode>;
   /** Memory of a node for the deadlines of keys. */
@@ -86,6 +87,7 @@ export class Restorer implements Restores<RequestContext> {
       map: () => meta.map,
       recovery: () => meta.recovery,
       mark: () => meta.restore,
+      jumpLevel: () => levelOfJump(core, meta.map?.nodes.map(({ id }) => id) ?? []),
       jobs: () => meta.jobs,
       leadsMeta: meta.isLedHere,
       propose: meta.propose,
@@ -163,7 +165,7 @@ export class Restorer implements Restores<RequestContext> {
     requireFeature(router, "restore", "a restore");
     const found = await this.#settledMark(context);
     const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
-    const summary = summaryOf(request, wallClock(), used);
+    const summary = summaryOf(request, wallClock(), this.#options.jumpLevel(), used);
     refuseLateMinimum(found, request);
     const present = access();
     const { isOn, users, roles } = accessOf(request, present, context.principal, wallClock());
@@ -453,8 +455,9 @@ export class Restorer implements Restores<RequestContext> {
       throw new ServiceError("cluster_refuses", detail);
     }
     await this.#namespaces(context).checkAll(request.outline);
+    const ofClock = revisionOfClock(wallClock(), this.#options.jumpLevel());
     const mark = await this.#change((now) =>
-      raised(ownOf(now, loading), revisionOfClock(wallClock()), request.minRevision ?? 0),
+      raised(ownOf(now, loading), ofClock, request.minRevision ?? 0),
     );
     if (mark.attempt !== loading.attempt) {
       await work.stage(mark, "loading");
@@ -488,7 +491,7 @@ export class Restorer implements Restores<RequestContext> {
     );
     if (keys < mark.keys && mark.standby === undefined) {
       losses.unshift(
-        `${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
+        `up to ${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
       );
     }
     if (losses.length > 0) {

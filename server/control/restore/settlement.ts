@@ -1,22 +1,26 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { cutOff, isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
 import { decodeBlock } from "../../../storage/backup/records.ts";
+import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery } from "../../../storage/commands/recovery.ts";
 import {
   hasRecords,
   isRestoring,
   type RestoreMark,
+  type RestoreMarkCommand,
   type RestoreProgress,
 } from "../../../storage/commands/restore-commands.ts";
 import { hasAdministrator } from "../../../storage/meta/access-rules.ts";
+import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import { lacksUsers } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
+import type { MetaDecision } from "../../base/api/writes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import { forgottenAfter } from "./forgotten.ts";
@@ -27,6 +31,7 @@ import { type RestoreRouter, type ShardProgress, ShardWork } from "./shard-work.
 
 /** The dependencies of `Settlement`. */
 export interface SettlementOptions extends MarksOptions {
+  readonly propose: (command: RestoreMarkCommand | MapCommand) => Promise<MetaDecision>;
   readonly router: RestoreRouter;
   readonly namespaces: NamespaceLoader;
   readonly map: () => ClusterMap | null;
@@ -148,14 +153,19 @@ export class Settlement {
     const hasGoneBack = recovery.shards.some(({ shard }) => shard === metaShard);
     const known = seen?.attempt ?? 0;
     // The namespaces were empty when such a restore began to load, and only its end opens them.
-    const mayHaveEnded =
-      hasGoneBack && (seen?.phase === "loading" || shards.some(({ attempt }) => attempt > known));
+    const mayHaveEnded = hasGoneBack && mayBeBehind(seen, shards);
     const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
-    const hasOpenKeys = states.some(({ isLoading, keys }) => !isLoading && keys > 0);
+    const hasOpenKeys = states.some(isOpenWithKeys);
     const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
-    // A job that changes the shards excludes a restore, and waits for them to open.
-    if (phase === null || this.#options.jobs().filter(isActive).some(isRingJob)) {
+    const rivals = this.#options.jobs().filter(isActive).filter(isRingJob);
+    // Unless the meta shard has gone back, these jobs are newer than any restore.
+    if (phase === null || (rivals.length > 0 && !hasGoneBack)) {
       return unchanged(await this.#marks.read(), seen);
+    }
+    // If one of them stays, the meta shard refuses the mark, and the next round tries again.
+    for (const job of rivals) {
+      const ifEpoch = this.#options.map()?.epoch ?? 0;
+      await this.#options.propose({ type: "job", job: cutOff(job), change: null, ifEpoch });
     }
     const { featureLevel } = this.#options.router.table;
     const staysClosed = seen?.phase === "loading" && hasFeature(featureLevel, "standby_steps");
@@ -233,8 +243,8 @@ export class Settlement {
       const done = { phase: "done", lineage: lineageOf(mark) } as const;
       await this.#advance(mark, hasRecords(mark) ? done : { phase: "withdrawn" });
     } else {
-      closed.forEach(({ shard }) =>
-        report(`shard ${shard} was closed by a restore, and opens`, shard),
+      closed.forEach(({ shard, keys }) =>
+        report(`shard ${shard} was closed by a restore, and opens with ${keys} of its keys`, shard),
       );
     }
     return "settled";
@@ -266,13 +276,23 @@ export function mustSettle(mark: RestoreMark, recovery: Pick<Recovery, "term">):
   return mark.attempt <= recovery.term;
 }
 
+/** Returns whether a revived meta shard may have missed the end of a restore. */
+export function mayBeBehind(mark: RestoreMark | null, shards: readonly RestoreProgress[]): boolean {
+  return mark?.phase === "loading" || shards.some(({ attempt }) => attempt > (mark?.attempt ?? 0));
+}
+
+/** Returns whether a namespace serves clients, and has keys. */
+export function isOpenWithKeys({ isLoading, keys }: NamespaceStatus): boolean {
+  return !isLoading && keys > 0;
+}
+
 /**
  * Returns the phase in which a restore from before a recovery ends. Null keeps the mark.
  *
  * @param hasGoneBack whether the meta shard was revived
  * @param hasOpenKeys whether a namespace that the restore may have filled is open
  */
-function phaseAfterRecovery(
+export function phaseAfterRecovery(
   mark: RestoreMark | null,
   shards: readonly RestoreProgress[],
   hasGoneBack: boolean,

@@ -1,4 +1,4 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
+import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -23,6 +23,7 @@ export interface StandbyStepsOptions extends Pick<Marks, "read" | "change"> {
   readonly namespaces: NamespaceLoader;
   readonly users: () => Uint8Array;
   readonly era: () => number;
+  readonly jumpLevel: () => FeatureLevel;
   readonly wallClock: () => number;
   readonly checkRoom: (size: RestoreSize) => Promise<void>;
 }
@@ -67,7 +68,7 @@ export class StandbySteps {
     const flaw = isDoubtful ? await namespaces.checkAll(outline).then(() => null, asFlaw) : null;
     // Only a difference mends a state that its segments have not made whole.
     const request = flaw && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
-    const terms = { era: era(), atMs: wallClock() };
+    const terms = { era: era(), atMs: wallClock(), level: this.#options.jumpLevel() };
     const mark = await change(
       (now) => standbyMark(now, request, terms),
       this.#usersAfter(request),

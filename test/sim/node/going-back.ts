@@ -4,7 +4,7 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { RecoveryPlan } from "../../../server/base/api/recovery.ts";
 import type { RequestContext } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { bareShards, Operator } from "../recovery/operator.ts";
+import { bareShards, consentTo, Operator } from "../recovery/operator.ts";
 import { place } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
@@ -72,7 +72,12 @@ export async function lose(cluster: ScriptedCluster): Promise<RecoveryPlan> {
 }
 
 export async function recover(cluster: ScriptedCluster, plan: RecoveryPlan): Promise<void> {
-  const result = await new Operator(cluster).apply("n2", plan.id, bareShards(plan));
+  const result = await new Operator(cluster).apply(
+    "n2",
+    plan.id,
+    bareShards(plan),
+    consentTo(plan),
+  );
   assert.ok(!(result instanceof ServiceError), String(result));
 }
 

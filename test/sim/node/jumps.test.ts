@@ -6,7 +6,7 @@ import { restoredRevision } from "../../../storage/backup/namespace-records.ts";
 import { bareShards, Operator } from "../recovery/operator.ts";
 import { arrange, doomed, lose, on, recover } from "./going-back.ts";
 import { todayMs } from "./machine.ts";
-import { place } from "./moving.ts";
+import { place, start as startAt } from "./moving.ts";
 import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { startReady } from "./transaction-operations.ts";
@@ -36,16 +36,20 @@ function revisionOf(cluster: ScriptedCluster, name: string): Promise<number> {
   });
 }
 
+/** From now on, the survivors hear nothing from the doomed nodes, not even a revision. */
+function deafen(cluster: ScriptedCluster): void {
+  for (const name of ["n1", "n2", "n3"]) {
+    const { multiRaft } = cluster.node(name);
+    const onFrame = multiRaft.onFrame.bind(multiRaft);
+    multiRaft.onFrame = (from, frame) => (doomed.includes(from) ? undefined : onFrame(from, frame));
+  }
+}
+
 for (const [clock, ms] of Object.entries({ right: todayMs, unset: 0, absurd: 1e14 })) {
   test(`tokens pass a restore that no survivor knows, if one clock is ${clock}`, async () => {
     const cluster = await start();
     await arrange(cluster, [metaShard, one]);
-    for (const name of ["n1", "n2", "n3"]) {
-      const { multiRaft } = cluster.node(name);
-      const onFrame = multiRaft.onFrame.bind(multiRaft);
-      multiRaft.onFrame = (from, frame) =>
-        doomed.includes(from) ? undefined : onFrame(from, frame);
-    }
+    deafen(cluster);
     // The backup is of a cluster that was itself restored a minute ago.
     await restoreAll(cluster, "n4", requestOf("r", [], 1000 * (todayMs - 60_000)));
     const before = await tokenOf(cluster, "n4", "before");
@@ -55,6 +59,19 @@ for (const [clock, ms] of Object.entries({ right: todayMs, unset: 0, absurd: 1e1
     assert.ok(after > before && after < 1000 * (todayMs + hourMs), `${after} follows ${before}`);
   });
 }
+
+test("below feature level 6, tokens pass a missed restore and keep 15 digits", async () => {
+  const cluster = await startAt(5, { shards: 1, replaceAfterMs: 3_600_000, featureLevel: 5 });
+  await cluster.until(() => cluster.nodes.every((it) => it.router.featureLevel === 5), 20_000);
+  setClocks(cluster, todayMs);
+  await arrange(cluster, [metaShard, one]);
+  deafen(cluster);
+  await restoreAll(cluster, "n4", requestOf("r"));
+  const before = await tokenOf(cluster, "n4", "before");
+  await recover(cluster, await lose(cluster));
+  const after = await tokenOf(cluster, "n2", "after");
+  assert.ok(after > before && after < 1e15, `${after} follows ${before}`);
+});
 
 test("a restored namespace that starts empty continues below the next restore", async () => {
   const cluster = await start();
@@ -98,10 +115,10 @@ test("a recovery and a restore continue above the operator's minimum", async () 
   assert.ok((await revisionOf(cluster, "shop")) >= 3e15);
   await arrange(cluster, [one, ShardId(shard ?? 0)]);
   const [{ id }, operator] = [await lose(cluster), new Operator(cluster)];
-  assert.ok(!((await operator.apply("n2", id, [], 4e15)) instanceof ServiceError));
+  assert.ok(!((await operator.apply("n2", id, [], { minRevision: 4e15 })) instanceof ServiceError));
   assert.ok((await tokenOf(cluster, "n2", "recovered")) > 4e15);
   assert.ok((await revisionOf(cluster, "shop")) >= 4e15);
-  assert.match(String(await operator.apply("n2", id, [], 4.1e15)), /too late/);
+  assert.match(String(await operator.apply("n2", id, [], { minRevision: 4.1e15 })), /too late/);
 });
 
 test("a restore opens at the time of its end, like a standby that has waited", async () => {

@@ -128,9 +128,27 @@ test("an import fails if its namespace goes back before the first step", async (
   const end = { step: "end", run: null, shard: id, records: [head] } as const;
   await assert.rejects(
     on(cluster, "n2", ({ restorer }, context) => restorer.loadNamespace(end, context)),
-    /has received 0 keys instead of 2/,
+    /was deleted/,
   );
 });
+
+for (const name of ["shop", "default"]) {
+  test(`${name} does not open empty if its survivor has missed the whole load`, async () => {
+    const cluster = await start();
+    const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put(name));
+    const unused = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put("unused"));
+    await arrange(cluster, [id, unused.id]);
+    freeze(cluster, [id]);
+    const { step } = await begin(cluster, "n4", null, { ...head, name });
+    await step("load", first, second);
+    await step("end");
+    const plan = await lose(cluster);
+    await recover(cluster, plan);
+    assert.deepEqual(await backedUp(cluster), ["unused:0"]);
+    assert.match(lossOf(plan, id), /it (is deleted|stays closed until you delete it)/);
+    assert.match(lossOf(plan, unused.id), /it is empty on n1/);
+  });
+}
 
 test("a node deletes its replica of a namespace that the map has forgotten", async () => {
   const cluster = await start();

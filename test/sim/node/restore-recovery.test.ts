@@ -1,12 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { metaShard, ShardId } from "../../../cluster/types.ts";
+import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
+import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
-import type { RestoreRequest } from "../../../server/base/api/restores.ts";
+import { lacksUsers, type RestoreRequest } from "../../../server/base/api/restores.ts";
 import { pause } from "../../../server/base/runtime/timers.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import { Operator } from "../recovery/operator.ts";
-import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
+import { consentTo, Operator } from "../recovery/operator.ts";
+import { arrange, doomed, freeze, lose, lossOf, on, recover } from "./going-back.ts";
+import { ask, change, ended, moveMs, start as startAt } from "./moving.ts";
 import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes, startReady } from "./transaction-operations.ts";
@@ -85,10 +88,19 @@ const stops = [
 ];
 
 for (const { step, count, kept, loss } of stops) {
-  test(`a shard that goes back before ${step} of a complete restore opens`, async () => {
+  const how = kept === names ? "by itself" : "only with consent";
+  test(`a shard that goes back before ${step} of a complete restore opens ${how}`, async () => {
     const cluster = await start([one], step, count);
     await restore(cluster, "n4", "r");
     const plan = await lose(cluster);
+    if (kept !== names) {
+      assert.match(
+        String(await new Operator(cluster).apply("n2", plan.id)),
+        /with --half-loaded 1$/,
+      );
+      assert.equal(cluster.node("n2").meta.recovery, null);
+    }
+    assert.deepEqual(consentTo(plan).halfLoaded, kept === names ? [] : [one]);
     await recover(cluster, plan);
     await assertWorks(cluster, [...namesOn(cluster, one, kept), ...namesOn(cluster, two)]);
     assert.match(lossOf(plan, one), loss);
@@ -106,6 +118,29 @@ for (const { step, count, kept, loss } of stops) {
     assert.match(lossOf(plan, metaShard), /users and roles of the backup b1/);
   });
 }
+
+for (const step of ["never", "closed", "restore_load"]) {
+  test(`a shard that goes back to ${step} with the meta shard needs consent`, async () => {
+    const cluster = await start([metaShard, one], step);
+    if (step === "never") {
+      freeze(cluster, [metaShard, one]);
+    }
+    await restore(cluster, "n4", "r");
+    const plan = await lose(cluster);
+    assert.match(String(await new Operator(cluster).apply("n2", plan.id)), /with --half-loaded 1$/);
+    assert.match(lossOf(plan, one), /^(all keys|the rest) of the (backup b1|last restore)/);
+  });
+}
+
+test("a half-loaded survivor needs consent even if the map no longer wants it", async () => {
+  const cluster = await start([one], "restore_load", 2);
+  await restore(cluster, "n4", "r");
+  const replicas = [{ id: one, voters: [NodeId("n3"), ...doomed], learners: [] }];
+  await change(cluster, { type: "setReplicas", replicas });
+  const plan = await lose(cluster);
+  assert.deepEqual(consentTo(plan).halfLoaded, [one]);
+  assert.match(lossOf(plan, one), /restore on n1 stopped after [1-9]\d* keys/);
+});
 
 /** A restore that turns access control on. */
 const guarded = (run: string): RestoreRequest => ({
@@ -144,6 +179,40 @@ for (const step of ["never", "restore_load", "open"]) {
     assert.match(String("id" in result && result.stillClosed), /Run `flotilla restore` again/);
     await assert.rejects(abandon(cluster, "n2"), /keys stay closed/);
     await restoreAll(cluster, "n2", guarded("again"));
+    await assertProtected(cluster);
+  });
+}
+
+for (const featureLevel of [5, 6]) {
+  test(`a job that adds a shard keeps no forgotten restore open at level ${featureLevel}`, async () => {
+    const cluster = await startAt(5, { shards: 2, replaceAfterMs: 3_600_000, featureLevel });
+    await cluster.until(() => cluster.node("n4").router.featureLevel === featureLevel, moveMs);
+    await arrange(cluster, [metaShard]);
+    const { meta } = cluster.node("n1");
+    const add = { type: "add", count: 1, request: "r" } as const;
+    const { id } = await ask(cluster, "n4", (requests, endMs) => requests.reshape(add, endMs));
+    const isDue = (job: Job) => job.id === id && job.ring?.attempt !== null;
+    await cluster.until(() => meta.jobs.some(isDue), moveMs);
+    freeze(cluster, [metaShard]);
+    await ended(cluster, id);
+    await restoreAll(cluster, "n4", guarded("r"));
+    const plan = await lose(cluster);
+    assert.ok(meta.jobs.filter(isRingJob).some(isActive));
+    let wasExposed = false;
+    const look = (): void => {
+      wasExposed ||= meta.recovery !== null && !isRestoring(meta.restore) && !meta.access?.isOn;
+      cluster.process("n1").loop.after(1, look);
+    };
+    look();
+    await recover(cluster, plan);
+    await cluster.pass(3000);
+    assert.ok(lacksUsers(meta.restore));
+    assert.ok(!wasExposed || featureLevel < 6);
+    // The shards do not count the keys that return from the new shard.
+    await restoreAll(cluster, "n2", guarded("again")).catch((error: unknown) =>
+      assert.match(String(error), /is open, .* lost up to/),
+    );
+    await cluster.until(() => !meta.map?.shards.some(isUnfilled), moveMs);
     await assertProtected(cluster);
   });
 }
@@ -217,7 +286,10 @@ test("no backup has a half-loaded shard, and the shard opens without the command
   const plan = await lose(cluster);
   const release = refuse(cluster, "restore_stage");
   const operator = new Operator(cluster);
-  assert.match(String(await operator.apply("n2", plan.id)), /still keeps some closed/);
+  assert.match(
+    String(await operator.apply("n2", plan.id, [], consentTo(plan))),
+    /still keeps some closed/,
+  );
   assert.match(String(await operator.backup("n2")), /is not complete/);
   release();
   await cluster.pass(3000);

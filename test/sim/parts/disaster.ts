@@ -12,7 +12,7 @@ import type { AppliedStep, Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
 import { type Machine, todayMs } from "../node/machine.ts";
 import { bytes } from "../node/simulated-door.ts";
-import { bareShards } from "../recovery/operator.ts";
+import { bareShards, consentTo } from "../recovery/operator.ts";
 import { check } from "../violation.ts";
 import { Archiving } from "./archive.ts";
 import { votersOf } from "./jobs.ts";
@@ -383,7 +383,8 @@ export class Disaster implements Part {
     this.#plans.set(id, this.#plans.get(id) ?? plan);
     const ending = await stage.operate(
       null,
-      ({ recovery }, call) => recovery.apply(id, bareShards(plan), call.context().deadlineMs),
+      ({ recovery }, call) =>
+        recovery.apply(id, bareShards(plan), call.context().deadlineMs, consentTo(plan)),
       via,
     );
     stage.note(`recovery ${id}: ${ending.type} ${ending.detail}`);

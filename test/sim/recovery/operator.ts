@@ -1,7 +1,11 @@
 import { isActive } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
-import type { RecoveryPlan, RecoveryResult } from "../../../server/base/api/recovery.ts";
+import type {
+  RecoveryPlan,
+  RecoveryResult,
+  RecoveryTerms,
+} from "../../../server/base/api/recovery.ts";
 import type { WatchPositions } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { RecordReader } from "../../../storage/backup/records.ts";
@@ -23,11 +27,9 @@ export class Operator {
     return this.#run(via, ({ recovery }) => recovery.plan());
   }
 
-  apply(via: string, id: string | null, empty: readonly ShardId[] = [], minRevision = 0) {
+  apply(via: string, id: string | null, empty: readonly ShardId[] = [], terms: RecoveryTerms = {}) {
     const { deadlineMs } = this.#cluster.context(via);
-    return this.#run(via, ({ recovery }) =>
-      recovery.apply(id ?? "", empty, deadlineMs, minRevision),
-    );
+    return this.#run(via, ({ recovery }) => recovery.apply(id ?? "", empty, deadlineMs, terms));
   }
 
   /** Begins `apply`, and does not wait for it. */
@@ -40,7 +42,9 @@ export class Operator {
   /** Makes a plan and applies it, with all shards empty that have no survivor. */
   async recover(via: string): Promise<RecoveryResult | ServiceError> {
     const plan = await this.plan(via);
-    return plan instanceof ServiceError ? plan : this.apply(via, plan.id, bareShards(plan));
+    return plan instanceof ServiceError
+      ? plan
+      : this.apply(via, plan.id, bareShards(plan), consentTo(plan));
   }
 
   /** Resolves to the revision of the write, or to null if it was not acknowledged. */
@@ -155,6 +159,13 @@ export class Operator {
 /** Returns the shards of a plan that have no survivor. */
 export function bareShards({ shards }: RecoveryPlan): readonly ShardId[] {
   return shards.filter(({ survivor }) => survivor === null).map(({ shard }) => shard);
+}
+
+/** Returns the terms that let the half-loaded shards of a plan open. */
+export function consentTo({ shards }: RecoveryPlan): RecoveryTerms {
+  return {
+    halfLoaded: shards.filter(({ isHalfLoaded }) => isHalfLoaded).map(({ shard }) => shard),
+  };
 }
 
 function asResult(error: unknown): ServiceError {

@@ -107,6 +107,16 @@ export class NamespaceRequests implements NamespaceOperations {
     }
   }
 
+  /** Records that a load begins. Needs the feature `noted_loads`. */
+  noteLoad(id: ShardId, deadlineMs: number): Promise<void> {
+    return Writes.during((writes) =>
+      this.#change(deadlineMs, writes, (map) => {
+        const isDue = namespacesOf(map).some((it) => it.id === id && !it.namespace.hasLoad);
+        return Promise.resolve(isDue ? { type: "noteLoad", id } : null);
+      }),
+    );
+  }
+
   /** With `shard`, it leaves a later namespace of this name alone. */
   async delete(
     name: string,

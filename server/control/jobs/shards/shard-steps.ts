@@ -1,5 +1,5 @@
 import type { Sliced } from "../../../../cluster/sharding/arc-plan.ts";
-import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
+import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { planResize } from "../../../../cluster/sharding/group-sizes.ts";
 import {
   isActive,
@@ -56,11 +56,13 @@ export class ShardSteps {
     this.#retiredSince = new Map();
   }
 
-  /** Returns whether a retired shard is new to this node, or old enough to be deleted. */
-  hasNews(map: ClusterMap): boolean {
-    return map.shards.some(({ id, retired }) => {
-      return retired === true && (!this.#retiredSince.has(id) || this.#isDue(id));
-    });
+  /** Returns whether a retired shard is new to this node, or a shard is due to be deleted. */
+  hasNews(map: ClusterMap, jobs: readonly Job[]): boolean {
+    return map.shards.some((shard) =>
+      shard.retired === true
+        ? !this.#retiredSince.has(shard.id) || this.#isDue(shard.id)
+        : isLeftOver(shard, jobs),
+    );
   }
 
   /** Resolves to the next step, or to null. */
@@ -98,9 +100,10 @@ export class ShardSteps {
       }
     }
     const purging = jobs.map(({ ring }) => ring?.attempt?.move.from);
-    const old = retired.find(({ id }) => {
-      return this.#isDue(id) && !purging.includes(id) && survey.isForgotten(id);
-    });
+    const old =
+      retired.find(
+        ({ id }) => this.#isDue(id) && !purging.includes(id) && survey.isForgotten(id),
+      ) ?? map.shards.find((shard) => isLeftOver(shard, jobs));
     // After a recovery, a retired shard may have the only rows of its arcs.
     return old === undefined || !alignment.allows(null)
       ? null
@@ -110,6 +113,12 @@ export class ShardSteps {
   #isDue(id: ShardId): boolean {
     return this.#options.clock() - (this.#retiredSince.get(id) ?? Infinity) >= retirementMs;
   }
+}
+
+/** Returns whether a job that was cut off has left a new shard without keys. */
+function isLeftOver(shard: ShardRecord, jobs: readonly Job[]): boolean {
+  const isOf = ({ state, ring }: Job) => state === "cancelled" && ring?.shards.includes(shard.id);
+  return isUnfilled(shard) && jobs.some(isOf);
 }
 
 /**

@@ -51,16 +51,12 @@ type Named = { readonly Params: { readonly id: string } };
 
 /** Adds the routes that revive shards after the loss of their majority. */
 export const recoveryRoutes: Routes = (app, kit) => {
+  const shardList = (description: string) =>
+    listParameter(numberParameter({ description, otherwise: null, min: 0, max: 2 ** 31 - 1 }));
   const applyForm = queryForm({
     ...commonParameters(kit.config),
-    empty: listParameter(
-      numberParameter({
-        description: "A shard without a survivor, which starts without keys. Can be repeated.",
-        otherwise: null,
-        min: 0,
-        max: 2 ** 31 - 1,
-      }),
-    ),
+    empty: shardList("A shard without a survivor, which starts without keys. Can be repeated."),
+    half_loaded: shardList("A shard that may open without all keys of a restore. Can be repeated."),
     min_revision: numberParameter({
       description:
         "The revisions and fencing tokens of the revived shards continue above this one.",
@@ -83,14 +79,20 @@ export const recoveryRoutes: Routes = (app, kit) => {
   const docs = { ...applyDocs, query: applyForm };
   const applying = { config: { access: "admin", docs } } as const;
   app.post<Named>("/v1/recovery/plans/:id/apply", applying, async (request, reply) => {
-    const { timeout, empty, min_revision: minimum } = applyForm.parseUrl(request);
+    const {
+      timeout,
+      empty,
+      half_loaded: half,
+      min_revision: minRevision,
+    } = applyForm.parseUrl(request);
     const { id } = request.params;
     if (!/^[0-9a-f]{12}$/.test(id)) {
       throw new ServiceError("bad_request", "that is no id of a plan: run flotilla recover plan");
     }
     const { deadlineMs } = callOf(request, timeout).context();
     await kit.gate.confirmIfPossible(request);
-    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs, minimum);
+    const terms = { minRevision, halfLoaded: half.map(ShardId) };
+    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs, terms);
     const shards = result.shards.map((each) => ({ ...each, nodeId: each.node }));
     const answer = jsonOf(recoveryResultSchema, { ...result, planId: id, shards });
     sendJson(reply, request.exchange, 200, answer);
