@@ -58,7 +58,7 @@ export class Input {
   refuse(names: readonly string[], reason: string): void {
     const name = names.find((each) => this.isTyped(each));
     if (name !== undefined) {
-      throw new UsageError(`--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${reason}`);
+      throw new UsageError(`${flagOf(name)} ${reason}`);
     }
   }
 
@@ -67,7 +67,7 @@ export class Input {
     const text = this.text(name);
     const value = text?.trim() === "" ? NaN : Number(text ?? otherwise);
     if (!Number.isSafeInteger(value) || value < min) {
-      throw new UsageError(`--${name} must be a whole number of at least ${min}`);
+      throw new UsageError(`${flagOf(name)} must be a whole number of at least ${min}`);
     }
     return value;
   }
@@ -76,7 +76,7 @@ export class Input {
   duration(name: string): number | undefined {
     const value = this.text(name);
     const isSet = value !== undefined && (value !== "" || this.isTyped(name));
-    return isSet ? durationOf(value, `--${name}`) : undefined;
+    return isSet ? durationOf(value, flagOf(name)) : undefined;
   }
 }
 
@@ -156,4 +156,9 @@ function standardInput(): Readable {
 export function reasonOf(error: unknown): string {
   const { errno = 0, message = String(error) } = error as NodeJS.ErrnoException;
   return getSystemErrorMap().get(errno)?.[1] ?? message;
+}
+
+/** Returns an option as it is typed: `--min-revision` for `minRevision`. */
+function flagOf(name: string): string {
+  return `--${name.replace(/[A-Z]/g, "-$&").toLowerCase()}`;
 }
