@@ -58,7 +58,7 @@ export function becomePreCandidate(core: Core): void {
 export function becomeCandidate(core: Core, isTransfer: boolean): void {
   assert(isPromotable(core), "R9: only a voter with a log and current members campaigns");
   abandonReads(core);
-  raiseTerm(core, Term(core.term + 1));
+  raiseTerm(core, Term(core.term + 1 + (isTransfer ? 0 : skippedTerms(core))));
   core.askedTerm = isTransfer ? core.term : null;
   core.vote = core.id;
   core.role = { type: "candidate", votes: new Map() };
@@ -70,6 +70,18 @@ export function becomeCandidate(core: Core, isTransfer: boolean): void {
       promise(core, { type: "RequestVote", from, to, term, lastIndex, lastTerm, isTransfer });
     }
   }
+}
+
+/**
+ * Returns a random number of terms to skip if this replica may have missed elections. A voter on an
+ * old copy of its disk could otherwise elect a second leader for such a term, and the two logs
+ * would look equal although they differ.
+ */
+function skippedTerms({ contact, configuration, options, term }: Core): number {
+  const { skippedTermsMax = 0, electionTicks, random } = options;
+  const wasAway = contact.leader === null || contact.ticks >= 2 * electionTicks;
+  const skips = skippedTermsMax > 0 && wasAway && term > 0 && configuration.voters.length > 2;
+  return skips ? Math.ceil(random() * skippedTermsMax) : 0;
 }
 
 /** Counts the first answer of each voter, and ends the election when its result is certain. */

@@ -51,6 +51,8 @@ export interface RaftOptions {
    * (`Raft.wantedEntries`) before it falls back to a snapshot. False by default.
    */
   readonly hasLongLog?: boolean;
+  /** Maximum number of terms that a candidate skips after a time without a leader. 0 by default. */
+  readonly skippedTermsMax?: number;
   /** Returns a random number in [0, 1). This is the only source of randomness. */
   readonly random: () => number;
 }

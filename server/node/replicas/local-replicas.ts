@@ -121,6 +121,7 @@ export class LocalReplicas implements Replicas {
         pendingReadsMax: 4096,
         leaseMarginTicks: Math.max(2, Math.floor(config.electionTicks / 10)),
         hasLongLog: config.logDiskBytes > 0,
+        skippedTermsMax: 4096,
       },
       limits: raftLimits(config),
       store: this.store,

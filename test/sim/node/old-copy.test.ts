@@ -184,6 +184,23 @@ test("a node that returns with a write that the others lack stops, and keeps it"
   assert.equal(await values(), "other,other,other");
 });
 
+test("an old copy elects no second leader for a term that it has forgotten", async () => {
+  const { cluster, snapshot, stop, run, write } = await start();
+  const rollBack = snapshot("n2");
+  stop("n1", "n2", "n3");
+  await run("n1", "n2");
+  await write("n1", "acknowledged");
+  await cluster.pass(2000);
+  stop("n1");
+  rollBack();
+  await run("n2", "n3");
+  await write("n3", "other");
+  await cluster.pass(2000);
+  await run("n1");
+  await cluster.until(() => cluster.refusals.length > 0, timeoutMs);
+  assert.match(cluster.refusals[0] ?? "", /has acknowledged writes of shard/);
+});
+
 test("a process that has gone back with its memory stops", async () => {
   const { cluster } = await start();
   const [n1, n2] = [NodeId("n1"), NodeId("n2")];
