@@ -127,6 +127,7 @@ export class Node {
       replicas: () => this.#cluster.multiRaft.replicas(),
       longLog: () => this.#cluster.replicas.store.longLog,
       canStop: () => this.#cluster.jobs.requests.canStop([config.nodeId]),
+      takeCensus: (map) => this.#cluster.member.takeCensus(map),
     });
     this.#outages = new OutageLog(log, clock, timers, {
       lacksLeader: (shard) => this.#lacksLeader(shard),

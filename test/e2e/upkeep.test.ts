@@ -148,6 +148,28 @@ test("a lone node starts with a damaged table, and saves its intact keys", async
   assert.equal(run("verify", folder).status, 0);
 });
 
+test("the last of two voters keeps its damaged replica, also at its next start", async (context) => {
+  const options = { nodes: 2, shards: 1, replicationFactor: 2 };
+  const { cluster, urls, directory, lines } = await startCluster(context, options);
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  await fill(client, "key/", 200);
+  await client.get("key/0", { consistency: "linearizable" });
+  assert.ok((await client.compact()).every(({ ok }) => ok));
+  await cluster.stop("n1");
+  // n2 meets its damage only when it sends the snapshot that would restore n1.
+  await damage(await largestTable(join(directory, "n1")));
+  await damage(await largestTable(join(directory, "n2")));
+  await cluster.restart("n1");
+  await eventually("the refusal to repair", limits.settleMs, () =>
+    Promise.resolve(lines.find((line) => line.includes("cannot restore the damaged")) ?? null),
+  );
+  await cluster.restart("n2");
+  await eventually("the intact keys", limits.settleMs, async () => {
+    const answer = await fetch(`${urls[1]}/v1/kv/key/0?consistency=stale`).catch(() => null);
+    return answer?.ok === true || null;
+  });
+});
+
 test("a running node repairs damage that scrubbing finds", async (context) => {
   const options = { shards: 2, flags: scrubQuickly };
   const { cluster, urls, directory, lines } = await startCluster(context, options);

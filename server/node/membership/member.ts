@@ -3,7 +3,11 @@ import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { encodeMap } from "../../../cluster/sharding/map-json.ts";
 import { type NodeId } from "../../../cluster/types.ts";
-import { CensusTaker, completeShardsOf } from "../../control/recovery/census/census.ts";
+import {
+  type Census,
+  CensusTaker,
+  completeShardsOf,
+} from "../../control/recovery/census/census.ts";
 import { Diagnosis } from "../../control/recovery/census/diagnosis.ts";
 import { Split } from "../../control/recovery/split.ts";
 import { loyaltyMs } from "../../routing/lease-limit.ts";
@@ -118,6 +122,11 @@ export class Member {
       floor: () => replicas.multiRaft.floor,
       isReachable: (id) => replicas.multiRaft.isReachable(id),
     });
+  }
+
+  /** Asks the nodes which complete replicas they have now. */
+  takeCensus(map: ClusterMap): Promise<Census> {
+    return this.#makeTaker().take(map);
   }
 
   #makeTaker(): CensusTaker {

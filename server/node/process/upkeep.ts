@@ -1,6 +1,7 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import type { ShardId } from "../../../cluster/types.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
 import { StoreDamage } from "../../../storage/directory/store-damage.ts";
 import { saveVoters, type ShardVoters } from "../../../storage/directory/voters-file.ts";
@@ -16,6 +17,7 @@ import {
 import type { StopAnswer } from "../../base/api/operations.ts";
 import { SpaceWatch } from "../../base/runtime/space-watch.ts";
 import { delay } from "../../base/runtime/timers.ts";
+import type { Census } from "../../control/recovery/census/census.ts";
 import { sizeOfFiles } from "../../telemetry/observation.ts";
 import { Compactions } from "./compactions.ts";
 import type { NodeParts } from "./parts.ts";
@@ -28,6 +30,7 @@ export interface UpkeepCluster {
   readonly longLog: () => Pick<DatabaseLongLog, "position" | "release" | "idle">;
   /** Asks whether all shards keep a majority without this node. */
   readonly canStop: () => Promise<StopAnswer>;
+  readonly takeCensus: (map: ClusterMap) => Promise<Census>;
 }
 
 /** Interval at which the places of deleted data are saved, so that a crash loses few of them. */
@@ -53,7 +56,10 @@ export class DiskUpkeep {
   #nextSaveMs = 0;
   #savedPeers = "";
   #savedVoters = "";
-  #savedEpoch = 0;
+  /** The epoch of the map and the shards without another voter at the last save. */
+  #savedFor = "";
+  /** The shards of which another voter had an intact replica at the last attempt to repair. */
+  #intactElsewhere: readonly ShardId[] | null = null;
   /** Number of the lost ranges that the scrubber knows. */
   #reported = 0;
 
@@ -119,10 +125,10 @@ export class DiskUpkeep {
       this.#scrubber.report({ why, keys: [{ gte, lt }] }, "stored rows are damaged");
       this.#reported += 1;
     }
-    const epoch = this.#cluster.map()?.epoch ?? 0;
-    const isDue = epoch !== this.#savedEpoch || performance.now() >= this.#nextSaveMs;
+    const members = `${this.#cluster.map()?.epoch} ${this.#loneShards().join()}`;
+    const isDue = members !== this.#savedFor || performance.now() >= this.#nextSaveMs;
     if (this.#saving === null && isDue) {
-      this.#savedEpoch = epoch;
+      this.#savedFor = members;
       this.#nextSaveMs = performance.now() + saveMs;
       this.#saving = this.#saveHints().finally(() => (this.#saving = null));
     }
@@ -177,7 +183,17 @@ export class DiskUpkeep {
     );
   }
 
-  /** Resolves to the voters of this node's shards when they are saved. Null without a map. */
+  /** Returns the shards whose only voter is this node, whatever the map wants. */
+  #loneShards(): readonly ShardId[] {
+    return [...this.#cluster.replicas()]
+      .filter(({ raft, hasOtherVoters }) => !hasOtherVoters && !raft.isQuarantined)
+      .map(({ shard }) => shard);
+  }
+
+  /**
+   * Resolves to the voters of this node's shards when they are saved. Null without a map. A start
+   * gives up damaged replicas for these voters, so those that cannot restore them are left out.
+   */
   async #saveVoters(): Promise<ShardVoters | null> {
     const { data, nodeId } = this.#parts.config;
     const shards = this.#cluster
@@ -186,7 +202,15 @@ export class DiskUpkeep {
     if (shards === undefined) {
       return null;
     }
-    const voters = new Map(shards.map(({ id, voters: ids }) => [id, ids]));
+    const lone = this.#loneShards();
+    const isDamaged = this.#parts.directory.damage.lost.all.length > 0;
+    const intact = this.#intactElsewhere ?? (isDamaged ? [] : null);
+    const voters = new Map(
+      shards.map(({ id, voters: ids }) => {
+        const isLast = lone.includes(id) || (ids.length === 2 && intact?.includes(id) === false);
+        return [id, isLast ? [nodeId] : ids];
+      }),
+    );
     const text = JSON.stringify([...voters]);
     if (text !== this.#savedVoters) {
       await saveVoters(data, voters);
@@ -204,11 +228,29 @@ export class DiskUpkeep {
     }
   }
 
+  /** Resolves to the shards of which another voter has a complete replica that is in service. */
+  async #findIntact(): Promise<readonly ShardId[]> {
+    const { nodeId, tickMs } = this.#parts.config;
+    // Damaged replicas leave service first, so two damaged nodes cannot count on each other.
+    await delay(3 * tickMs, this.#stopping.signal);
+    const map = this.#cluster.map();
+    if (map === null) {
+      return [];
+    }
+    const census = await this.#cluster.takeCensus(map);
+    return map.shards
+      .filter(({ id, voters }) =>
+        voters.some((voter) => voter !== nodeId && census.copyOn(map, voter, id) === "complete"),
+      )
+      .map(({ id }) => id);
+  }
+
   /**
    * Records the damage before the node stops. A compaction may copy it to a table with valid
    * checksums, where the check at the start would not find it.
    */
   async #repair(damage: readonly FoundDamage[]): Promise<void> {
+    this.#intactElsewhere = await this.#findIntact();
     const { objections } = await this.#cluster.canStop();
     await this.#saving;
     const { config, directory } = this.#parts;
