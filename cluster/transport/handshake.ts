@@ -42,7 +42,8 @@ export function startOf({ instanceId, rewinds = 0, incarnation }: Hello): Start 
 /** Returns why to refuse a process if a later start of its instance has connected, or null. */
 export function outdated(theirs: Hello, latest: Start | undefined): string | null {
   const { rewinds, incarnation } = startOf(theirs);
-  return latest !== undefined && (rewinds - latest.rewinds || incarnation - latest.incarnation) < 0
+  // Fewer rewinds prove nothing, because releases up to 0.4.0 do not send them.
+  return latest !== undefined && rewinds <= latest.rewinds && incarnation < latest.incarnation
     ? `incarnation ${incarnation} of ${theirs.nodeId} is outdated: incarnation ${latest.incarnation} has already connected`
     : null;
 }
