@@ -69,7 +69,9 @@ export class PositionFiles implements Positions {
   }
 
   saveStarts(starts: Starts): Promise<void> {
-    return writeDurably(this.#startsPath, lineOf(starts)).catch((error: unknown) => {
+    // Twice, because a directory that has lost its starts counts as an old copy.
+    const line = lineOf(starts);
+    return writeDurably(this.#startsPath, `${line}\n${line}`).catch((error: unknown) => {
       throw storeFailure(`writing ${this.#startsPath}`, error);
     });
   }

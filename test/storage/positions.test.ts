@@ -27,7 +27,10 @@ test("starts and positions survive, and a damaged line loses only its own peer",
 
   const path = join(directory, "seen");
   await writeFile(path, (await readFile(path, "utf8")).replace('"turn":6', '"turn":8'));
+  const startsPath = join(directory, "starts");
+  await writeFile(startsPath, (await readFile(startsPath, "utf8")).replace("\n", "\v"));
   const damaged = await PositionFiles.open(directory);
   await damaged.close();
+  assert.deepEqual(damaged.starts, starts);
   assert.deepEqual(Object.fromEntries(damaged.seen), { n2: at(5) });
 });
