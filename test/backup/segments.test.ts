@@ -16,16 +16,19 @@ import { temporaryDirectory } from "../support/temporary.ts";
 const anyCluster = { isWhole: true };
 const work = { signal: new AbortController().signal, onProgress: () => {} };
 
-/** Writes an empty base, and a segment each second. It has a put for each time in its list. */
+/**
+ * Writes an empty base, and a segment each second. It has a put for each time in its list.
+ * In a namespace, they share one revision.
+ */
 async function writeChain(
   folder: string,
   clusterId: string,
   times: readonly (readonly number[])[],
-  number = 1,
+  { number = 1, intervalMs = 1000, namespace = 0 } = {},
 ) {
   const [target, chain] = [new DirectoryTarget(folder), chainName(clusterId, number)];
   const write = (path: string, backupId: string, at: number, records: BackupRecord[]) => {
-    const head = { backupId, clusterId, takenAtMs: 1000 * at, revision: Revision(10 * at) };
+    const head = { backupId, clusterId, takenAtMs: intervalMs * at, revision: Revision(10 * at) };
     const begin = { type: "begin", ...head, featureLevel: 4, shards: [] } as const;
     const access = { type: "access", isOn: false, epoch: 0 } as const;
     const all = [begin, access, ...records, { type: "end", ...noRecords } as const];
@@ -34,11 +37,14 @@ async function writeChain(
   await (number === 1 && write(`base-${clusterId}`, "base", 1, []));
   for (const [at, own] of [[], ...times].entries()) {
     const changes = own.map((atMs, place): BackupRecord => {
-      const [key, revision] = [Buffer.from(`${atMs}`), Revision(10 * at + 1 + place)];
+      const [key, revision] = [
+        Buffer.from(`${atMs}`),
+        Revision(10 * at + 1 + (namespace ? 0 : place)),
+      ];
       const revisions = { createRevision: revision, modRevision: revision, version: 1 };
       const record = { value: key, contentType: "", ttlMs: null, ...revisions };
       const change = { key, revision, kind: "put", home: null, group: null, record } as const;
-      return { type: "change", namespace: 0, atMs, change: { type: "key", ...change } };
+      return { type: "change", namespace, atMs, change: { type: "key", ...change } };
     });
     changes.push({
       ...{ type: "segment", afterRevision: Math.max(10, 10 * at), firstRevision: 10, era: 0 },
@@ -66,6 +72,14 @@ test("a moment has all revisions below one that it has, whatever their clocks sa
   assert.deepEqual(await keysAt(context, [[2600], [2200, 2700]], 2300), ["2600", "2200"]);
 });
 
+test("a moment within a long deletion is not taken for the sign of a wrong clock", async (context) => {
+  const options = { intervalMs: 60_000, namespace: 7 };
+  const folder = await temporaryDirectory(context);
+  const { target } = await writeChain(folder, "a", [[70_000, 100_000]], options);
+  const point = await awaitPoint(target, new Date(75_000).toISOString(), anyCluster, []);
+  await assert.doesNotReject(withPoint(point, [], (backup) => Array.fromAsync(backup.batches())));
+});
+
 test("`latest` does not choose between clusters that have run at the same time", async (context) => {
   const folder = await temporaryDirectory(context);
   await writeChain(folder, "a", [[1500]]);
@@ -78,7 +92,7 @@ test("retention deletes only what the time of later segments proves to be old", 
   const left = async (keepMs: number, { hasNext = false, isReadable = true } = {}) => {
     const folder = await temporaryDirectory(context);
     const { target, segments } = await writeChain(folder, "a", [[1500], [2500]]);
-    await (hasNext && writeChain(folder, "a", [[1500], [2500]], 2));
+    await (hasNext && writeChain(folder, "a", [[1500], [2500]], { number: 2 }));
     for (const name of isReadable ? [] : await readdir(segments)) {
       await writeFile(join(segments, name, "manifest.json"), "{");
     }

@@ -134,6 +134,8 @@ export class LastChanges {
       map.set(namespace, Math.max(map.get(namespace) ?? 0, revision));
     /** The lowest revisions that were clearly made after the moment. */
     const later = new Map<number, number>();
+    /** The last revision of each namespace that has been read. */
+    const read = new Map<number, number>();
     const range = { first: Math.max(first, last - Number(isInside)), last };
     for await (const segment of readSegments(this.#segments, numbersOf(range))) {
       const { manifest } = segment;
@@ -144,6 +146,11 @@ export class LastChanges {
           return;
         }
         const { namespace, change, atMs: madeMs } = record;
+        // A long deletion was made at the time of its first change, however late the others are.
+        if (namespace !== 0 && read.get(namespace) === change.revision) {
+          return;
+        }
+        read.set(namespace, change.revision);
         const isCredible = isOver
           ? lateMs !== null && madeMs <= lateMs + slackMs
           : madeMs >= sinceMs - slackMs && madeMs <= untilMs + slackMs;
