@@ -60,6 +60,8 @@ export class Disaster implements Part {
   #lost: readonly Machine[] = [];
   readonly #refusals = new Map<Machine, string>();
   /** The plans that the operator has applied, by their ids. */
+  /** The plans that have revived a shard. */
+  readonly #revived = new Set<string>();
   readonly #plans = new Map<string, RecoveryPlan>();
   readonly #givenUp = new Set<LostKeys>();
   #doing: string | null = "the loss";
@@ -132,6 +134,7 @@ export class Disaster implements Part {
       .find((it) => it?.term === stage.recoveryTerm);
     const plan = this.#plans.get(recovery?.id ?? "") ?? [...this.#plans.values()].at(-1);
     const announced = plan?.shards.find((each) => each.shard === shard);
+    this.#revived.add(plan?.id ?? "");
     check(announced !== undefined, "losses are announced", () => `no plan names shard ${shard}`);
     const giveUp = (kind: string, sinceMs: number, isLost: (key: Uint8Array) => boolean): void => {
       for (const key of [...chronicle.changes.keys()].filter((it) => isLost(bytes(it)))) {
@@ -339,7 +342,9 @@ export class Disaster implements Part {
         // A refused plan bans nobody, and its lost shard may have been deleted since.
         const tried = [...this.#plans.keys()].slice(first);
         const isRecorded = stage.nodes.some(({ meta }) => tried.includes(meta.recovery?.id ?? ""));
-        return tried.length > 0 && (isAccepted || isRecorded);
+        // The only survivor may have been killed since its answer.
+        const hasRevived = tried.some((id) => this.#revived.has(id));
+        return tried.length > 0 && (isAccepted || isRecorded || hasRevived);
       }
       const isRight = plan?.id && this.#mayBan(plan, via);
       const next: RecoveryPlan | null = isRight ? plan : plan?.id === null ? open : null;
