@@ -67,7 +67,9 @@ export function acceptHeartbeat(core: Core, message: Heartbeat): void {
   }
   if (!isInstalling(core)) {
     log.commitTo(Math.min(message.commit, log.lastIndex));
-    const isComplete = log.lastIndex === message.commit && log.lastTerm === message.term;
+    // A group also becomes idle without a learner that it does not hear.
+    const isComplete =
+      message.ahead === 0 && log.lastIndex === message.commit && log.lastTerm === message.term;
     if (message.quiesce && isComplete) {
       core.isQuiesced = true;
       return;

@@ -724,6 +724,14 @@ describe("a group stays awake", () => {
     assert.equal(raft.quiesce(), true);
   });
 
+  test("on a follower that lacks committed entries, which its leader does not hear", () => {
+    const raft = open(three, [entry(1, 1)], 1);
+    feed(raft, { ...heartbeat(1, 1), quiesce: true });
+    assert.equal(raft.isQuiesced, false);
+    feed(raft, { ...heartbeat(1), quiesce: true });
+    assert.equal(raft.isQuiesced, true);
+  });
+
   test("on a follower whose last entry is of an earlier term", () => {
     const raft = open(three, [entry(1, 1)], 2);
     feed(raft, { ...heartbeat(1), term: Term(2), quiesce: true });
