@@ -93,8 +93,8 @@ export class ShardFeed {
   #isClosed = false;
   /** Counter that selects the node for the next poll. */
   #next = 0;
-  /** The result of the last attempt to get changes. */
-  #contact: "unknown" | "served" | "failing" = "unknown";
+  /** The result of the last attempt to get changes: from the replica `here`, or from another. */
+  #contact: "unknown" | "here" | "served" | "failing" = "unknown";
   /** The latest poll, until it has ended. */
   #poll: { readonly to: NodeId; readonly abandon: () => void } | null = null;
 
@@ -115,7 +115,7 @@ export class ShardFeed {
 
   /** Whether the feed is known to read from a replica that gets new changes. */
   get isServed(): boolean {
-    return this.#contact === "served";
+    return this.#contact === "here" || this.#contact === "served";
   }
 
   /**
@@ -298,7 +298,7 @@ export class ShardFeed {
   #takeHere(source: ChangeSource, last: number): ChangeChunk | null {
     const isCurrent = this.#options.access.isCurrent(this.shard);
     if (isCurrent) {
-      this.#contact = "served";
+      this.#contact = "here";
       this.#poll?.abandon();
       this.#poll = null;
     }
@@ -382,7 +382,7 @@ export class ShardFeed {
         return;
       }
       // The silence of a long poll means "no change" only after an answer.
-      const answer = await this.#askAnyone(after, this.isServed ? waitMs : 0, unasked);
+      const answer = await this.#askAnyone(after, this.#contact === "served" ? waitMs : 0, unasked);
       if (answer?.type === "changes") {
         const { changes, position } = answer.chunk;
         // Without progress, the polled node may be behind or busy, so the next poll asks another.
