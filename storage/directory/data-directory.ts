@@ -490,7 +490,7 @@ async function openPayloads(
     await damage.add(sentences, keys);
   } else if (!damage.canRestore(keys) && keys.every(({ gte }) => gte[0] === recordKind.state)) {
     // The node starts without these rows, so that the others can be saved.
-    found.forEach((each) => each.keys.forEach((it) => damage.lost.add({ ...it, why: each.why })));
+    found.forEach((each) => each.rows.forEach((it) => damage.lost.add({ ...it, why: each.why })));
     return store;
   } else if (found.length > 0) {
     damage.addForThisStart(sentences, keys);

@@ -1,7 +1,7 @@
 import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { keyAfter, textOf } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
 import { liveRowsOf, referencedFiles } from "./back-references.ts";
 import { PayloadCollector, type Effort } from "./collector.ts";
@@ -34,8 +34,26 @@ export interface PayloadDamage {
   readonly why: string;
   /** The keys of the states that cannot be trusted. */
   readonly keys: readonly KeyRange[];
+  /** The rows whose values are damaged. If they are many, ranges also span intact rows. */
+  readonly rows: readonly KeyRange[];
   /** Whether the back references of the file are damaged, instead of its values. */
   readonly isOfReferences: boolean;
+}
+
+/** Number of damaged rows of one file up to which each is a range of its own. */
+const rangesMax = 1024;
+
+/** Returns ranges that have all these keys. No range spans two tables. */
+function rangesOf(keys: readonly Uint8Array[]): readonly KeyRange[] {
+  const keysPerRange = Math.ceil(keys.length / rangesMax);
+  const ranges = new Map<string, KeyRange>();
+  keys
+    .toSorted((a, b) => Buffer.compare(a, b))
+    .forEach((key, at) => {
+      const name = `${Math.floor(at / keysPerRange)} ${textOf(key.subarray(0, statePrefixBytes + 1))}`;
+      ranges.set(name, { gte: ranges.get(name)?.gte ?? key, lt: keyAfter(key) });
+    });
+  return [...ranges.values()];
 }
 
 /**
@@ -124,6 +142,7 @@ export class PayloadStore {
     const live = new Map<string, number>();
     // One range for each state is enough, because its whole replica is replaced.
     const keys = new Map<string, KeyRange>();
+    const damaged: Uint8Array[] = [];
     const { inner } = this.#state;
     let isCounted = true;
     const unproven = unprovenRowsOf(inner, this.#table, file, (key, bytes) => {
@@ -138,6 +157,7 @@ export class PayloadStore {
           const state = key.subarray(0, statePrefixBytes);
           if (!isIntact && !this.#givenUp.has(textOf(state))) {
             keys.set(textOf(state), prefixRange(state));
+            damaged.push(key);
             why =
               fault === null ? why : `${name} is damaged: the disk cannot read it (${fault.code})`;
           }
@@ -148,13 +168,14 @@ export class PayloadStore {
         throw error;
       }
       const allStates = prefixRange(Uint8Array.of(recordKind.state));
-      return { why: error.message, keys: [allStates], isOfReferences: true };
+      return { why: error.message, keys: [allStates], rows: [], isOfReferences: true };
     }
     const info = this.#table.infos.get(file);
     if (info?.live === null) {
       Object.assign(info, { live, isCounted });
     }
-    return keys.size === 0 ? null : { why, keys: [...keys.values()], isOfReferences: false };
+    const rows = rangesOf(damaged);
+    return keys.size === 0 ? null : { why, keys: [...keys.values()], rows, isOfReferences: false };
   }
 
   /** Must be called with the feature level of each cluster map. */

@@ -13,8 +13,8 @@ export interface FoundDamage {
   readonly why: string;
   /** The keys whose records cannot be trusted. */
   readonly keys: readonly KeyRange[];
-  /** True for a payload file. `keys` then has exactly the records with damaged values. */
-  readonly isOfValues?: boolean;
+  /** For a payload file, the rows whose values are damaged. */
+  readonly rows?: readonly KeyRange[];
 }
 
 /** The result for one file. */
@@ -58,7 +58,7 @@ export async function* scrubTables(
 /** Verifies the values in the payload files of an open store, one file in each step. */
 export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
   for (const { file, bytes } of payloads.sizes) {
-    yield { bytes, damage: await damageOf(payloads, file) };
+    yield { bytes, damage: await payloads.verify(file) };
   }
 }
 
@@ -66,14 +66,9 @@ export async function* scrubPayloads(payloads: PayloadStore): AsyncGenerator<Scr
 export async function* scrubSuspects(payloads: PayloadStore): AsyncGenerator<ScrubStep> {
   const sizes = new Map(payloads.sizes.map(({ file, bytes }) => [file, bytes]));
   for (const file of [...payloads.suspects]) {
-    const damage = await damageOf(payloads, file);
+    const damage = await payloads.verify(file);
     yield { bytes: sizes.get(file) ?? 0, damage, suspect: payloads.nameOf(file) };
   }
-}
-
-async function damageOf(payloads: PayloadStore, file: number): Promise<FoundDamage | null> {
-  const damage = await payloads.verify(file);
-  return damage && { ...damage, isOfValues: !damage.isOfReferences };
 }
 
 /** Returns all keys if a compaction has just copied the damage to other tables. */

@@ -5,7 +5,6 @@ import type { ShardId } from "../../../cluster/types.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
 import { StoreDamage } from "../../../storage/directory/store-damage.ts";
 import { saveVoters, type ShardVoters } from "../../../storage/directory/voters-file.ts";
-import { recordKind } from "../../../storage/disk/keys.ts";
 import type { DatabaseLongLog } from "../../../storage/log/database-long-log.ts";
 import { Reclaimer } from "../../../storage/upkeep/reclaimer.ts";
 import {
@@ -220,12 +219,8 @@ export class DiskUpkeep {
   }
 
   /** Makes reads refuse the rows whose values are damaged. The guard does that for tables. */
-  #loseValues({ why, keys, isOfValues }: FoundDamage): void {
-    for (const range of isOfValues === true ? keys : []) {
-      if (range.gte[0] === recordKind.state) {
-        this.#parts.directory.damage.lost.add({ ...range, why });
-      }
-    }
+  #loseValues({ why, rows = [] }: FoundDamage): void {
+    rows.forEach((range) => this.#parts.directory.damage.lost.add({ ...range, why }));
   }
 
   /** Resolves to the shards of which another voter has a complete replica that is in service. */

@@ -15,7 +15,7 @@ const damages = {
 };
 
 for (const [name, damage] of Object.entries(damages)) {
-  test(`a single node refuses to start if a payload file is ${name}`, async (context) => {
+  test(`a single node refuses only the lost rows if a payload file is ${name}`, async (context) => {
     const path = await temporaryDirectory(context);
     const open = () =>
       DataDirectory.open({
@@ -35,7 +35,11 @@ for (const [name, damage] of Object.entries(damages)) {
     await second.close();
     const [file = ""] = await readdir(join(path, "payloads"));
     await damage(join(path, "payloads", file));
-    await assert.rejects(open(), { code: "corrupt", message: new RegExp(`${file} is damaged`) });
+    const third = await open();
+    context.after(() => third.close());
+    const message = new RegExp(`${file} is damaged`);
+    assert.throws(() => readRow(third.payloads, 1), { code: "corrupt", message });
+    assert.deepEqual(readRow(third.payloads, 9), values[9]);
   });
 }
 
