@@ -70,7 +70,7 @@ export const errorDefinitions = {
   headers_too_large: refusal(431, "The request's head is too large"),
   internal: mystery(500, "Internal error of the node", "final"),
   value_incomplete: mystery(500, "A part of a large value is lost", "final"),
-  damaged: refusal(500, "The only copy of the data is damaged"),
+  damaged: mystery(500, "The only copy of the data is damaged", "final"),
   no_leader: refusal(503, "The shard has no reachable leader", "retryable"),
   key_locked: refusal(503, "A transaction has locked the key", "retryable"),
   key_moving: refusal(503, "The key is moving to another shard", "retryable"),
