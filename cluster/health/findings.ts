@@ -121,7 +121,7 @@ export const rules = {
         .filter((node) => node.isOldCopy)
         .map(({ id }) => [
           `${id} has an old copy of its data directory, and waits until the other nodes have a majority without it.`,
-          `Start the nodes that are down, or start ${id} with its newest directory. If you have put all nodes back on purpose, start them once with --accept-old-copy.`,
+          `Start the nodes that are down, or start ${id} with its newest directory. If you have put all nodes back on purpose, start them once with \`--accept-old-copy\`.`,
         ]),
   },
   node_unreachable: {
