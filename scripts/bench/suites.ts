@@ -45,6 +45,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "outage of each shard when its leader dies [--kills N --pause --tls]",
     program: "failover.ts",
   },
+  release: {
+    about: "plain writes and reads beside another checkout --release DIR [--rounds N --keys N]",
+    program: "release.ts",
+  },
   "catch-up": {
     about: "a follower returns during large writes [--down-seconds N --share N --rate N]",
     program: "catch-up.ts",
