@@ -53,11 +53,18 @@ async function start(nodes: number, ttlSeconds: number, featureLevel = newestFea
 
 for (const level of [3, newestFeatureLevel]) {
   test(`a lease of 20 s outlasts 22 s without a quorum at level ${level}`, async () => {
-    const { cluster, ids, isolate, endsAfter } = await start(3, 20, level);
+    const { cluster, ids, leader, isolate, replica, endsAfter } = await start(3, 20, level);
     ids.forEach(isolate);
     await cluster.pass(22_000);
     cluster.network.heal();
-    await endsAfter(20_000);
+    // Each new leader gives the lease its whole time again, also when leaderships gather.
+    let ledMs = 0;
+    for (let step = 0; step < 240; step++) {
+      const { term } = replica(leader).raft;
+      await cluster.pass(50);
+      ledMs = replica(leader).raft.term === term ? ledMs + 50 : 0;
+    }
+    await endsAfter(20_000 - ledMs);
   });
 }
 
