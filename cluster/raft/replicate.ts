@@ -5,7 +5,7 @@ import { answerRead, send } from "./core.ts";
 import type { Core } from "./core.ts";
 import { sliceEntries } from "./log.ts";
 import { isLearner } from "./membership.ts";
-import type { CommitNotice } from "./message.ts";
+import type { CommitNotice, Heartbeat } from "./message.ts";
 import type { Progress } from "./progress.ts";
 import { quorumReached } from "./quorum.ts";
 import type { OldEntries, WantedEntries } from "./ready.ts";
@@ -140,7 +140,7 @@ export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): vo
     // After `matchIndex`, a member may have entries that differ from the leader's. It must not
     // commit them.
     const commit = tellableCommit(core, progress);
-    send(core, {
+    const heartbeat: Heartbeat = {
       type: "Heartbeat",
       from: core.id,
       to: member,
@@ -149,8 +149,8 @@ export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): vo
       ahead: core.log.commitIndex - commit,
       round: leader.reads.latest,
       quiesce,
-      ...(takesLease && { takesLease }),
-    });
+    };
+    send(core, takesLease ? { ...heartbeat, takesLease } : heartbeat);
   }
 }
 

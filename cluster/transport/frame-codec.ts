@@ -151,8 +151,7 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
       messages.push({ shard: each.shard, message });
     }
   }
-  const turn = toNumber(wire.turn);
-  const frame: Frame = {
+  const frame: { -readonly [Field in keyof Frame]: Frame[Field] } = {
     messages,
     requests: wire.requests.map(toRequest),
     responses: wire.responses.map(toResponse),
@@ -167,9 +166,15 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     echoMs: toMilliseconds(wire.echoMs),
     ...(wire.mayPause && { mayPause: true }),
     ...(wire.suspects.length > 0 && { suspects: wire.suspects.map(toNodeId) }),
-    ...(turn > 0 && { turn }),
-    ...(wire.unconfirmedMs > 0 && { unconfirmedMs: wire.unconfirmedMs }),
   };
+  // Nearly every frame has these, and a spread is slow.
+  const turn = toNumber(wire.turn);
+  if (turn > 0) {
+    frame.turn = turn;
+  }
+  if (wire.unconfirmedMs > 0) {
+    frame.unconfirmedMs = wire.unconfirmedMs;
+  }
   return { type: "frame", frame };
 }
 

@@ -162,8 +162,8 @@ export function toMessage(
       const commit = toIndex(wire.heartbeat.commit);
       const ahead = toNumber(wire.heartbeat.ahead);
       const round = toNumber(wire.heartbeat.round);
-      const lease = takesLease === true && { takesLease };
-      return { type: "Heartbeat", from, to, term, commit, ahead, round, quiesce, ...lease };
+      const beat = { type: "Heartbeat", from, to, term, commit, ahead, round, quiesce } as const;
+      return takesLease === true ? { ...beat, takesLease } : beat;
     }
     case "heartbeatResponse": {
       const round = toNumber(wire.heartbeatResponse.round);

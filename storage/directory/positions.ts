@@ -32,8 +32,8 @@ export interface Positions {
 }
 
 /** Pause between two writes of `seen`. Under load, every frame changes it. */
-const pauseMs = 50;
-const writesPerSync = 20;
+const pauseMs = 100;
+const writesPerSync = 10;
 
 /**
  * Keeps the files `starts` and `seen`. Each line is JSON with its own checksum, and a damaged line

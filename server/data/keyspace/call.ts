@@ -67,11 +67,9 @@ export class Call {
   principal: Principal = anyone;
   /** Time that the call may take. It counts from the call's first operation. */
   timeoutMs: number;
-  /**
-   * The newest revision of each shard that has answered, for the client's session. The meta shard
-   * stands for the last arc move. Null before the first answer.
-   */
-  seen: Map<ShardId, Revision> | null = null;
+  #seen: Map<ShardId, Revision> | null = null;
+  /** The latest answer, if `#seen` lacks it. Plain reads and writes never need that map. */
+  #latest: Seen | null = null;
   readonly #options: CallOptions;
   readonly #account: Account;
   /** The memory that the call uses until its end. */
@@ -278,15 +276,33 @@ export class Call {
 
   /** Adds an answer to `seen`, and returns it. */
   saw<Answer extends Seen>(answer: Answer): Answer {
-    const { shard, shards = [shard], lastMove = 0, value } = answer;
-    const seen = (this.seen ??= new Map());
+    this.#addLatest();
+    this.#latest = answer;
+    return answer;
+  }
+
+  /**
+   * The newest revision of each shard that has answered, for the client's session. The meta shard
+   * stands for the last arc move. Null before the first answer.
+   */
+  get seen(): ReadonlyMap<ShardId, Revision> | null {
+    this.#addLatest();
+    return this.#seen;
+  }
+
+  #addLatest(): void {
+    if (this.#latest === null) {
+      return;
+    }
+    const { shard, shards = [shard], lastMove = 0, value } = this.#latest;
+    const seen = (this.#seen ??= new Map());
+    this.#latest = null;
     for (const each of shards) {
       seen.set(each, Revision(Math.max(value.revision, seen.get(each) ?? 0)));
     }
     if (lastMove > (seen.get(metaShard) ?? 0)) {
       seen.set(metaShard, Revision(lastMove));
     }
-    return answer;
   }
 
   /** Returns the context of an operation. All operations of the call share one deadline. */
