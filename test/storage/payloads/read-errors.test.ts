@@ -153,7 +153,14 @@ for (const place of ["rows", "entries"] as const) {
     test(`the only copy outlasts an unreadable ${what}`, async (context) => {
       const { spot, start } = await filled(context, place, [n1]);
       Object.assign(spot, { error: { code: "EIO" }, isWholeFile });
-      await assert.rejects(start([]), { code: "corrupt" });
+      if (place === "rows" && !isWholeFile) {
+        await using lone = await start([]);
+        const readAll = () => values.map((_, row) => readRow(lone.payloads, row));
+        assert.throws(readAll, { code: "corrupt" });
+        assert.equal(lone.replica?.isQuarantined, false);
+      } else {
+        await assert.rejects(start([]), { code: "corrupt" });
+      }
       await assert.rejects(start(), { code: "corrupt", message: /shard 1 is damaged/ });
       spot.error = null;
       await using node = await start();
