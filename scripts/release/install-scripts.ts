@@ -1,6 +1,8 @@
 /** The packages whose install scripts are known, with all that these scripts do. */
 export const knownInstallScripts: Readonly<Record<string, string>> = {
   "classic-level": "compiles LevelDB if the package has no binary for this system",
+  esbuild:
+    "checks its binary, and takes it from the npm registry if it is missing; only in a clone",
   node: "installs the binary of Node.js from the npm registry; only in a clone",
   protobufjs: "warns about the version range of the package that depends on it",
 };
