@@ -66,7 +66,7 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
       return failed(`${node} has stopped answering during the backup: try again`);
     case "unreadable":
       return failed(
-        `${node} cannot read its replica of shard ${shard}: see its log, and let another node lead the shard. If there is none, save the intact keys with flotilla export --stale`,
+        `${node} cannot read its replica of shard ${shard}: see its log, and try again. An intact replica takes over the shard. If there is none, the next backup saves the intact keys, and so does flotilla export --stale`,
       );
   }
 }

@@ -107,15 +107,25 @@ export class Backups implements Part {
   }
 
   #failed(error: unknown): void {
-    const { scenario, fail, count, lossMs } = this.#stage;
-    const mayBeDamaged = scenario.weights.rot + scenario.weights.diverge > 0;
+    const { fail, count, lossMs } = this.#stage;
     if (
       !(error instanceof ServiceError) ||
-      (/cannot read/.test(error.message) && !mayBeDamaged) ||
+      this.#blamesIntactNode(error) ||
       (error.code === "value_incomplete" && lossMs < 0)
     ) {
       return fail(error, "backups");
     }
     count("backups", error.code);
+  }
+
+  /** A backup that is the first to meet damage fails, and asks for another attempt. */
+  #blamesIntactNode({ code, message }: ServiceError): boolean {
+    const { scenario, machines, outcasts } = this.#stage;
+    const node = /^(\S+) cannot read/.exec(message)?.[1];
+    if (node === undefined || scenario.weights.rot + scenario.weights.diverge > 0) {
+      return false;
+    }
+    const isFlipped = [...machines, ...outcasts].some((it) => it.id === node && it.disk.hasRotted);
+    return !isFlipped || code !== "backup_failed";
   }
 }
