@@ -1,6 +1,7 @@
-// Compiles TypeScript to dist/ and copies the files that the program reads at run time.
-import { cpSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+// Writes dist/: the compiled client, the bundles, and the files that they read at run time.
+import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { programs } from "../server/launcher/bundles.mjs";
 import { compile, root } from "./lib/compile.mjs";
 
 const dist = join(root, "dist");
@@ -16,7 +17,8 @@ Sources, and the licenses of its parts: https://github.com/swagger-api/swagger-u
  * pictures, but not sources, documentation and the client for Python.
  */
 function isAsset(path) {
-  return !/\.(ts|md|mjs)$/.test(path) && path !== join(root, "client", "python");
+  const isSource = /\.(m?ts|md)$/.test(path) || /(flotilla|main)\.mjs$/.test(path);
+  return !isSource && path !== join(root, "client", "python");
 }
 
 /** Copies the files of other packages that a node sends to browsers, with their licenses. */
@@ -40,6 +42,34 @@ function removeServerTypes() {
   }
 }
 
+/** Returns the name and the version of a package, with its license and notices. */
+function licenseOf(folder) {
+  const read = (name) => readFileSync(join(root, folder, name), "utf8");
+  const { name, version, license, author = "its authors" } = JSON.parse(read("package.json"));
+  const files = readdirSync(join(root, folder)).filter((it) => /^(licen[cs]e|notice)/i.test(it));
+  const text = files.map(read).join("\n") || `By ${author.name ?? author}.\n`;
+  return `===== ${name} ${version} (${license}) =====\n\n${text}`;
+}
+
+/** Writes the bundles, the licenses of the packages in them, and the files that start them. */
+async function writeBundles() {
+  // The bundler may have been installed only a moment ago.
+  const { bundle, packagesOf } = await import("./lib/bundler.mjs");
+  const folder = join(dist, "bundles");
+  const bundled = [];
+  mkdirSync(folder);
+  for (const name of Object.keys(programs)) {
+    const { code, map, inputs } = await bundle(name, ".js");
+    writeFileSync(join(folder, `${name}.cjs`), code);
+    writeFileSync(join(folder, `${name}.cjs.map`), map);
+    bundled.push(...inputs);
+  }
+  writeFileSync(join(folder, "LICENSES"), packagesOf(bundled).map(licenseOf).join("\n"));
+  for (const main of ["server/main", "scripts/start"]) {
+    cpSync(join(root, `${main}.mjs`), join(dist, `${main}.js`));
+  }
+}
+
 rmSync(dist, { recursive: true, force: true });
 // `npm run types` checks the types. Checking them again would slow down every installation.
 compile("tsconfig.build.json", "--noCheck");
@@ -48,3 +78,4 @@ for (const folder of ["client", "cluster", "proto", "server", "storage"]) {
   cpSync(join(root, folder), join(dist, folder), { recursive: true, filter: isAsset });
 }
 await copyBrowserLibraries();
+await writeBundles();

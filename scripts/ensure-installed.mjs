@@ -35,12 +35,4 @@ if (!isInstalled) {
     );
     process.exit(result.status ?? 1);
   }
-  // Compile the program once, so that the first start is as fast as later ones. Errors are ignored
-  // here, because the start reports them. V8 uses the result only with the same options.
-  const compile = `
-    (await import("./server/base/runtime/compile-cache.ts")).enableCache();
-    (await import("./server/base/runtime/engine.ts")).tuneEngine();
-    await import("./server/node.ts");`;
-  const flags = ["--max-semi-space-size=16", "--use-largepages=silent", "--input-type=module"];
-  spawnSync(fileURLToPath(nodeBinary), [...flags, "-e", compile], { cwd: root, stdio: "ignore" });
 }

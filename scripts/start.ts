@@ -246,7 +246,7 @@ async function control({ command, dataDirectory }: Choices, socket: string): Pro
   console.log(answer);
 }
 
-async function main(): Promise<void> {
+async function runCluster(keepCode: () => void): Promise<void> {
   const choices = readChoices();
   const { dataDirectory } = choices;
   const socket = join(dataDirectory, "commands.sock");
@@ -306,6 +306,7 @@ async function main(): Promise<void> {
   }
   await serveCommands(socket, run);
   await welcome(cluster, dataDirectory, protection);
+  keepCode();
   for await (const line of createInterface({ input: process.stdin })) {
     console.log(await run(line));
   }
@@ -316,9 +317,16 @@ async function main(): Promise<void> {
   }
 }
 
-try {
-  await main();
-} catch (error) {
-  console.error(error instanceof Error ? error.message : String(error));
-  process.exit(1);
+/** Runs the program. Calls `keepCode` when the cluster has started. */
+export async function main(keepCode: () => void): Promise<void> {
+  try {
+    await runCluster(keepCode);
+  } catch (error) {
+    console.error(error instanceof Error ? error.message : String(error));
+    process.exit(1);
+  }
+}
+
+if (import.meta.main) {
+  void main(() => {});
 }

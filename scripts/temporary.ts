@@ -36,7 +36,7 @@ The flags are those of \`flotilla start\`, except those for the data directory, 
 TLS, and the level and format of the log. FLOTILLA_* variables have no effect.`;
 
 function spawnNode(folder: string, flags: readonly string[]): ChildProcessWithoutNullStreams {
-  const suffix = import.meta.url.endsWith(".ts") ? "ts" : "js";
+  const suffix = import.meta.url.endsWith(".ts") ? "mjs" : "js";
   const main = fileURLToPath(new URL(`../server/main.${suffix}`, import.meta.url));
   const kept = Object.entries(process.env).filter(
     ([name]) => !/^(FLOTILLA|NODE|OTEL)_/i.test(name),
@@ -46,10 +46,9 @@ function spawnNode(folder: string, flags: readonly string[]): ChildProcessWithou
     // These are variables, so that a flag can replace them.
     FLOTILLA_HTTP_PORT: "0",
     FLOTILLA_PEER_PORT: "0",
-    // The node creates a folder for compiled code there. No later start would find that code.
+    // A node that cannot keep compiled code in its installation would leave it there.
     TMPDIR: folder,
     TEMP: folder,
-    NODE_DISABLE_COMPILE_CACHE: "1",
   };
   const own = [`--data=${join(folder, "data")}`, "--log-format=json"];
   const args = ["--max-semi-space-size=16", `--import=${tether}`, main, ...own, ...flags];

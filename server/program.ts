@@ -48,7 +48,8 @@ const flags = process.argv.slice(isSupervised ? 3 : 2);
 /** The connection of a process to its supervisor. */
 type Supervision = typeof Supervised & Supervised.Assignment;
 
-async function main(): Promise<void> {
+/** Runs a node or a supervisor. Calls `keepCode` when the start of a node has compiled its code. */
+export async function main(keepCode: () => void): Promise<void> {
   const supervised = isSupervised ? await import("./node/process/supervised.ts") : null;
   const supervision = supervised && { ...supervised, ...(await supervised.receiveAssignment()) };
   const reading = readSettings(process.env, supervision, supervision?.file);
@@ -68,7 +69,8 @@ async function main(): Promise<void> {
   const { config, file, warnings } = reading;
   const numbers = supervision === null ? processNumbers(config) : [];
   if (numbers.length <= 1) {
-    await new Program({ ...config, ...supervision?.reloaded }, supervision).start(warnings);
+    const program = new Program({ ...config, ...supervision?.reloaded }, supervision);
+    await program.start(warnings, keepCode);
     return;
   }
   const { ProcessSupervisor } = await import("./node/process/supervisor.ts");
@@ -140,7 +142,7 @@ class Program {
     return (this.#supervision?.place.number ?? 1) > 1;
   }
 
-  async start(warnings: readonly string[]): Promise<void> {
+  async start(warnings: readonly string[], keepCode: () => void): Promise<void> {
     const [settings, log] = [this.#settings, this.#log];
     this.#exitAtSignal();
     handleSignals(
@@ -167,13 +169,13 @@ class Program {
     );
     this.#node = starting;
     this.#outputs.configure({ node: config.nodeId });
-    // V8 uses cached code only with the options that it was compiled with, so all nodes load their
-    // modules before their options begin to differ.
-    await import("./node.ts");
+    await this.#run(config);
+    // V8 uses kept code only with the options that were set when it was saved, so all nodes save it
+    // before their options begin to differ.
+    keepCode();
     if (settings.join.length > 0) {
       warmUpQuickly(systemTimers);
     }
-    await this.#run(config);
   }
 
   /** Runs the node until a signal arrives, or until the cluster has removed it. */
@@ -357,5 +359,3 @@ function packageVersion(): string {
   }
   return "unknown";
 }
-
-await main();

@@ -2,7 +2,8 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 import { runProgram } from "../scripts/lib/program.ts";
-import { cacheFolder } from "../server/base/runtime/compile-cache.ts";
+import { findBundle } from "../server/launcher/bundles.mjs";
+import { compileCacheFolder } from "../server/launcher/folders.mjs";
 import { costOf, type Group, groupsOf, recordUsages, type Usage } from "./costs.ts";
 import { run as runCommand } from "./ops/support/run.ts";
 import { type Job, runQueue } from "./queue.ts";
@@ -106,10 +107,12 @@ async function main(): Promise<void> {
   process.env["FLOTILLA_TEST_RUN"] = tier;
   // Tests pass this on to the commands and workers that they start. Otherwise each process would
   // strip the types from hundreds of source files again, which takes longer than most tests.
-  const cache = cacheFolder();
+  const cache = compileCacheFolder();
   if (cache !== null) {
     process.env["NODE_COMPILE_CACHE"] ??= cache;
   }
+  // Otherwise the first tests would all build it.
+  findBundle("server");
   // Each running file adds listeners, and the queue bounds their number.
   process.setMaxListeners(0);
   const run = new Run(values.bail);

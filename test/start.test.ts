@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
-import { cacheFolder } from "../server/base/runtime/compile-cache.ts";
+import { compileCacheFolder } from "../server/launcher/folders.mjs";
 
 const run = promisify(execFile);
 const launcher = join(import.meta.dirname, "../client/cli/flotilla.mjs");
@@ -76,7 +76,7 @@ test("a node keeps compiled code only in a folder that is closed to other users"
     const { temporary, cache } = newPlace();
     prepare(cache);
     process.env["TMPDIR"] = temporary;
-    return cacheFolder()?.replace(cache, "") ?? null;
+    return compileCacheFolder()?.replace(cache, "") ?? null;
   };
   const open = (cache: string): void => {
     mkdirSync(cache);

@@ -104,6 +104,7 @@ export const layers: Readonly<
     ["backup/continuous", "folds a backup and the segments after it into the backup of a moment"],
   ],
   server: [
+    ["launcher", "loads the program, and so imports nothing of it"],
     [
       "base/runtime base/api base/tracing",
       "timers and log; what a node can do for a client; spans",

@@ -34,13 +34,19 @@ export interface LocalCommandDescription extends Omit<CommandDescription, "load"
 export const programs: Readonly<
   Record<string, { readonly summary: string; readonly path: string }>
 > = {
-  start: { summary: "run a node; `flotilla start --help` lists all settings", path: "server/main" },
-  dev: { summary: "run a cluster of three nodes on this machine", path: "scripts/start" },
+  start: {
+    summary: "run a node; `flotilla start --help` lists all settings",
+    path: "server/main.mjs",
+  },
+  dev: { summary: "run a cluster of three nodes on this machine", path: "scripts/start.mjs" },
   temporary: {
     summary: "run a node for tests, and delete it afterwards",
-    path: "scripts/temporary",
+    path: "scripts/temporary.ts",
   },
-  certs: { summary: "create TLS certificates for the nodes of a cluster", path: "scripts/certs" },
+  certs: {
+    summary: "create TLS certificates for the nodes of a cluster",
+    path: "scripts/certs.ts",
+  },
 };
 
 const ttlOption = { "--ttl <duration>": "delete the key after this time, such as 30s or 1h" };

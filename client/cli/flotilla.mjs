@@ -47,7 +47,7 @@ function followLauncher() {
 
 /**
  * Keeps compiled code for later starts, in a folder to which no other user can write. A node makes
- * the same check in server/base/runtime/compile-cache.ts.
+ * the same check in server/launcher/folders.mjs.
  */
 function enableCache() {
   // This command promises to leave no file behind.

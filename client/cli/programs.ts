@@ -7,13 +7,12 @@ import { Exit, exitCodes } from "./failure.ts";
 /** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
 const nodeVersionMin = 22;
 
-/** In a clone of the repository, the programs run from their sources. */
-const suffix = import.meta.url.endsWith(".ts") ? "ts" : "js";
+const isClone = import.meta.url.endsWith(".ts");
 
 /** Returns the version of this package. */
 export function packageVersion(): string {
   // The compiled files are one level deeper, in dist/.
-  const path = suffix === "ts" ? "../../package.json" : "../../../package.json";
+  const path = isClone ? "../../package.json" : "../../../package.json";
   return String(JSON.parse(readFileSync(new URL(path, import.meta.url), "utf8")).version);
 }
 
@@ -47,7 +46,7 @@ export function startsNode(words: readonly string[]): boolean {
 
 /**
  * Replaces this process by another program of this package. The server is a separate program, so
- * that the client does not load the server's modules.
+ * that the client does not load the server's modules. `program` is its main file in a clone.
  */
 export async function become(program: string, args: readonly string[]): Promise<void> {
   if (Number.parseInt(process.versions.node, 10) < nodeVersionMin) {
@@ -56,7 +55,8 @@ export async function become(program: string, args: readonly string[]): Promise<
       "Upgrade Node.js, or put this before the command: npx --package node@24 --";
     throw new Exit(exitCodes.error, text);
   }
-  const path = fileURLToPath(new URL(`../../${program}.${suffix}`, import.meta.url));
+  const file = isClone ? program : program.replace(/\.\w+$/, ".js");
+  const path = fileURLToPath(new URL(`../../${file}`, import.meta.url));
   const command = ["--max-semi-space-size=16", "--use-largepages=silent", path, ...args];
   if (process.platform !== "win32" && typeof process.execve === "function") {
     process.execve(process.execPath, [process.execPath, ...command]);

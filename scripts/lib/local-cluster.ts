@@ -6,12 +6,13 @@ import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { formatAddress } from "../../cluster/transport/probe.ts";
-import { cacheFolder } from "../../server/base/runtime/compile-cache.ts";
+import { findBundle } from "../../server/launcher/bundles.mjs";
+import { compileCacheFolder } from "../../server/launcher/folders.mjs";
 import { allocatorEnvironment } from "./allocator.ts";
 import { endChild } from "./end-child.ts";
 
-/** Main file of a node. In a clone, the nodes run from the TypeScript sources. */
-const suffix = import.meta.url.endsWith(".ts") ? "ts" : "js";
+/** Main file of a node, which runs its bundle. */
+const suffix = import.meta.url.endsWith(".ts") ? "mjs" : "js";
 const mainFile = fileURLToPath(new URL(`../../server/main.${suffix}`, import.meta.url));
 
 /**
@@ -23,13 +24,6 @@ const mainFile = fileURLToPath(new URL(`../../server/main.${suffix}`, import.met
  *   steps to find the code in memory. Systems without this feature ignore the option.
  */
 export const nodeFlags: readonly string[] = ["--max-semi-space-size=16", "--use-largepages=silent"];
-
-/**
- * Folder for compiled code. Nodes enable this cache in their first lines. Setting it in the
- * environment also covers the code that is loaded before these lines. A restarted node then need
- * not load the TypeScript compiler, which saves 19 MB of memory.
- */
-const compileCache = cacheFolder() ?? undefined;
 
 /** Settings of a local cluster. */
 export interface LocalClusterOptions {
@@ -70,7 +64,7 @@ export interface LocalClusterOptions {
   readonly env?: Readonly<Record<string, string>>;
   /** Returns additional options of Node.js for one node. */
   readonly nodeFlagsOf?: (id: string) => readonly string[];
-  /** Returns the main file of another release for one node, or null for this version. */
+  /** Returns another main file for one node, or null for the bundle of this version. */
   readonly mainFileOf?: (id: string) => string | null;
   /**
    * Returns the address to which other nodes connect. Needed if they reach the node through a
@@ -179,6 +173,10 @@ export class LocalCluster {
       await rm(dataDirectory, { recursive: true, force: true });
     }
     await mkdir(dataDirectory, { recursive: true });
+    if (suffix === "mjs") {
+      // Otherwise each node would build a stale bundle again.
+      findBundle("server");
+    }
     for (const running of this.#running) {
       this.#spawn(running);
     }
@@ -286,9 +284,11 @@ export class LocalCluster {
     const main = mainFileOf?.(node.id) ?? mainFile;
     const args = [...nodeFlags, ...ownFlags, `--import=${tether}`, main, ...this.#flags(running)];
     const command = [...(launcherOf?.(node.id) ?? []), process.execPath, ...args];
+    // With this variable, a node that runs its sources need not load the TypeScript compiler.
+    const cache = main === mainFile ? undefined : (compileCacheFolder() ?? undefined);
     const child = spawn(command[0] ?? process.execPath, command.slice(1), {
       stdio: "pipe",
-      env: { NODE_COMPILE_CACHE: compileCache, ...allocatorEnvironment(), ...process.env, ...env },
+      env: { NODE_COMPILE_CACHE: cache, ...allocatorEnvironment(), ...process.env, ...env },
     });
     running.child = child;
     running.isStopping = false;

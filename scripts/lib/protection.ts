@@ -1,7 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { access, mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { writeCertificates } from "./certificate-folders.ts";
 import { commandLines } from "./command-lines.ts";
 
 /**
@@ -42,6 +41,8 @@ export async function protectionOf(
   }
   const certificates = join(dataDirectory, "certificates");
   const nodes = Array.from({ length: nodesMax }, (_, at) => `n${at + 1}`);
+  // The library for certificates takes long to load.
+  const { writeCertificates } = await import("./certificate-folders.ts");
   await writeCertificates({ out: certificates, nodes, names: [], cluster: "local", days: 365 });
   if (!exists) {
     await mkdir(dataDirectory, { recursive: true });

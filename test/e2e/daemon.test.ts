@@ -118,7 +118,7 @@ describe("signals", () => {
     test(`a local cluster leaves no node behind after ${signal}`, async (context) => {
       const [machine, port] = [await newMachine(context), await freePorts(2)];
       const flags = ["--nodes=1", "--data=data", `--base-port=${port}`];
-      const words = ["scripts/start.ts", ...flags, `--peer-base-port=${port + 1}`];
+      const words = ["scripts/start.mjs", ...flags, `--peer-base-port=${port + 1}`];
       const cluster = await startDaemon(machine, words);
       const pid = Number(/pid (\d+)/.exec(await cluster.says(/More:/))?.[1]);
       const answers = () => fetch(`http://127.0.0.1:${port}/livez`).then(Boolean, () => false);

@@ -12,7 +12,7 @@ import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
-const script = join(root, "scripts/start.ts");
+const script = join(root, "scripts/start.mjs");
 
 /** A run of `npm start` without a terminal, with everything that it has printed. */
 interface Run {

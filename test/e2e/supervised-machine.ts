@@ -32,7 +32,7 @@ export async function newHost(machine: Machine, id: string, scheme = "http") {
     peer: `127.0.0.1:${port + portsEach}`,
     sharedPort: port + 2 * portsEach,
     start: async (flags: readonly string[], options: DaemonOptions = {}): Promise<Daemon> =>
-      (latest = await startDaemon(machine, ["server/main.ts", ...flags], { ...options, env })),
+      (latest = await startDaemon(machine, ["server/main.mjs", ...flags], { ...options, env })),
     /** Waits until the first `count` processes are ready. */
     async ready(count: number): Promise<void> {
       for (let number = 1; number <= count; number++) {

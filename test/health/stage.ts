@@ -29,6 +29,8 @@ export class Stage {
     const started = await startCluster(context, {
       ...{ shards: 4, basePort: await freePorts(6), peerBasePort: await freePorts(6) },
       nodeFlagsOf: () => [`--import=${new URL("faults.ts", import.meta.url).href}`],
+      // That file changes a class of the sources, which a bundle does not use.
+      mainFileOf: () => join(import.meta.dirname, "../../server/main.ts"),
       ...options,
     });
     return new Stage(started, page);

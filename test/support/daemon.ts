@@ -93,7 +93,7 @@ export async function startNode(
   const port = await freePorts(2);
   const own = { FLOTILLA_HTTP_PORT: `${port}`, FLOTILLA_PEER_PORT: `${port + 1}` };
   const env = { ...own, FLOTILLA_SHARDS: "1", ...options.env };
-  const daemon = await startDaemon(machine, ["server/main.ts", ...flags], { ...options, env });
+  const daemon = await startDaemon(machine, ["server/main.mjs", ...flags], { ...options, env });
   const url = `http://127.0.0.1:${port}`;
   const ready = (): Promise<true> =>
     eventually("the node serves", limits.settleMs, async () => {

@@ -1,0 +1,108 @@
+// Joins a program and its libraries into one script, which server/launcher runs. This file is plain
+// JavaScript, because npm runs it with the user's version of Node.js.
+import { readFileSync } from "node:fs";
+import { join, relative, sep } from "node:path";
+import { build } from "esbuild";
+import { engineFile, programs } from "../../server/launcher/bundles.mjs";
+import { root } from "../../server/launcher/folders.mjs";
+
+/** Packages that stay in node_modules. A bundle loads each when it first needs it. */
+const external = [
+  // Its JavaScript must have the same version as its binary.
+  "classic-level",
+  // These are large, and most nodes never use them.
+  "@aws-sdk/*",
+  "@peculiar/x509",
+  "reflect-metadata",
+  // Fastify would load these for features that a node does not use.
+  "@fastify/ajv-compiler",
+  "@fastify/fast-json-stringify-compiler",
+  "light-my-request",
+];
+
+const isOfPackage = (path) => relative(root, path).split(sep).includes("node_modules");
+
+/** Leaves OpenTelemetry out, except for the small interface that prom-client always loads. */
+const withoutTracing = {
+  name: "tracing",
+  setup: ({ onResolve }) =>
+    onResolve({ filter: /^@opentelemetry\// }, ({ path, importer }) =>
+      isOfPackage(importer) ? undefined : { path, external: true },
+    ),
+};
+
+/** Gives each module the address that it has without a bundle, so that it finds its files. */
+function ownAddresses(suffix) {
+  const load = ({ path }) => {
+    const name = relative(root, path).replaceAll(sep, "/").replace(/\.ts$/, suffix);
+    if (isOfPackage(path)) {
+      return undefined;
+    }
+    const address = `(bundleRootUrl + ${JSON.stringify(name)})`;
+    const contents = readFileSync(path, "utf8").replaceAll("import.meta.url", address);
+    return { contents, loader: path.endsWith(".ts") ? "ts" : "js" };
+  };
+  return { name: "addresses", setup: ({ onLoad }) => onLoad({ filter: /\.(ts|mjs)$/ }, load) };
+}
+
+/** Leaves the engine's module out. The launcher has already run it, and passes it in. */
+const withoutEngine = {
+  name: "engine",
+  setup: ({ onResolve }) =>
+    onResolve({ filter: /\/engine\.ts$/ }, ({ path, resolveDir }) =>
+      join(resolveDir, path) === join(root, engineFile)
+        ? { path: engineFile, external: true }
+        : undefined,
+    ),
+};
+
+async function script(entry, firstLine, plugins) {
+  const { outputFiles, metafile } = await build({
+    absWorkingDir: root,
+    entryPoints: [entry],
+    outfile: "bundle.cjs",
+    write: false,
+    metafile: true,
+    bundle: true,
+    platform: "node",
+    target: "node22.18",
+    // A script with kept code cannot call `import`.
+    supported: { "dynamic-import": false },
+    define: { "import.meta.main": "false" },
+    tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
+    banner: { js: `${firstLine}(function (require, module, __dirname, bundleRootUrl) {` },
+    footer: { js: "})" },
+    sourcemap: "external",
+    sourcesContent: false,
+    legalComments: "eof",
+    logLevel: "silent",
+    logOverride: { "empty-import-meta": "error" },
+    external,
+    plugins,
+  });
+  const [map, code] = outputFiles.map(({ text }) => text);
+  // A single character above 255 would double the memory of the source. esbuild leaves such
+  // characters in comments and regular expressions.
+  const escape = (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return { code: code.replace(/[^\0-\x7f]/g, escape), map, inputs: Object.keys(metafile.inputs) };
+}
+
+/**
+ * Returns the code of a program, its source map, and the files that it was made of. `suffix` is
+ * that of the modules around the bundle: `.ts` in a clone, and `.js` in dist/.
+ */
+export async function bundle(name, suffix) {
+  const addresses = ownAddresses(suffix);
+  const engine = name === "server" ? await script(engineFile, "", [addresses]) : null;
+  const firstLine = `//${JSON.stringify(engine?.code ?? null)}\n`;
+  const whole = await script(programs[name], firstLine, [addresses, withoutEngine, withoutTracing]);
+  return { ...whole, inputs: [...whole.inputs, ...(engine?.inputs ?? [])] };
+}
+
+/** Returns the folders of the packages to which these files belong. */
+export function packagesOf(inputs) {
+  const folders = inputs.flatMap(
+    (path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [],
+  );
+  return [...new Set(folders)].sort();
+}
