@@ -1,5 +1,4 @@
 import fc from "fast-check";
-import { ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import {
   conditionOf,
@@ -8,7 +7,7 @@ import {
 } from "../../server/protocols/http/forms/conditions.ts";
 import { parseDuration } from "../../server/base/runtime/duration.ts";
 import { decodeBase64Url, decodePercent } from "../../server/protocols/http/forms/percent.ts";
-import { parseSession, sessionToken } from "../../server/protocols/http/forms/session-token.ts";
+import { parseSession, sessionHeader } from "../../server/protocols/http/forms/session-token.ts";
 import { formatTraceparent, parseTraceparent } from "../../server/base/tracing/trace-context.ts";
 import { decodePositions, encodePositions } from "../../server/data/watch/positions.ts";
 import { anyBytes, anyRevision, anyShard } from "./arbitraries.ts";
@@ -44,20 +43,10 @@ export const textDecoders = [
         selector: ([id]) => id,
       })
       .map((pairs) => new Map(pairs)),
-    encode: (seen) => {
-      let token: string | undefined;
-      for (const [shard, revision] of seen) {
-        token = sessionToken(token, shard, revision);
-      }
-      return Buffer.from(token ?? "");
-    },
+    encode: (seen) => Buffer.from(sessionHeader({}, seen)[1] ?? ""),
     decode: (bytes) => {
       const seen = parseSession(latin1(bytes));
-      sessionToken(
-        latin1(bytes),
-        ShardId(1),
-        seen.values().next().value ?? (fc.pre(false) as never),
-      );
+      sessionHeader({ "flotilla-session": latin1(bytes) }, seen);
       return seen;
     },
     isTyped: isServiceError,

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { after, before, describe, test } from "node:test";
 import { Revision, ShardId } from "../../cluster/types.ts";
-import { parseSession, sessionToken } from "../../server/protocols/http/forms/session-token.ts";
+import { parseSession, sessionHeader } from "../../server/protocols/http/forms/session-token.ts";
 import { wakes } from "../support/settled.ts";
 import { startServer, type TestServer } from "./support.ts";
 
@@ -346,7 +346,8 @@ describe("keys over HTTP", () => {
   test("a session token stays a header that can be sent back, however many shards were seen", () => {
     let token: string | undefined;
     for (let shard = 0; shard < 4096; shard++) {
-      token = sessionToken(token, ShardId(shard), Revision(2 ** 52 + shard));
+      const answer = { shard: ShardId(shard), value: { revision: Revision(2 ** 52 + shard) } };
+      token = sessionHeader({ "flotilla-session": token }, answer)[1] ?? assert.fail();
       assert.ok(token.length <= 8192);
     }
     // No node knows this arc move, so each reads linearizably instead of forgetting a shard.

@@ -1,6 +1,6 @@
 import type { Revision, ShardId } from "../../../cluster/types.ts";
 import type { Consistency, Served } from "../../../server/base/api/service.ts";
-import { parseSession, sessionToken } from "../../../server/protocols/http/forms/session-token.ts";
+import { parseSession, sessionHeader } from "../../../server/protocols/http/forms/session-token.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { Prng } from "../../support/prng.ts";
@@ -123,13 +123,13 @@ export class Readers {
   }
 
   #learn(served: Served<{ readonly revision: Revision }>, key: string, revision: number): void {
-    const { shard, servedBy, lastMove, value } = served;
+    const { shard, servedBy } = served;
     const before = this.#seen.get(key) ?? 0;
     check(revision >= before, "sessions", () => {
       return `${servedBy} has ${key} at ${revision} in shard ${shard}, after ${before}`;
     });
     this.#seen.set(key, revision);
-    this.#token = sessionToken(this.#token, shard, value.revision, lastMove);
+    this.#token = sessionHeader({ "flotilla-session": this.#token }, served)[1];
   }
 
   async #ask<T>(run: (keyspace: Keyspace, call: Call) => Promise<T>): Promise<T | null> {

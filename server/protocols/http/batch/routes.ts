@@ -10,7 +10,7 @@ import { fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts
 import { batchDocs, txnDocs } from "./docs.ts";
 import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
-import { sessionToken } from "../forms/session-token.ts";
+import { sessionHeader } from "../forms/session-token.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
@@ -81,10 +81,7 @@ export const manyRoutes: Routes = (app, kit) => {
       if (replayed) {
         void reply.headers(withOldHeader(request, "Flotilla-Replayed", "true"));
       }
-      const session = (served.shards ?? [served.shard]).reduce(
-        (token, shard) => sessionToken(token, shard, result.revision, served.lastMove),
-        request.headers["flotilla-session"]?.toString(),
-      );
+      const [, session] = sessionHeader(request.headers, { ...served, value: result });
       void reply.type("application/json").header("Flotilla-Session", session);
       return runWork(bytes, () => JSON.stringify(guarded(request, jsonTransaction(served, ran))));
     },

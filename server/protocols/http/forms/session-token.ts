@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders } from "node:http";
-import { Revision, ShardId } from "../../../base/api/service.ts";
+import { Revision, type Served, ShardId } from "../../../base/api/service.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 
 /** The newest revision that a client has seen of each shard. */
@@ -38,30 +38,32 @@ export function parseSession(token: string): SeenRevisions {
   return seen;
 }
 
-/**
- * Returns the client's next session token: the token `before`, updated with the revision of the
- * shard that has answered.
- */
-export function sessionToken(
-  before: string | undefined,
-  shard: ShardId,
-  revision: Revision,
-  lastMove = 0,
-): string {
-  if (before === undefined && lastMove === 0) {
-    return `${shard.toString(36)}-${revision.toString(36)}`;
-  }
-  const seen = new Map([[shard, revision]]);
-  return merged(before, lastMove === 0 ? seen : seen.set(moves, Revision(lastMove)));
-}
+/** The parts of one answer that a session remembers. */
+type Answer = Omit<Served<{ readonly revision: Revision }>, "servedBy" | "stalenessMs">;
 
-/** Returns the header with the next token, or nothing if no shard has answered the call. */
+/**
+ * Returns the header with the client's next token: that of the request, updated with one answer or
+ * with all that a call has seen. Returns nothing if no shard has answered.
+ */
 export function sessionHeader(
   headers: IncomingHttpHeaders,
-  seen: SeenRevisions | null,
+  news: Answer | SeenRevisions | null,
 ): [] | [string, string] {
   const before = headers["flotilla-session"]?.toString();
-  return seen === null ? [] : ["Flotilla-Session", merged(before, seen)];
+  if (news === null) {
+    return [];
+  }
+  return ["Flotilla-Session", "shard" in news ? withAnswer(before, news) : merged(before, news)];
+}
+
+function withAnswer(before: string | undefined, answer: Answer): string {
+  const { shard, shards, lastMove = 0, value } = answer;
+  if (before === undefined && shards === undefined && lastMove === 0) {
+    // Plain reads and writes need no map.
+    return `${shard.toString(36)}-${value.revision.toString(36)}`;
+  }
+  const seen = new Map((shards ?? [shard]).map((each) => [each, value.revision]));
+  return merged(before, lastMove === 0 ? seen : seen.set(moves, Revision(lastMove)));
 }
 
 function merged(before: string | undefined, news: SeenRevisions): string {

@@ -7,7 +7,7 @@ import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../../storage/commands/commands.ts";
 import type { HeaderList } from "../kit/responses.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
-import { sessionToken } from "../forms/session-token.ts";
+import { sessionHeader } from "../forms/session-token.ts";
 
 /**
  * Returns the headers of an answer about one key. They contain the shard, the node that served the
@@ -19,19 +19,12 @@ export function servedHeaders(
   served: Served<{ readonly revision: Revision }>,
 ): HeaderList {
   const headers = reply.commonHeaders();
-  const before = request.headers["flotilla-session"];
   headers.push(
     "Flotilla-Shard",
     String(served.shard),
     "Flotilla-Served-By",
     served.servedBy,
-    "Flotilla-Session",
-    sessionToken(
-      typeof before === "string" ? before : undefined,
-      served.shard,
-      served.value.revision,
-      served.lastMove,
-    ),
+    ...sessionHeader(request.headers, served),
   );
   if (served.stalenessMs > 0) {
     const isKnown = Number.isFinite(served.stalenessMs);
