@@ -1,10 +1,5 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type {
-  Hello,
-  HelloResponse,
-  DiskPosition,
-  Start,
-} from "../../../cluster/multiraft/transport.ts";
+import type { Hello, HelloResponse, DiskPosition } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { decodeMap } from "../../../cluster/sharding/map-json.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
@@ -18,13 +13,12 @@ import type { AddressBook } from "../replicas/address-book.ts";
 import type { MapReconciler } from "../replicas/map-reconciler.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { raiseRevisions } from "./new-revisions.ts";
+import { PeerPositions } from "./peer-positions.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { isCopyOf } from "./standing.ts";
 
 /** Number of starts that a directory remembers. Earlier positions are taken on trust. */
 const startsMax = 1000;
-/** Number of peers above which the positions of removed nodes are forgotten. */
-const seenMax = 256;
 /** Time for which a peer counts as an old copy after it has said so. It repeats that. */
 const rememberedMs = 5000;
 /**
@@ -52,13 +46,12 @@ export class OldCopy {
   readonly places = new Map<NodeId, string>();
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore & Wiring;
+  readonly #peers: PeerPositions;
   readonly #directory: number;
   #starts: Starts;
   #isStartSaved = false;
   #saving: Promise<void> = Promise.resolve();
   #sinceMs = 0;
-  /** The start of each peer that this process has been connected to. */
-  readonly #peers = new Map<NodeId, Start>();
   /** Whether this process has gone back together with its directory. */
   #isProcessOld = false;
   #complaint = "";
@@ -68,6 +61,7 @@ export class OldCopy {
   constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
+    this.#peers = new PeerPositions(core, node.home.positions);
     const { instanceId } = node.home.identity;
     const { starts } = node.home.positions;
     this.#directory = crc32c(Buffer.from(instanceId));
@@ -75,11 +69,7 @@ export class OldCopy {
       starts?.instanceId === instanceId
         ? starts
         : { instanceId, rewinds: 0, list: [], missed: null };
-    core.signals
-      .on("connected", (peer, start) => this.#peers.set(peer, start))
-      .on("heard", (peer, turn) => this.#note(peer, turn))
-      .on("map", (map) => this.#forgetOthers(map))
-      .on("contradicted", (shard, leader) => this.#contradicted(shard, leader));
+    core.signals.on("contradicted", (shard, leader) => this.#contradicted(shard, leader));
     if (node.config.acceptOldCopy) {
       raiseRevisions(core);
     }
@@ -107,7 +97,7 @@ export class OldCopy {
   isUndone([directory, incarnation, turn]: Issuer): boolean {
     if (directory !== this.#directory) {
       // Only its issuer can tell. After a rollback of all nodes, only running processes are sure.
-      const isRunning = [...this.#peers.values()].some((peer) => peer.incarnation === incarnation);
+      const isRunning = this.#peers.isLatest(incarnation);
       return this.#node.config.acceptOldCopy && !isRunning;
     }
     const { instanceId, rewinds } = this.#starts;
@@ -132,7 +122,7 @@ export class OldCopy {
 
   /** Returns the fields of this node's identity for a peer. */
   helloFor(peer: NodeId | undefined): Pick<Hello, "rewinds" | "seen" | "isOldCopy"> {
-    const seen = peer && this.#node.home.positions.seen.get(peer);
+    const seen = peer && this.#peers.of(peer);
     const { rewinds } = this.#starts;
     return {
       ...(rewinds > 0 && { rewinds }),
@@ -147,7 +137,12 @@ export class OldCopy {
     if (!this.#isStartSaved) {
       return `${nodeId} is still starting`;
     }
-    this.check(peer);
+    if (!this.#peers.isDouble(peer)) {
+      this.check(peer);
+    } else if (this.#lacks(peer.seen)) {
+      // It may belong to a clone of the cluster. A true witness is heard when the other is silent.
+      return `another process runs as ${peer.nodeId}, and this one has seen another ${nodeId}`;
+    }
     const old = this.isWaiting ? nodeId : peer.isOldCopy === true ? peer.nodeId : null;
     return old && `${old} has an old copy of its data directory: see the log of ${old}`;
   }
@@ -161,14 +156,12 @@ export class OldCopy {
       this.#oldPeers.delete(peer);
     }
     const { missed } = this.#starts;
-    if (
-      seen === undefined ||
-      hasPassed(this.#starts, this.#core.replicas.store.durableTurn, seen)
-    ) {
+    if (seen === undefined || !this.#lacks(seen)) {
       return;
     }
     this.places.set(peer, peerAddress);
-    this.#isProcessOld ||= this.#peers.has(peer) || seen.incarnation === home.identity.incarnation;
+    this.#isProcessOld ||=
+      this.#peers.hasMet(peer) || seen.incarnation === home.identity.incarnation;
     if (missed === null || seen.rewinds > missed.rewinds) {
       this.#starts = { ...this.#starts, missed: seen };
       this.#save({}).catch((error: Error) => events.onFatal(error));
@@ -180,6 +173,11 @@ export class OldCopy {
       events.onEvent?.({ kind: "old_copy_found", nodeId, detail });
       this.#wait();
     }
+  }
+
+  #lacks(seen: DiskPosition | undefined): boolean {
+    const { durableTurn } = this.#core.replicas.store;
+    return seen !== undefined && !hasPassed(this.#starts, durableTurn, seen);
   }
 
   #wait(): void {
@@ -262,34 +260,6 @@ export class OldCopy {
       this.#starts = { ...this.#starts, ...changes };
     });
     return this.#saving;
-  }
-
-  #note(peer: NodeId, turn: number | undefined): void {
-    const { positions } = this.#node.home;
-    const [start, seen] = [this.#peers.get(peer), positions.seen.get(peer)];
-    if (start === undefined || turn === undefined) {
-      return;
-    }
-    const isSameStart =
-      seen?.incarnation === start.incarnation &&
-      seen.rewinds === start.rewinds &&
-      seen.instanceId === start.instanceId;
-    if (!isSameStart || turn > seen.turn) {
-      positions.note(peer, { ...start, turn });
-    }
-  }
-
-  /**
-   * Forgets removed nodes, but only when they are many: a replica that catches up also passes old
-   * maps, which lack present nodes.
-   */
-  #forgetOthers({ nodes }: ClusterMap): void {
-    const { positions } = this.#node.home;
-    if (positions.seen.size > seenMax) {
-      [...positions.seen.keys()]
-        .filter((peer) => !nodes.some(({ id }) => id === peer))
-        .forEach((peer) => positions.note(peer, null));
-    }
   }
 }
 

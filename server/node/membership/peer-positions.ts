@@ -1,0 +1,72 @@
+import type { DiskPosition, Hello, Start } from "../../../cluster/multiraft/transport.ts";
+import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import type { NodeId } from "../../../cluster/types.ts";
+import type { Positions } from "../../../storage/directory/positions.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
+
+/** Number of peers above which the positions of removed nodes are forgotten. */
+const seenMax = 256;
+
+/** Records the latest position of each peer, so that this node can tell a peer that is old. */
+export class PeerPositions {
+  readonly #core: NodeCore;
+  readonly #positions: Positions;
+  /** The start of each peer that this process has been connected to. */
+  readonly #starts = new Map<NodeId, Start>();
+
+  constructor(core: NodeCore, positions: Positions) {
+    this.#core = core;
+    this.#positions = positions;
+    core.signals
+      .on("connected", (peer, start) => this.#starts.set(peer, start))
+      .on("heard", (peer, turn) => this.#note(peer, turn))
+      .on("map", (map) => this.#forgetOthers(map));
+  }
+
+  /** Returns the latest position at which this directory has seen a peer. */
+  of(peer: NodeId): DiskPosition | undefined {
+    return this.#positions.seen.get(peer);
+  }
+
+  /** Returns whether this process has been connected to a peer. */
+  hasMet(peer: NodeId): boolean {
+    return this.#starts.has(peer);
+  }
+
+  /** Returns whether an incarnation is the latest one that this process has met of some peer. */
+  isLatest(incarnation: number): boolean {
+    return [...this.#starts.values()].some((start) => start.incarnation === incarnation);
+  }
+
+  /** Returns whether another process than the sender answers under its node id. */
+  isDouble({ nodeId, incarnation }: Hello): boolean {
+    const isReachable = this.#core.replicas.multiRaft.isReachable(nodeId);
+    return isReachable && this.#starts.get(nodeId)?.incarnation !== incarnation;
+  }
+
+  #note(peer: NodeId, turn: number | undefined): void {
+    const [start, seen] = [this.#starts.get(peer), this.#positions.seen.get(peer)];
+    if (start === undefined || turn === undefined) {
+      return;
+    }
+    const isSameStart =
+      seen?.incarnation === start.incarnation &&
+      seen.rewinds === start.rewinds &&
+      seen.instanceId === start.instanceId;
+    if (!isSameStart || turn > seen.turn) {
+      this.#positions.note(peer, { ...start, turn });
+    }
+  }
+
+  /**
+   * Forgets removed nodes, but only when they are many: a replica that catches up also passes old
+   * maps, which lack present nodes.
+   */
+  #forgetOthers({ nodes }: ClusterMap): void {
+    if (this.#positions.seen.size > seenMax) {
+      [...this.#positions.seen.keys()]
+        .filter((peer) => !nodes.some(({ id }) => id === peer))
+        .forEach((peer) => this.#positions.note(peer, null));
+    }
+  }
+}
