@@ -5,6 +5,7 @@ import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { attemptedMove, type Job } from "../../../cluster/sharding/jobs.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
+import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
 import { refillOf } from "../../../storage/arcs/holdings.ts";
 import { encodeWith } from "../../../storage/codec/wire-codec.ts";
@@ -16,11 +17,19 @@ import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { closingMark } from "../restore/forgotten.ts";
+import { closingMark, mayHaveMissedLoads } from "../restore/forgotten.ts";
 import { levelOfJump } from "../restore/outline.ts";
 import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts";
 import { openOn } from "./open-transactions.ts";
 import { floorAfter } from "./plan.ts";
+
+/** The traces of a restore that the meta shard has missed. */
+interface Missed {
+  /** The mark with which the meta shard starts again, or null. */
+  readonly mark: RestoreMark | null;
+  /** Whether the map may lack the note that a namespace was loaded. */
+  readonly mayMissLoads: boolean;
+}
 
 /**
  * The part of each node in a recovery: it reports its replicas, and restarts those that the
@@ -36,19 +45,25 @@ export class Survivor {
 
   /** Revives the shards that the request names, and returns the state of this node. */
   answer(request: RecoveryRequest): SurvivorState | Promise<SurvivorState> {
-    return request.shards.includes(metaShard)
-      ? closingMark(this.#core).then((mark) => this.#answer(request, mark))
-      : this.#answer(request, null);
+    const { recovery, shards } = request;
+    const isMetaRevived = recovery?.shards.some(({ shard }) => shard === metaShard) === true;
+    const mark = shards.includes(metaShard) ? closingMark(this.#core) : null;
+    const missed = isMetaRevived && shards.some(isNamespace) && mayHaveMissedLoads(this.#core);
+    return mark === null && missed === false
+      ? this.#answer(request, { mark, mayMissLoads: missed })
+      : Promise.all([mark, missed]).then((found) =>
+          this.#answer(request, { mark: found[0], mayMissLoads: found[1] }),
+        );
   }
 
-  #answer({ recovery, shards, lost }: RecoveryRequest, mark: RestoreMark | null): SurvivorState {
+  #answer({ recovery, shards, lost }: RecoveryRequest, missed: Missed): SurvivorState {
     const { env, meta, replicas } = this.#core;
     const { nodeId, instanceId } = env;
     const [{ multiRaft }, { map }] = [replicas, meta];
     const objections =
       recovery?.shards
         .filter(({ shard, node }) => node === nodeId && shards.includes(shard))
-        .flatMap((revival) => this.#revive(recovery, revival, mark) ?? []) ?? [];
+        .flatMap((revival) => this.#revive(recovery, revival, missed) ?? []) ?? [];
     const known = Math.max(multiRaft.floor, meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0);
     const lostShards = new Set(lost);
     const reachable =
@@ -71,7 +86,7 @@ export class Survivor {
   }
 
   /** Makes the next step for a shard. Returns why this is not possible, or null. */
-  #revive(recovery: Recovery, revival: Revival, mark: RestoreMark | null): string | null {
+  #revive(recovery: Recovery, revival: Revival, missed: Missed): string | null {
     const { env, meta, replicas } = this.#core;
     const { nodeId } = env;
     const { shard } = revival;
@@ -100,7 +115,7 @@ export class Survivor {
     if (replica === null || !isAsPlanned) {
       return changed;
     }
-    this.#force(replica, recovery, mark);
+    this.#force(replica, recovery, missed);
     return null;
   }
 
@@ -133,14 +148,14 @@ export class Survivor {
     return null;
   }
 
-  #force({ shard, raft, comparison }: Replica, recovery: Recovery, mark: RestoreMark | null): void {
+  #force({ shard, raft, comparison }: Replica, recovery: Recovery, missed: Missed): void {
     const { env, meta, replicas } = this.#core;
     const { nodeId, log, onEvent, work } = env;
     const { lastIndex } = raft;
-    const commands = revivalCommands(shard, recovery, meta, mark);
+    const commands = revivalCommands(shard, recovery, meta, missed.mark);
     const record = meta.map?.shards.find(({ id }) => id === shard)?.namespace;
     // This closes only a namespace that has never had a change. The settlement then deletes it.
-    if (record?.hasLoad === true && lastIndex > 0) {
+    if (record !== undefined && (record.hasLoad === true || missed.mayMissLoads) && lastIndex > 0) {
       const command = { type: "load_begin" } as const;
       commands.unshift(encodeWith(envelopeField.write, { request: null, command }));
     }

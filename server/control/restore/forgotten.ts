@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { isRestoring, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
@@ -18,10 +19,35 @@ export function forgottenAfter(
  * that the node has missed. The mark keeps clients out until the settlement has decided.
  */
 export async function closingMark(core: NodeCore): Promise<RestoreMark | null> {
-  const { env, meta, replicas } = core;
-  const { map, restore: mark } = meta;
-  if (map === null || isRestoring(mark) || meta.access?.isOn === true) {
+  const { restore: mark, access } = core.meta;
+  if (isRestoring(mark) || access?.isOn === true) {
     return null;
+  }
+  const { attempt = 0, step = 0 } = mark ?? {};
+  return (await hasLaterAttempt(core, attempt))
+    ? { ...forgottenAfter(mark), phase: "checking", run: "", attempt, step: step + 1 }
+    : null;
+}
+
+/**
+ * Returns whether a revived meta shard may have missed that a restore has loaded a namespace: it
+ * has not seen the end of the restore, or only the data shards know of it.
+ */
+export async function mayHaveMissedLoads(core: NodeCore): Promise<boolean> {
+  const { map, restore: mark } = core.meta;
+  return (
+    map !== null &&
+    hasFeature(map.featureLevel, "noted_loads") &&
+    (isRestoring(mark) || (await hasLaterAttempt(core, mark?.attempt ?? 0)))
+  );
+}
+
+/** Returns whether a reachable replica of a data shard has seen a later attempt of a restore. */
+async function hasLaterAttempt(core: NodeCore, attempt: number): Promise<boolean> {
+  const { env, meta, replicas } = core;
+  const { map } = meta;
+  if (map === null) {
+    return false;
   }
   const nodes = map.nodes.filter(
     ({ id }) => id === env.nodeId || replicas.multiRaft.isReachable(id),
@@ -33,8 +59,5 @@ export async function closingMark(core: NodeCore): Promise<RestoreMark | null> {
         nodes.map(({ id }) => queryReplica(core, id, shard.id, { type: "restore_progress" })),
       ),
   );
-  const { attempt = 0, step = 0 } = mark ?? {};
-  return answers.some((it) => it?.type === "restore_progress" && it.attempt > attempt)
-    ? { ...forgottenAfter(mark), phase: "checking", run: "", attempt, step: step + 1 }
-    : null;
+  return answers.some((it) => it?.type === "restore_progress" && it.attempt > attempt);
 }

@@ -12,6 +12,7 @@ import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import type { LostShard } from "../../base/api/recovery.ts";
 import { queryReplica, readRemote } from "../../routing/replica-reads.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
+import { mayHaveMissedLoads } from "./forgotten.ts";
 import { hasLoaded } from "./marks.ts";
 import { fateOfIncomplete, isUsed } from "./namespace-work.ts";
 import { isOpenWithKeys, mayBeBehind, phaseAfterRecovery } from "./settlement.ts";
@@ -30,6 +31,7 @@ export async function withRestoreLosses(
   const mark = core.meta.restore;
   const found = await survey(core, shards.length > 0 ? [...holders] : []);
   const isHalfLoaded = halfLoadedTest(found, mark, isMetaLost);
+  const mayMissLoads = isMetaLost && (await mayHaveMissedLoads(core));
   const lossOf = (lost: LostShard): string => {
     const { shard, survivor, mayLose } = lost;
     if (shard === metaShard) {
@@ -40,7 +42,7 @@ export async function withRestoreLosses(
     }
     if (isNamespace(shard)) {
       const record = core.meta.map?.shards.find(({ id }) => id === shard)?.namespace;
-      return ofNamespace(lost, found.namespaces.get(shard) ?? null, record);
+      return ofNamespace(lost, found.namespaces.get(shard) ?? null, record, mayMissLoads);
     }
     return ofData(lost, found.data.get(shard) ?? null, mark, isMetaLost, isHalfLoaded(lost));
   };
@@ -160,16 +162,19 @@ function ofNamespace(
   { survivor, mayLose }: LostShard,
   status: NamespaceStatus | null,
   record: NamespaceRecord | undefined,
+  mayMissLoads: boolean,
 ): string {
   // A replica that the map no longer wants does not answer.
-  if (status === null && record?.hasLoad === true) {
-    return `${mayLose}. If ${survivor?.node} has missed the end of its load, it ${fateOfIncomplete(record.name)}`;
+  if (status === null && (record?.hasLoad === true || mayMissLoads)) {
+    return `${mayLose}. If ${survivor?.node} has missed the end of its load, it ${fateOfIncomplete(record?.name)}`;
   }
   if (status === null || (!status.isLoading && isUsed(status))) {
     return mayLose;
   }
   if (!status.isLoading && record?.hasLoad !== true) {
-    return `all ${mayLose}, even a restore or an import: it is empty on ${survivor?.node}`;
+    return mayMissLoads
+      ? `${mayLose}, and the namespace itself: it ${fateOfIncomplete(record?.name)}, because it is empty on ${survivor?.node} and a restore may have filled it`
+      : `all ${mayLose}, even a restore or an import: it is empty on ${survivor?.node}`;
   }
   const stopped = `on ${survivor?.node} stopped after ${status.keys} keys`;
   return `${mayLose}, and the namespace itself: it ${fateOfIncomplete(record?.name)}, because its load ${stopped}`;

@@ -170,3 +170,41 @@ test("a node deletes its replica of a namespace that the map has forgotten", asy
   assert.equal(id, firstNamespaceShard);
   assert.deepEqual(await backedUp(cluster), ["other:0"]);
 });
+
+for (const name of ["shop", "default"]) {
+  test(`${name} does not open empty if only data shards know of its restore`, async () => {
+    const cluster = await start();
+    const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put(name));
+    await arrange(cluster, [metaShard, id]);
+    freeze(cluster, [metaShard, id]);
+    const request = requestOf("r", [{ ...head, name }]);
+    await on(cluster, "n4", async ({ restorer }, context) => {
+      await restorer.begin(request, context);
+      await restorer.load("r", names.map(recordOf), context);
+    });
+    await (await begin(cluster, "n4", "r", { ...head, name })).step("load", first, second);
+    await on(cluster, "n4", ({ restorer }, context) => restorer.finish(request, context));
+    const plan = await lose(cluster);
+    await recover(cluster, plan);
+    await assert.rejects(
+      restoreAll(cluster, "n2", { ...request, run: "again" }),
+      new RegExp(`has lost the namespace ${name}`),
+    );
+    assert.deepEqual(await backedUp(cluster), []);
+    assert.match(lossOf(plan, id), /it (is deleted|stays closed until you delete it)/);
+  });
+}
+
+test("an import that no survivor has seen is lost like any other write", async () => {
+  const cluster = await start();
+  const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put("shop"));
+  await arrange(cluster, [metaShard, id]);
+  freeze(cluster, [metaShard, id]);
+  const { step } = await begin(cluster, "n4");
+  await step("load", first, second);
+  await step("end");
+  const plan = await lose(cluster);
+  await recover(cluster, plan);
+  assert.deepEqual(await backedUp(cluster), ["shop:0"]);
+  assert.match(lossOf(plan, id), /even a restore or an import: it is empty on n1/);
+});
