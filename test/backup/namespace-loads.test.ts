@@ -173,3 +173,18 @@ test("a replica that has lost a row yields no backup", async () => {
     await assert.rejects(read(), /do not match its digest/);
   }
 });
+
+test("an import ends with the step that keeps watches from its last revision", async () => {
+  const steps: unknown[] = [];
+  const loader = {
+    admin: { list: async () => [{ id: 7, namespace: { name: "shop", isOpen: true } }] },
+    status: async () => ({ isLoading: true, keys: 0 }),
+    load: async (_shard: number, step: unknown) => steps.push(step),
+    ...{ lastJump: () => 0, has: () => true },
+  };
+  const settings = { name: "shop", quotaBytes: 0, historyMs: 0 };
+  const head = { type: "namespace", ...settings, revision: 5, keys: 0 } as const;
+  const work = new NamespaceWork(loader as never, {} as never);
+  await work.step({ step: "end", run: null, shard: 7, records: [head] }, null);
+  assert.deepEqual(steps.at(-1), { type: "import_end", revision: 5 });
+});
