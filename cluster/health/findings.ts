@@ -18,6 +18,7 @@ import {
 import { backupRules } from "./backup-findings.ts";
 import { type Rule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
+import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
 import { slowRules } from "./slow-findings.ts";
 import {
   copiesOf,
@@ -80,6 +81,13 @@ export const rules = {
     alert: "FlotillaShardWithoutLeader",
     find: (situation) =>
       listed(situation.waiting, (shards) => {
+        const old = situation.state.nodes
+          .filter(({ id, isOldCopy }) => isOldCopy && shards.some((s) => s.voters.includes(id)))
+          .map(({ id }) => id);
+        if (old.length > 0) {
+          const why = startedFromCopies(old);
+          return [`${contentOf(shards)} cannot be used, because ${why}.`, `${oldCopyAdvice}.`];
+        }
         const empty = emptyIn(shards);
         const away = situation.away.filter(({ id }) => shards.some((s) => s.voters.includes(id)));
         return [

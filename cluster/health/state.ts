@@ -195,10 +195,12 @@ export function isDown(id: string, nodes: readonly ReportedNode[]): boolean {
   return nodes.some((node) => node.id === id && !node.isUp);
 }
 
-/** Returns the number of voters that are up and have their data. */
+/** Returns the number of voters that are up and have their newest data. */
 export function copiesOf(
   { voters, emptyVoters }: ShardState,
   nodes: readonly ReportedNode[],
 ): number {
-  return voters.filter((id) => !isDown(id, nodes) && !emptyVoters.includes(id)).length;
+  const isOld = (id: string): boolean => nodes.some((node) => node.id === id && node.isOldCopy);
+  return voters.filter((id) => !isDown(id, nodes) && !isOld(id) && !emptyVoters.includes(id))
+    .length;
 }

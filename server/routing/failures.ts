@@ -1,3 +1,4 @@
+import { oldCopyAdvice, startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
 import type { Majorities } from "./majorities.ts";
@@ -25,6 +26,12 @@ export function noLeader(shard: ShardId, leader: NodeId | null): ServiceError {
 export function noMajority(shard: ShardId, majorities: Majorities): ServiceError {
   const missing = majorities.missing(shard);
   const empty = majorities.empty(shard);
+  const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
+  const old = majorities.oldCopies(shard);
+  if (old.length > 0 && !majorities.isGone(shard)) {
+    const detail = `shard ${shard} cannot have a leader, because ${startedFromCopies(old)}; nothing was done. ${oldCopyAdvice}`;
+    return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra });
+  }
   const away = missing.filter((id) => !empty.includes(id));
   const without = `${empty.join(", ")} ${empty.length === 1 ? "runs" : "run"} without the shard's data`;
   const also = empty.length > 0 ? `, and ${without}` : "";
@@ -33,7 +40,6 @@ export function noMajority(shard: ShardId, majorities: Majorities): ServiceError
       "If a node was started with the wrong directory, start it with its own. If the cluster refuses that one, keep it. Then, or if the data is lost, run `flotilla recover plan`"
     : `shard ${shard} cannot have a leader until more of its nodes are back: this node cannot reach ${away.join(", ")}${also}; nothing was done. ` +
       "Start the nodes that are away. If their data is lost for good, run `flotilla recover plan`";
-  const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra });
 }
 

@@ -52,6 +52,8 @@ interface Wait {
 export class Majorities {
   /** Returns the voters of a leaderless shard that run without their data. The member sets it. */
   emptyVoters: (shard: ShardId) => readonly NodeId[] = () => none;
+  /** Returns whether a node waits with an old copy of its directory. The member sets it. */
+  isOldCopy: (id: NodeId) => boolean = () => false;
   readonly #options: MajoritiesOptions;
   #voters: ReadonlyMap<ShardId, readonly NodeId[]> = new Map();
   /** The time of the last contact with each other node that votes in a shard. */
@@ -126,6 +128,11 @@ export class Majorities {
   /** Returns the voters of a shard without a leader that run without their data. */
   empty(shard: ShardId): readonly NodeId[] {
     return this.emptyVoters(shard);
+  }
+
+  /** Returns the voters of a shard that wait with old copies of their data directories. */
+  oldCopies(shard: ShardId): readonly NodeId[] {
+    return (this.#voters.get(shard) ?? none).filter(this.isOldCopy).sort();
   }
 
   /** Whether so many voters run without their data that the return of others cannot help. */

@@ -1,3 +1,4 @@
+import { startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { CheckProgress } from "../../storage/directory/store-check.ts";
 
@@ -37,6 +38,8 @@ export interface ShardHealth {
   readonly missingVoters: readonly NodeId[];
   /** The voters that run without their data, while the shard has no leader. */
   readonly emptyVoters?: readonly NodeId[];
+  /** The voters that wait with old copies of their data directories. */
+  readonly oldCopies?: readonly NodeId[];
 }
 
 /** The state of one replica on this node. */
@@ -198,7 +201,11 @@ function progressOf(replica: ReplicaHealth | undefined): string {
     : `, applied ${replica.appliedIndex} of ${replica.commitIndex} entries`;
 }
 
-function whyUnserved({ leader, missingVoters, emptyVoters = [] }: ShardHealth): string | null {
+function whyUnserved(shard: ShardHealth): string | null {
+  const { leader, missingVoters, emptyVoters = [], oldCopies = [] } = shard;
+  if (missingVoters.length > 0 && oldCopies.length > 0) {
+    return `no majority: ${startedFromCopies(oldCopies)}; see \`flotilla status\``;
+  }
   if (missingVoters.length > 0 && emptyVoters.length > 0) {
     const away = missingVoters.filter((id) => !emptyVoters.includes(id));
     const also = away.length > 0 ? `, and this node cannot reach ${away.join(", ")}` : "";

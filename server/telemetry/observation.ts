@@ -261,6 +261,7 @@ export class Observation {
           leader: leaderOf(id),
           missingVoters: majorities.missing(id),
           emptyVoters: majorities.empty(id),
+          oldCopies: majorities.oldCopies(id),
         })),
       isMetaLost: majorities.missing(metaShard).length > 0,
       incomplete: this.incompleteShards(),

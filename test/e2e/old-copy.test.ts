@@ -34,7 +34,10 @@ test("a node on an old copy loses no write, although its witness was killed", as
       null,
   );
   assert.equal((await fetch(`${urls[2]}/v1/kv/balance?timeout=1s`)).status, 503);
-  assert.match((await flotilla("status")).stdout, /n2 has an old copy .*\[old_copy\]/);
+  const { stdout } = await flotilla("status");
+  assert.match(stdout, /n2 has an old copy .*\[old_copy\]/);
+  assert.match(stdout, /^n2 +old copy/m);
+  assert.doesNotMatch(stdout, /no data|without data|is gone/);
 
   await cluster.restart("n1");
   assert.equal((await flotilla("status", "--wait", "healthy")).code, 0);

@@ -8,7 +8,7 @@ import type { Rule } from "../../cluster/health/rule.ts";
 import type { Evidence, NodeFacts } from "../../cluster/health/state.ts";
 import { judge, severityOf } from "../../cluster/health/verdict.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
-import { combine, loadsOf, type View, withLoads } from "../../cluster/health/views.ts";
+import { bestFirst, combine, loadsOf, type View, withLoads } from "../../cluster/health/views.ts";
 import { recoveryJump } from "../../cluster/types.ts";
 import { isReport } from "../../server/telemetry/findings/examiner.ts";
 
@@ -132,10 +132,16 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /is back/,
   ],
   "one node away and one on an old copy": [
-    { down: ["n2", "n3"], ...leaderless(["n3"]), nodes: { n3: { is_old_copy: true } } },
+    { down: ["n2", "n3"], ...leaderless(), nodes: { n3: { is_old_copy: true } } },
     "bad majority_lost old_copy node_unreachable",
     /n3 has an old copy.*--accept-old-copy/s,
     /n3 is not reachable/,
+  ],
+  "a majority on old copies": [
+    { ...leaderless(), nodes: { n2: { is_old_copy: true }, n3: { is_old_copy: true } } },
+    "bad majority_lost old_copy old_copy",
+    /n2, n3 have started from old copies.*newest.*--accept-old-copy/s,
+    /is gone|without data|nodes that are away/,
   ],
   "an election": [leaderless(), "bad no_leader", undefined, /recover/],
   "a leader that denies its leadership": [
@@ -467,6 +473,17 @@ test("every finding has a case, and every problem that a node can find has an al
       assert.ok(alerts.includes(`- alert: ${rule.alert}\n`), code);
     }
   }
+});
+
+test("the view of a node with bad links counts last, although it reaches as many nodes", () => {
+  const views = ["n3", "n1", "n2"].map((nodeId): View => {
+    const nodes = three.map((id) => ({
+      ...{ node_id: id, state: "active", is_connected: true },
+      is_link_unstable: id === "n3" && nodeId !== "n3",
+    }));
+    return { url: nodeId, nodeId, document: clusterBodyOf({ epoch: "1", nodes, shards: [] }) };
+  });
+  assert.equal(bestFirst(views).at(-1)?.nodeId, "n3");
 });
 
 test("a malformed report of another node does not count", () => {

@@ -142,11 +142,12 @@ function nodeRow(node: ReportedNode, cluster: ClusterState): string[] {
   const lacksData = shards.some(
     ({ leader, emptyVoters }) => leader === null && emptyVoters.includes(id),
   );
+  const fault = node.isOldCopy ? "old copy" : lacksData ? "no data" : null;
   const presence = isUp
     ? mark(drain[0] ?? "up", "good")
     : mark([isCutOff ? "cut off" : "down", ...drain].join(", "), drained ? "warning" : "bad");
   return [
-    `${lacksData ? mark("no data", "bad") : presence}${node.role === "reader" ? " (reader)" : ""}`,
+    `${fault === null ? presence : mark(fault, "bad")}${node.role === "reader" ? " (reader)" : ""}`,
     address,
     String(shards.filter(({ leader }) => leader === id).length),
     String(drained ? 0 : held.length),

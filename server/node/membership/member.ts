@@ -111,6 +111,7 @@ export class Member {
     });
     signals.on("map", (newer) => this.#follow(newer)).on("heard", (peer) => this.split.heard(peer));
     core.majorities.emptyVoters = (shard) => this.diagnosis.emptyVoters(shard);
+    core.majorities.isOldCopy = (id) => this.oldCopy.waits(id);
   }
 
   #makeSplit(): Split {

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NodeId } from "../../../cluster/types.ts";
+import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ServiceError } from "../../../server/base/api/errors.ts";
+import { lossOf } from "../../../server/routing/failures.ts";
 import { make } from "../../support/shard-harness.ts";
 import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
 import { text } from "./simulated-door.ts";
@@ -138,7 +139,7 @@ test("the old copy of one of two voters catches up from the other one", async ()
 });
 
 test("nodes that were put back to different moments wait for the operator's word", async () => {
-  const { cluster, snapshot, stop, run, write, read, values, accept } = await start();
+  const { cluster, snapshot, stop, run, write, read, values, accept, hasLogged } = await start();
   const early = [snapshot("n2"), snapshot("n3")];
   await write("n1", "middle");
   await cluster.pass(1000);
@@ -148,6 +149,12 @@ test("nodes that were put back to different moments wait for the operator's word
   await run("n1", "n2", "n3");
   await cluster.pass(10_000);
   assert.equal(await read("n1"), "no_leader");
+  for (const name of ["n1", "n2"]) {
+    const { message } = lossOf(ShardId(1), cluster.node(name).majorities) ?? assert.fail();
+    assert.match(message, /n2, n3 have started from old copies.*--accept-old-copy/);
+    assert.doesNotMatch(message, /is gone|without the shard's data|cannot reach n[23]/);
+  }
+  assert.equal(hasLogged(/is gone/), false);
   stop("n1", "n2", "n3");
   accept();
   await run("n1", "n2", "n3");

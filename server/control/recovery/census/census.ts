@@ -37,6 +37,11 @@ export class Census {
       map.shards.some((each) => each.id === shard && each.voters.includes(id));
     return isComplete ? "complete" : "empty";
   }
+
+  /** Returns whether a node waits as an old copy. It has data, but no complete replica. */
+  isOldCopy(id: NodeId): boolean {
+    return this.#answers.some(({ hello }) => hello.nodeId === id && hello.isOldCopy === true);
+  }
 }
 
 /** Returns the shards in which this node votes with its whole log. */

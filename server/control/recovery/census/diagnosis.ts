@@ -92,7 +92,7 @@ export class Diagnosis {
         const targets = moves.flatMap((move) => (move.shard === shard ? move.to : []));
         const those = (copy: Copy): readonly NodeId[] =>
           voters.filter((id) => !targets.includes(id) && census.copyOn(map, id, shard) === copy);
-        const [empty, away] = [those("empty"), those("away")];
+        const [empty, away] = [those("empty").filter((id) => !census.isOldCopy(id)), those("away")];
         const isGone = empty.length * 2 >= voters.length;
         const isOld = clock() - (this.#sinceMs.get(shard) ?? Infinity) >= patienceMs;
         const isAway = !isGone && isOld && (empty.length + away.length) * 2 >= voters.length;
