@@ -418,6 +418,8 @@ export class Disaster implements Part {
     if (areBanned && loss !== "wiped" && (this.#manner === "alone" || this.#random.chance(0.2))) {
       await this.#returnWithData(loss);
     }
+    // While the survivors are down, the map of a returning node would pass for the newest.
+    const { map } = this.#stage;
     for (const machine of outcasts) {
       outcasts.delete(machine);
       machines.push(machine);
@@ -426,7 +428,7 @@ export class Disaster implements Part {
       [machine.space, machine.disk.isFull, machine.disk.slowMs] = ["ok", false, 0];
       // A node that was lost before it had joined is not banned, and may have joined since.
       const instance = machine.disk.identity?.instanceId;
-      const hasJoined = this.#stage.map?.nodes.some(({ instanceId }) => instanceId === instance);
+      const hasJoined = map?.nodes.some(({ instanceId }) => instanceId === instance);
       if (areBanned && hasJoined !== true) {
         this.#startEmpty(machine);
       } else {
