@@ -25,11 +25,11 @@ export interface DecidedKey {
  * New values are computed one at a time, so appends to large values need no memory before that.
  */
 export class DecidedWrites {
-  readonly #state: FrozenState;
+  readonly #state: Pick<FrozenState, "get">;
   /** The lowest key is the last. */
   readonly #keys: DecidedKey[];
 
-  constructor(state: FrozenState, commitOf: CommitOf) {
+  constructor(state: Pick<FrozenState, "get">, commitOf: CommitOf) {
     this.#state = state;
     const keys = new Map<string, DecidedKey>();
     for (const part of readLedger(state).prepared) {

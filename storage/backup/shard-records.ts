@@ -1,5 +1,5 @@
 import type { AccessState } from "../access/access.ts";
-import { ownershipOf } from "../arcs/ownership.ts";
+import { type Ownership, ownershipOf } from "../arcs/ownership.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { decodeAnswer } from "../retries/kept-answers.ts";
 import {
@@ -14,11 +14,11 @@ import { frozenRecords } from "../namespace/frozen.ts";
 import type { NamespaceStatus } from "../namespace/requests.ts";
 import { expiryClockOf, remainingAt } from "../state/expiry-clock.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
+import { IntactRows } from "../state/intact-rows.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { type CommitOf, DecidedWrites } from "./decided-writes.ts";
 import { countRecord, noRecords, type RecordCounts } from "./counts.ts";
-import { IntactRows } from "./intact-rows.ts";
 import type { NamedSettings } from "./namespace-records.ts";
 import { type BackupRecord, blockBytes, encodeFailure, RecordWriter } from "./records.ts";
 import { withManifest } from "../commands/manifest.ts";
@@ -56,7 +56,8 @@ export function accessRecords({ isOn, epoch, roles, users }: AccessState): Shard
 
 /**
  * Returns the records of a namespace. A namespace that is being loaded has none. `next` rejects
- * like that of `dataRecords`.
+ * like that of `dataRecords`. A namespace that has lost keys gets another name, so that no restore
+ * opens it to clients that take it for whole.
  */
 export function namespaceRecords(
   state: FrozenState,
@@ -64,16 +65,31 @@ export function namespaceRecords(
   { name, quotaBytes, historyMs }: NamedSettings,
   { revision, keys, isLoading }: NamespaceStatus,
 ): ShardRecords {
+  const [trial, intact] = [new IntactRows(state), new IntactRows(state)];
+  const head = { type: "namespace" as const, name, quotaBytes, historyMs, revision, keys };
   async function* steps(): AsyncGenerator<BackupRecord[]> {
-    yield [{ type: "namespace", name, quotaBytes, historyMs, revision, keys }];
-    for await (const { leases, kvs } of frozenRecords(state, digest)) {
+    if (!intact.isWhole) {
+      // The first record has the number of keys.
+      head.keys = 0;
+      for await (const { kvs } of frozenRecords(state, digest, trial)) {
+        head.keys += kvs.length;
+        yield [];
+      }
+      head.name = head.keys === keys ? name : `${name.slice(0, 38)}.partial-${revision}`;
+    }
+    yield [head];
+    for await (const { leases, kvs } of frozenRecords(state, digest, intact)) {
       yield [
         ...leases.map((lease) => ({ ...lease, type: "lease" }) as const),
         ...kvs.map((kv) => ({ ...kv, type: "namespace_key" }) as const),
       ];
     }
   }
-  return { ...inBlocks(isLoading ? [] : steps(), () => state.close()), ...noChunks };
+  const loss = (): string | null => {
+    const renamed = head.name === name ? "" : ` (its other keys are stored as ${head.name})`;
+    return intact.isWhole || isLoading ? null : `${intact.loss} in the namespace ${name}${renamed}`;
+  };
+  return { ...inBlocks(isLoading ? [] : steps(), () => state.close(), loss), ...noChunks };
 }
 
 const noChunks = { chunk: () => null, hasChunks: () => false };
@@ -81,20 +97,27 @@ const noChunks = { chunk: () => null, hasChunks: () => false };
 /**
  * Returns the records of a data shard. `next` rejects with a StoreFailure if a row does not match
  * its seal, or if all rows together do not match `digest`. Rows that were known to be damaged at
- * the call are left out, and the last block is then a failure that names them.
+ * the call are left out with the keys that need them, and the last block is then a failure that
+ * names the loss.
  *
  * @param commitOf says which prepared parts count as finished. It is not called before `next`.
+ * @param ownership that of the state, in case its row is damaged
  */
 export function dataRecords(
   state: FrozenState,
   digest: string,
   commitOf: CommitOf = () => null,
+  ownership: Ownership = ownershipOf(state),
 ): ShardRecords {
-  let hasChunks = false;
   const intact = new IntactRows(state);
-  const records = recordsOf(intact, digest, commitOf, () => (hasChunks = true));
+  let hasChunks = intact.lacks(stateTable.chunks);
+  const records = recordsOf(intact, digest, commitOf, ownership, () => (hasChunks = true));
   return {
-    ...inBlocks(records, () => state.close(), intact.loss),
+    ...inBlocks(
+      records,
+      () => state.close(),
+      () => intact.loss,
+    ),
     chunk: (chunkKey) => state.get(stateTable.chunks, chunkKey),
     hasChunks: () => hasChunks,
   };
@@ -111,19 +134,24 @@ async function* recordsOf(
   intact: IntactRows,
   expected: string,
   commitOf: CommitOf,
+  ownership: Ownership,
   onChunks: () => void,
 ): AsyncGenerator<BackupRecord[]> {
   const { state, digest } = intact;
-  const clockMs = expiryClockOf(state);
-  const ownership = ownershipOf(state);
+  const clockMs = intact.attempt(() => expiryClockOf(state));
   const isOwn = ({ key }: StateRow): boolean => ownership.owns(key);
   for await (const rows of intact.of(stateTable.groups, isOwn)) {
     yield rows.map(({ key, body }) => {
       const { ttlMs, ...time } = decodeStoredGroup(body);
-      return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, clockMs) };
+      const remainingMs = clockMs === undefined ? time.remainingMs : remainingAt(time, clockMs);
+      return { type: "group", name: key, ttlMs, remainingMs };
     });
   }
-  yield* keysOf(intact, isOwn, new DecidedWrites(state, commitOf));
+  const writes = intact.attempt(() => new DecidedWrites(state, commitOf));
+  if (writes === undefined) {
+    intact.lose("the writes of any transactions in progress");
+  }
+  yield* keysOf(intact, isOwn, writes ?? new DecidedWrites(noRows, commitOf), clockMs ?? 0);
   const isOwnAnswer = ({ body }: StateRow): boolean => ownership.owns(decodeAnswer(body).resource);
   for await (const rows of intact.of(stateTable.answers, isOwnAnswer)) {
     yield rows.map(({ key, body }) => {
@@ -140,19 +168,20 @@ async function* recordsOf(
       yield [];
     }
   }
-  if (intact.loss === null && digest.toString() !== expected) {
+  if (intact.isWhole && digest.toString() !== expected) {
     throw new StoreFailure("corrupt", "the rows of the shard do not match its digest");
   }
 }
+
+const noRows = { get: () => null };
 
 /** Joins keys, deadlines and decided writes. All have one order, and each deadline has its key. */
 async function* keysOf(
   intact: IntactRows,
   isOwn: (row: StateRow) => boolean,
   writes: DecidedWrites,
+  clockMs: number,
 ): AsyncGenerator<BackupRecord[]> {
-  const { state } = intact;
-  const clockMs = expiryClockOf(state);
   const steps = intact.of(stateTable.deadlines, isOwn);
   try {
     let deadlines: readonly StateRow[] = [];
@@ -160,10 +189,10 @@ async function* keysOf(
     for await (const rows of intact.of(stateTable.keys, isOwn)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
-        addNewKeys(records, state, writes, key);
+        addNewKeys(records, intact, writes, key);
         const stored = decodeStoredRecord(body);
         let remainingMs: number | null = null;
-        if (intact.loss !== null) {
+        if (!intact.isWhole) {
           // Deadlines and keys no longer match, and the full time is never too short.
           remainingMs = fullTimeOf(stored);
         } else if (hasOwnDeadline(stored)) {
@@ -173,16 +202,17 @@ async function* keysOf(
           remainingMs = remainingOf(key, deadlines[at++], clockMs);
         }
         const decided = writes.take(key);
-        const record = decided === undefined ? stored : writes.recordAfter(stored, decided);
-        if (record !== null) {
-          const keepsTime = record.deadlineRevision === stored.deadlineRevision;
-          records.push(keyRecord(state, key, record, keepsTime ? remainingMs : fullTimeOf(record)));
-        }
+        const record =
+          decided === undefined
+            ? stored
+            : intact.attempt(() => writes.recordAfter(stored, decided));
+        const keepsTime = record?.deadlineRevision === stored.deadlineRevision;
+        addKey(records, intact, key, record, keepsTime ? remainingMs : undefined);
       }
       yield records;
     }
     const last: BackupRecord[] = [];
-    addNewKeys(last, state, writes, null);
+    addNewKeys(last, intact, writes, null);
     yield last;
     // The digest also covers the deadlines of keys that are moving.
     for await (const _rows of steps) {
@@ -196,15 +226,33 @@ async function* keysOf(
 /** Adds the keys below `end` that decided writes create. */
 function addNewKeys(
   records: BackupRecord[],
-  state: FrozenState,
+  intact: IntactRows,
   writes: DecidedWrites,
   end: Uint8Array | null,
 ): void {
   for (let next = writes.takeBelow(end); next !== undefined; next = writes.takeBelow(end)) {
-    const record = writes.recordAfter(null, next);
-    if (record !== null) {
-      records.push(keyRecord(state, next.key, record, fullTimeOf(record)));
+    const decided = next;
+    // A lost key only seems to be new, and an append to it would give a wrong value.
+    if (!intact.lacks(stateTable.keys, decided.key)) {
+      const record = intact.attempt(() => writes.recordAfter(null, decided));
+      addKey(records, intact, decided.key, record);
     }
+  }
+}
+
+/** Adds a key, unless it is deleted (null), or damage has taken its record (undefined) or group. */
+function addKey(
+  records: BackupRecord[],
+  intact: IntactRows,
+  key: Uint8Array,
+  stored: StoredRecord | null | undefined,
+  remainingMs = stored ? fullTimeOf(stored) : null,
+): void {
+  const record = stored && keyRecord(intact, key, stored, remainingMs);
+  if (record === undefined) {
+    intact.leaveOut(key);
+  } else if (record !== null) {
+    records.push(record);
   }
 }
 
@@ -219,15 +267,19 @@ function remainingOf(key: Uint8Array, deadline: StateRow | undefined, clockMs: n
   return remainingAt(decodeKeyDeadline(deadline.body), clockMs);
 }
 
+/** Returns undefined if the TTL group of the key is lost. The key would then never expire. */
 function keyRecord(
-  state: FrozenState,
+  intact: IntactRows,
   key: Uint8Array,
   stored: StoredRecord,
   remainingMs: number | null,
-): BackupRecord {
+): BackupRecord | undefined {
   const { value, contentType, version, createRevision, modRevision } = stored;
   const id = groupOf(stored);
-  const group = id === null ? null : groupNameIn(state, id);
+  const group = id === null ? null : intact.attempt(() => groupNameIn(intact.state, id));
+  if (group === undefined || (group !== null && intact.lacks(stateTable.groups, group))) {
+    return undefined;
+  }
   if (id !== null && group === null) {
     throw new StoreFailure("corrupt", "a key of the shard is in a TTL group that does not exist");
   }
@@ -251,9 +303,9 @@ type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRe
 function inBlocks(
   steps: Steps,
   free: () => Promise<void>,
-  loss: string | null = null,
+  lossOf: () => string | null = () => null,
 ): Pick<ShardRecords, "next" | "close"> {
-  const blocks = blocksOf(steps, loss);
+  const blocks = blocksOf(steps, lossOf);
   return {
     next: async () => (await blocks.next()).value,
     close: () => blocks.return(null).then(free, free),
@@ -263,7 +315,10 @@ function inBlocks(
 /** Number of reads without a record after which an empty block shows that the shard progresses. */
 const silentStepsMax = 64;
 
-async function* blocksOf(steps: Steps, loss: string | null): AsyncGenerator<RecordBlock, null> {
+async function* blocksOf(
+  steps: Steps,
+  lossOf: () => string | null,
+): AsyncGenerator<RecordBlock, null> {
   const writer = new RecordWriter();
   let counts = { ...noRecords };
   const take = (upload: UploadRecord | null): RecordBlock => {
@@ -293,6 +348,7 @@ async function* blocksOf(steps: Steps, loss: string | null): AsyncGenerator<Reco
   if (writer.length > 0) {
     yield take(null);
   }
+  const loss = lossOf();
   if (loss !== null) {
     yield { bytes: encodeFailure(loss), counts: noRecords, upload: null };
   }

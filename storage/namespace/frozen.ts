@@ -1,8 +1,7 @@
 import { decodeWith } from "../codec/wire-codec.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { StateDigest } from "../state/digest.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
-import type { StateRow } from "../state/state-scan.ts";
+import { IntactRows } from "../state/intact-rows.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { isDeleted, remainderIn } from "./long-deletion.ts";
 import { idOfBytes } from "./message-codec.ts";
@@ -16,36 +15,49 @@ export interface NamespaceBlock {
 }
 
 const blockBytesMax = 1024 * 1024;
-const blockRowsMax = 500;
 
 const copiedTables: readonly number[] = [stateTable.namespaceLeases, stateTable.namespaceHeads];
 
 /**
  * Yields the leases of a frozen namespace, and then the newest version of each live key. Empty
  * blocks show that it progresses. Throws a StoreFailure at the end unless all rows, with those of
- * the history, match the digest `expected`.
+ * the history, match the digest `expected`. If rows are known to be damaged, it leaves out the keys
+ * that need them instead, and `intact.loss` names these keys.
  */
 export async function* frozenRecords(
   state: FrozenState,
   expected: string,
+  intact = new IntactRows(state),
 ): AsyncGenerator<NamespaceBlock> {
-  const digest = new StateDigest();
-  const remainder = remainderIn(state);
-  for await (const rows of rowsOf(state, stateTable.namespaceLeases, digest)) {
+  const remainder = intact.attempt(() => remainderIn(state));
+  if (remainder === undefined) {
+    intact.lose("the record of a deletion that may be in progress");
+  }
+  const intactLeases = intact.lacks(stateTable.namespaceLeases) ? new Set([0n]) : null;
+  for await (const rows of intact.of(stateTable.namespaceLeases)) {
     const leases = rows.map(({ key, body }) => {
       return { id: idOfBytes(key), ttlSeconds: decodeWith(leaseField.read, body).ttlSeconds };
     });
+    leases.forEach(({ id }) => intactLeases?.add(id));
     yield { leases, kvs: [] };
   }
-  for await (const rows of rowsOf(state, stateTable.namespaceHeads, digest)) {
+  for await (const rows of intact.of(stateTable.namespaceHeads)) {
     const kvs: KeyValue[] = [];
     let bytes = 0;
     for (const row of rows) {
       const head = decodeWith(headField.read, row.body);
-      if (head.version === 0 || isDeleted(remainder, row.key, head.lease)) {
+      if (head.version === 0 || isDeleted(remainder ?? null, row.key, head.lease)) {
         continue;
       }
-      const body = state.get(stateTable.namespaceChanges, keyOfPosition(head));
+      const position = keyOfPosition(head);
+      if (
+        intact.lacks(stateTable.namespaceChanges, position) ||
+        intactLeases?.has(head.lease) === false
+      ) {
+        intact.leaveOut(row.key);
+        continue;
+      }
+      const body = state.get(stateTable.namespaceChanges, position);
       if (body === null) {
         throw new StoreFailure(
           "corrupt",
@@ -63,27 +75,11 @@ export async function* frozenRecords(
     yield { leases: [], kvs };
   }
   for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
-    for await (const _rows of rowsOf(state, table, digest)) {
+    for await (const _rows of intact.of(table)) {
       yield { leases: [], kvs: [] };
     }
   }
-  if (digest.toString() !== expected) {
+  if (intact.isWhole && intact.digest.toString() !== expected) {
     throw new StoreFailure("corrupt", "the rows of the namespace do not match its digest");
-  }
-}
-
-async function* rowsOf(
-  state: FrozenState,
-  table: number,
-  digest: StateDigest,
-): AsyncGenerator<readonly StateRow[]> {
-  const scan = state.scan(table, digest);
-  try {
-    for (let rows = await scan.next(blockRowsMax); rows.length > 0;) {
-      yield rows;
-      rows = await scan.next(blockRowsMax);
-    }
-  } finally {
-    await scan.close();
   }
 }

@@ -19,7 +19,7 @@ import type { NodeCore, NodeEnv } from "../../routing/node-core.ts";
 import { formOf, type PeerCall } from "../../routing/peer-calls.ts";
 import { CutReader } from "./cut-reader.ts";
 import { type Cut, type CutOptions, makeCut } from "./cut.ts";
-import { backupFailed } from "./failures.ts";
+import { backupFailed, Unreadable } from "./failures.ts";
 import { Holder } from "./holder.ts";
 import { answerField, type BackupAnswer, type BackupRequest, requestField } from "./protocol.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
@@ -46,6 +46,8 @@ export class Backups implements BackupSource {
   readonly #core: NodeCore;
   readonly #options: NodeEnv & CutOptions;
   #run: Run | null = null;
+  /** Whether a holder has failed to read since the last complete backup of this node. */
+  #hasMetDamage = false;
 
   constructor(core: NodeCore, isDiskExhausted: () => boolean) {
     const { env, replicas, majorities, leaderOf } = core;
@@ -79,6 +81,7 @@ export class Backups implements BackupSource {
         }
       }
     } catch (error) {
+      this.#hasMetDamage ||= error instanceof Unreadable;
       ending.abort(error);
       throw error;
     } finally {
@@ -138,7 +141,10 @@ export class Backups implements BackupSource {
     let counts = noRecords;
     const ring = new Ring(cut.map);
     const lost: string[] = [];
-    for await (const block of run.reader.blocks((chunkKey) => ring.shardOf(chunkKey))) {
+    const expectsDamage =
+      this.#hasMetDamage ||
+      [...this.#core.replicas.multiRaft.replicas()].some(({ isDamaged }) => isDamaged);
+    for await (const block of run.reader.blocks((key) => ring.shardOf(key), expectsDamage)) {
       if (isFailure(block.bytes)) {
         lost.push(Buffer.from(block.bytes).toString("utf8", lengthBytes + 1));
         continue;
@@ -153,6 +159,7 @@ export class Backups implements BackupSource {
       yield Buffer.concat([encodeFailure(detail), blockOf({ type: "end", ...counts })]);
       throw new ServiceError("damaged", detail);
     }
+    this.#hasMetDamage = false;
     this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });
   }

@@ -2,10 +2,10 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { RecordBlock } from "../../../storage/backup/shard-records.ts";
 import { pause, type Timer } from "../../base/runtime/timers.ts";
 import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
-import { chunkLost, errorOf } from "./failures.ts";
+import { chunkLost, errorOf, Unreadable } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
 import { noRecords } from "../../../storage/backup/counts.ts";
-import { blockOf } from "../../../storage/backup/records.ts";
+import { blockOf, encodeFailure, frameBytesAt } from "../../../storage/backup/records.ts";
 import { chunkKeyOf, type ChunkName } from "../../../storage/commands/large-commands.ts";
 import { chunksOf } from "../../../storage/commands/manifest.ts";
 
@@ -45,8 +45,38 @@ export class CutReader {
    * block only when it is wanted.
    *
    * @param shardOf returns the shard in which a chunk is expected
+   * @param expectsDamage whether each large value is read twice. A stream cannot take back a value
+   * that it has begun, so only then is a damaged one replaced by a failure that names it.
    */
-  async *blocks(shardOf: (chunkKey: Uint8Array) => ShardId): AsyncGenerator<RecordBlock> {
+  async *blocks(
+    shardOf: (chunkKey: Uint8Array) => ShardId,
+    expectsDamage: boolean,
+  ): AsyncGenerator<RecordBlock> {
+    let isLeftOut = false;
+    for await (const whole of this.#pull()) {
+      const block: RecordBlock = isLeftOut ? withoutFirstKey(whole) : whole;
+      const { bytes, counts, upload } = block;
+      isLeftOut = upload !== null && expectsDamage && !(await this.#isReadable(upload, shardOf));
+      if (upload !== null && isLeftOut) {
+        const before = bytes.subarray(0, -blockOf({ type: "upload", ...upload }).length);
+        const loss = `the large value ${JSON.stringify(Buffer.from(upload.key).toString())}`;
+        yield* before.length > 0 ? [{ bytes: before, counts, upload: null }] : [];
+        yield { bytes: encodeFailure(loss), counts: noRecords, upload: null };
+      } else if (bytes.length > 0) {
+        yield block;
+        if (upload !== null) {
+          yield* this.#chunks(upload, shardOf);
+        }
+      }
+    }
+  }
+
+  close(): void {
+    this.#timer.cancel();
+    closeCut(this.#options, this.#cut);
+  }
+
+  async *#pull(): AsyncGenerator<RecordBlock> {
     const { id, decisions: all } = this.#cut;
     for (const [shard, node] of this.#cut.holders) {
       for (let number = 0; ; number++) {
@@ -59,19 +89,26 @@ export class CutReader {
           }
           break;
         }
-        if (block.bytes.length > 0) {
-          yield block;
-        }
-        if (block.upload !== null) {
-          yield* this.#chunks(block.upload, shardOf);
-        }
+        yield block;
       }
     }
   }
 
-  close(): void {
-    this.#timer.cancel();
-    closeCut(this.#options, this.#cut);
+  async #isReadable(
+    upload: NonNullable<RecordBlock["upload"]>,
+    shardOf: (chunkKey: Uint8Array) => ShardId,
+  ): Promise<boolean> {
+    try {
+      for await (const _chunk of this.#chunks(upload, shardOf)) {
+        // Only a failure matters.
+      }
+      return true;
+    } catch (error) {
+      if (error instanceof Unreadable) {
+        return false;
+      }
+      throw error;
+    }
   }
 
   async *#chunks(
@@ -134,4 +171,10 @@ export class CutReader {
       });
     }
   }
+}
+
+/** Removes the key of a large value, which begins the block after its upload. */
+function withoutFirstKey({ bytes, counts, upload }: RecordBlock): RecordBlock {
+  const rest = bytes.subarray(frameBytesAt(Buffer.from(bytes), 0));
+  return { bytes: rest, counts: { ...counts, keys: counts.keys - 1 }, upload };
 }

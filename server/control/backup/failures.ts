@@ -16,6 +16,9 @@ export interface Setback {
 
 const retryAfterMs = 5000;
 
+/** The error of a backup whose holder has failed to read its state. */
+export class Unreadable extends ServiceError {}
+
 /** Returns the error of a backup that cannot go on, although a later one may succeed. */
 export function backupFailed(detail: string): ServiceError {
   return new ServiceError("backup_failed", detail, { retryAfterMs });
@@ -65,8 +68,10 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
     case "silent":
       return failed(`${node} has stopped answering during the backup: try again`);
     case "unreadable":
-      return failed(
+      return new Unreadable(
+        "backup_failed",
         `${node} cannot read its replica of shard ${shard}: see its log, and try again. An intact replica takes over the shard. If there is none, the next backup saves the intact keys, and so does flotilla export --stale`,
+        options,
       );
   }
 }

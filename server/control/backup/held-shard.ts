@@ -175,6 +175,6 @@ function recordsOf(
   }
   assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
   // Reading the digest writes the ledger to the state.
-  const { digest } = machine;
-  return dataRecords(machine.freeze(), digest, (id) => commits.get(id) ?? null);
+  const { digest, ownership } = machine;
+  return dataRecords(machine.freeze(), digest, (id) => commits.get(id) ?? null, ownership);
 }

@@ -1,10 +1,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Readable } from "node:stream";
 import { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
+import { acceptingLoss } from "../../../storage/backup/partial.ts";
+import { type BackupRecord, decodeRecordBatches } from "../../../storage/backup/records.ts";
 import { statePrefixBytes, userKeysTable } from "../../../storage/disk/keys.ts";
+import { stateTable } from "../../../storage/state/state-tables.ts";
 import { make } from "../../support/shard-harness.ts";
+import { withCall } from "./calls.ts";
 import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
 
 const shard = ShardId(1);
@@ -140,3 +145,78 @@ test("a lone node whose write meets damage applies no more, and serves stale rea
     ["old", "damaged"],
   );
 });
+
+/** Starts a lone node with a TTL group, two large values and a namespace. */
+async function loneWithEverything(): Promise<ScriptedCluster> {
+  const cluster = await ScriptedCluster.start(1, { shards: 2, replicationFactor: 1 });
+  await cluster.pass(3000);
+  const fill = async (node: ClusterNode): Promise<void> => {
+    const context = { ...cluster.context("n1"), deadlineMs: Infinity };
+    const group = Buffer.from("g");
+    const member = make.put("g", "v", { ttlMs: { group } });
+    await node.router.execute(group, { type: "group_keep", group, ttlMs: 600_000 }, context, null);
+    await node.router.execute(group, member, context, null);
+    for (const name of ["x", "y"]) {
+      const body = Readable.from([Buffer.alloc(1_500_000, name)]);
+      const request = { put: make.put(name, ""), body, announcedBytes: null };
+      await withCall(node, context, new AbortController().signal, (call) =>
+        node.keyspace.large.upload({ ...request, expectedSha256: () => null }, call),
+      );
+    }
+    const settings = { name: "shop", quotaBytes: 50_000_000, historyMs: 0 };
+    const head = { type: "namespace", ...settings, revision: 90, keys: 3 } as const;
+    const kvs = ["a", "b", "c"].map((name, at): BackupRecord => {
+      const [key, lease] = [Buffer.from(name), name === "b" ? 7n : 0n];
+      const revisions = { createRevision: 10 + at, modRevision: 10 + at, version: 1 };
+      return { type: "namespace_key", key, value: key, ...revisions, lease };
+    });
+    const items: BackupRecord[] = [{ type: "lease", id: 7n, ttlSeconds: 3600 }, ...kvs];
+    let loaded = 0;
+    for (const step of ["begin", "load", "end"] as const) {
+      const records = step === "load" ? [head, ...items] : [head];
+      const request = { step, run: null, shard: loaded, records };
+      loaded = (await node.restorer.loadNamespace(request, context)) ?? loaded;
+    }
+  };
+  await cluster
+    .run("n1", (node) => fill(node).catch((error) => error), 60_000)
+    .then(assert.ifError);
+  await cluster.pass(5000);
+  return cluster;
+}
+
+/** Resolves to the names in a partial backup and its loss, or to the code of its failure. */
+function rescue(cluster: ScriptedCluster): Promise<string> {
+  const take = async ({ backups }: ClusterNode): Promise<string> => {
+    const names: string[] = [];
+    let loss = "nothing";
+    const stream = acceptingLoss(backups.take(new AbortController().signal), (it) => (loss = it));
+    for (const record of (await Array.fromAsync(decodeRecordBatches(stream))).flat()) {
+      if (record.type === "key" || record.type === "namespace_key") {
+        names.push(Buffer.from(record.key).toString());
+      } else if (record.type === "namespace") {
+        names.push(record.name);
+      }
+    }
+    return `${names.sort().join(" ")}; ${loss}`;
+  };
+  return cluster.run("n1", (node) => take(node).catch(codeOf), 60_000);
+}
+
+for (const [table, expected] of [
+  ["groups", /^a b c shop x y; .*the key "g"$/],
+  ["groupNames", /^a b c shop x y; .*the key "g"$/],
+  ["chunks", /^a b c g shop (x; .*large value "y"|y; .*large value "x")/],
+  ["namespaceHeads", /^b c g shop\.partial-\d+ x y; .*keys from "a" .* in the namespace shop/],
+  ["namespaceChanges", /^b c g shop\.partial-\d+ x y; .*the key "a" in the namespace shop/],
+  ["namespaceLeases", /^a c g shop\.partial-\d+ x y; .*the key "b" in the namespace shop/],
+  ["namespaceKeys", /^a b c g shop x y; .*rows other than keys/],
+] as const) {
+  test(`a lone node with a damaged row of ${table} saves its other keys`, async () => {
+    const cluster = await loneWithEverything();
+    const isInTable = (key: Uint8Array): boolean => key[statePrefixBytes] === stateTable[table];
+    assert.ok(cluster.machine("n1").disk.flipBit((keys) => keys.filter(isInTable).slice(0, 1)));
+    assert.equal(await rescue(cluster), "backup_failed");
+    assert.match(await rescue(cluster), expected);
+  });
+}
