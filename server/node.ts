@@ -5,6 +5,7 @@ import type { PeerCredentials } from "../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../cluster/transport/grpc-transport.ts";
 import type { NodeId, ShardId } from "../cluster/types.ts";
 import type { DataDirectory } from "../storage/directory/data-directory.ts";
+import { DamagedRead } from "../storage/disk/lost-ranges.ts";
 import { buildNode, type ClusterNode, clusterServiceOf } from "./node/cluster-node.ts";
 import type { ClusterNodeEvents } from "./node/replicas/node-options.ts";
 import type { AuditLog } from "./base/access/audit-log.ts";
@@ -21,6 +22,7 @@ import {
 import type { EtcdServer } from "./protocols/etcd/server.ts";
 import { readCredentials } from "./node/membership/identify.ts";
 import { enteringActivity, memberActivity } from "./node/process/activity.ts";
+import { findRunning } from "./node/process/check-notices.ts";
 import { type NodeParts, openParts } from "./node/process/parts.ts";
 import { DiskUpkeep } from "./node/process/upkeep.ts";
 import { EventLog } from "./telemetry/event-log.ts";
@@ -183,7 +185,28 @@ export class Node {
    * Opens the data directory and starts all parts. Resolves when this node takes part in its
    * cluster. Rejects with a StoreFailure when the directory cannot be used.
    */
-  static async start(config: Config, { onControls, ...host }: NodeHost): Promise<Node> {
+  static async start(config: Config, host: NodeHost): Promise<Node> {
+    let hasAsked = false;
+    const ask = (credentials: PeerCredentials): Promise<ReadonlySet<NodeId>> => {
+      hasAsked = true;
+      return findRunning(config, credentials);
+    };
+    try {
+      return await Node.#open(config, host, ask);
+    } catch (error) {
+      if (!hasAsked || !(error instanceof DamagedRead)) {
+        throw error;
+      }
+      // The node cannot run with the damage that it has kept. In quarantine it can, at least.
+      return Node.#open(config, host, null);
+    }
+  }
+
+  static async #open(
+    config: Config,
+    { onControls, ...host }: NodeHost,
+    ask: ((credentials: PeerCredentials) => Promise<ReadonlySet<NodeId>>) | null,
+  ): Promise<Node> {
     const { log } = host.outputs;
     const startedMs = clock();
     const certificates = await openCertificates(config, log);
@@ -206,7 +229,11 @@ export class Node {
     });
     try {
       const given = { ...host, config, certificates, credentials, log };
-      const parts = await openParts(given, opening.progress);
+      const parts = await openParts(
+        given,
+        opening.progress,
+        ask ? () => ask(credentials) : undefined,
+      );
       opening.opened();
       node = new Node(parts);
       await node.#start(startedMs, opening);

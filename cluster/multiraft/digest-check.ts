@@ -48,6 +48,9 @@ export class DigestCheck {
     for (const replica of this.#host.replicas()) {
       if (replica.isDamaged && replica.hasOtherVoters) {
         this.#standBack(replica);
+      } else if (replica.standsBack) {
+        // It has become the only voter, as after a recovery.
+        replica.returnToService();
       }
     }
     this.#compareIn -= elapsedTicks;
@@ -170,6 +173,7 @@ export class DigestCheck {
   #standBack(replica: Replica): void {
     if (!replica.isOutOfService) {
       replica.leaveService();
+      replica.standsBack = true;
     }
     if (replica.raft.isLeader) {
       this.#handOver(replica);

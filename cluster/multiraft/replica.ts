@@ -111,6 +111,8 @@ export class Replica {
   successors: Successors | null = null;
   /** Whether stored rows of the state are damaged. Reads of these rows fail. */
   isDamaged = false;
+  /** Whether it is out of service only because of that damage. Its log is complete. */
+  standsBack = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
   /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */
@@ -466,12 +468,18 @@ export class Replica {
    */
   leaveService(): void {
     this.#isOutOfService = true;
+    this.standsBack = false;
     this.proposals.stop();
     this.reads.stop();
   }
 
   get isOutOfService(): boolean {
     return this.#isOutOfService;
+  }
+
+  /** Lets a replica that stands back serve its intact keys again. */
+  returnToService(): void {
+    this.#isOutOfService = this.standsBack = false;
   }
 
   /** Whether `stop` was called. After that, the end of a write has no effect on this replica. */

@@ -25,6 +25,7 @@ import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts
 import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
 import { DiskSpace, measureSpace } from "./disk-space.ts";
 import { FileWitness } from "./file-witness.ts";
+import { findCopiedDamage } from "./held-tables.ts";
 import { PositionFiles } from "./positions.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
 import { allKeys, StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
@@ -51,6 +52,8 @@ export interface DataDirectoryOptions {
   readonly clusterId: string | null;
   /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
   readonly peers?: Iterable<NodeId>;
+  /** See `StoreDamageOptions`. It is called only if damage is found. */
+  readonly findRunning?: StoreDamageOptions["findRunning"];
   /** Counts the bytes that the check of the files has verified. */
   readonly progress?: CheckProgress;
   /** Size of the write buffers of both databases together. */
@@ -246,12 +249,16 @@ async function openDamage(
   identity: Identity | null,
 ): Promise<StoreDamage> {
   const { path, nodeId } = options;
-  return StoreDamage.open({
-    path,
-    nodeId,
-    voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
-    repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
-  });
+  return StoreDamage.open(
+    {
+      path,
+      nodeId,
+      voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
+      repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
+      findRunning: options.findRunning,
+    },
+    await findCopiedDamage(join(path, "store")),
+  );
 }
 
 /** Takes all known nodes for voters, in a directory that has not saved the voters of the map. */
@@ -324,8 +331,8 @@ async function openState(
   let state: LevelDatabase | null = null;
   try {
     state = await openDatabase(store, sizes, identity, damage, progress, guard);
-    await guard.attach();
     state.guard = guard;
+    await guard.attach(state.renew);
     return { state, guard };
   } catch (error) {
     await state?.close();
@@ -488,7 +495,10 @@ async function openPayloads(
   const keys = found.flatMap((each) => each.keys);
   if (found.some(({ isOfReferences }) => isOfReferences)) {
     await damage.add(sentences, keys);
-  } else if (!damage.canRestore(keys) && keys.every(({ gte }) => gte[0] === recordKind.state)) {
+  } else if (
+    keys.every(({ gte }) => gte[0] === recordKind.state) &&
+    (await damage.mustKeep(keys))
+  ) {
     // The node starts without these rows, so that the others can be saved.
     found.forEach((each) => each.rows.forEach((it) => damage.lost.add({ ...it, why: each.why })));
     return store;

@@ -1,11 +1,12 @@
 import { closeSync, linkSync, mkdirSync, openSync, readSync, rmSync } from "node:fs";
-import { rm } from "node:fs/promises";
+import { readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
-import { keyAfter } from "../disk/key-ranges.ts";
+import { keyAfter, textOf } from "../disk/key-ranges.ts";
+import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
-import { damagedFile, type LiveTable, readEdit } from "./level-manifest.ts";
-import { tablePath } from "./table-checker.ts";
+import { currentManifest, damagedFile, type LiveTable, readEdit } from "./level-manifest.ts";
+import { TableChecker, tablePath } from "./table-checker.ts";
 
 /** Name of the folder in a store that has a second link to each table. */
 export const heldFolder = "held";
@@ -24,6 +25,8 @@ type OnCompacted = (table: HeldTable, keys: KeyRange) => void;
  * there before it takes effect, so the list is never behind a read that has already ended.
  */
 export class HeldTables {
+  /** Called with a key whose versions lie in two tables that LevelDB may compact one by one. */
+  onSplit: (key: Uint8Array) => void = () => {};
   readonly #store: string;
   readonly #onCompacted: OnCompacted;
   readonly #live = new Map<number, HeldTable>();
@@ -70,6 +73,7 @@ export class HeldTables {
         this.#compacted.add(table);
         this.#onCompacted(table, spanOf(inputs));
       }
+      splitKeysOf(added).forEach((key) => this.onSplit(key));
     }
   }
 
@@ -146,6 +150,53 @@ export class HeldTables {
       return original;
     }
   }
+}
+
+/** Returns the keys with which one table ends and another one begins. Level 0 is always safe. */
+function splitKeysOf(tables: readonly LiveTable[]): readonly Uint8Array[] {
+  const deep = tables.filter(({ level }) => level > 0);
+  const ending = new Map(deep.toReversed().map((table) => [textOf(table.largest), table]));
+  return deep
+    .filter((table) => (ending.get(textOf(table.smallest)) ?? table) !== table)
+    .map(({ smallest }) => smallest);
+}
+
+/**
+ * Verifies the inputs of compactions that a crash has left unverified in the folder of links.
+ * Returns the keys of the compactions that have read damage. Call it before the store is opened.
+ */
+export async function findCopiedDamage(store: string): Promise<readonly KeyRange[]> {
+  const folder = join(store, heldFolder);
+  const links = new Set(await readdir(folder).catch(() => []));
+  if (links.size === 0) {
+    return [];
+  }
+  await LevelDatabase.checkUnused(store);
+  // The check of the store deals with a damaged manifest.
+  const compactions = await compactionsOf(store).catch(() => []);
+  const checker = new TableChecker(store);
+  const copied: KeyRange[] = [];
+  for (const inputs of compactions) {
+    for (const table of inputs.filter(({ number }) => links.has(String(number)))) {
+      if ((await checker.whatIsWrong(table, join(folder, String(table.number)))) !== null) {
+        copied.push(spanOf(inputs));
+      }
+    }
+  }
+  return copied;
+}
+
+/** Returns the inputs of each compaction in the manifest. */
+async function compactionsOf(store: string): Promise<readonly (readonly LiveTable[])[]> {
+  const path = await currentManifest(store);
+  const known = new Map<number, LiveTable>();
+  return readLevelLog(await readFile(path)).records.map((record) => {
+    const { added, deleted } = readEdit(record, path);
+    added.forEach((table) => known.set(table.number, table));
+    return deleted
+      .filter((number) => !added.some((each) => each.number === number))
+      .flatMap((number) => known.get(number) ?? []);
+  });
 }
 
 const probe = new Uint8Array(1);

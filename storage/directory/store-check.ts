@@ -4,7 +4,7 @@ import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
-import { overlaps } from "../disk/lost-ranges.ts";
+import { DamagedRead, overlaps } from "../disk/lost-ranges.ts";
 import { readLevelLog } from "./level-log.ts";
 import {
   dropTables,
@@ -33,8 +33,9 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * With `guard`, a table that no other node can restore stays if only rows in it are damaged. These
- * rows become `damage.lost`, so that the others can still be saved.
+ * With `guard`, a table that no running node can restore stays if only rows in it are damaged.
+ * These rows become `damage.lost`, so that the others can still be saved. If more is damaged, and
+ * the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
  */
 export async function checkStore(
   store: string,
@@ -61,8 +62,14 @@ export async function checkStore(
     const lost = damage.lost.all.filter((range) => overlaps(range, keysOf(table)));
     return lost.length > 0 && lost.every(({ gte }) => (gte[0] ?? 0) > recordKind.applied);
   };
-  if (guard !== null && !damage.canRestore(tables.map(keysOf)) && tables.every(isKept)) {
-    return;
+  if (guard !== null && (await damage.mustKeep(tables.map(keysOf)))) {
+    const needed = damaged.find(({ table }) => !isKept(table));
+    if (needed === undefined) {
+      return;
+    }
+    if (damage.canRestore(tables.map(keysOf))) {
+      throw new DamagedRead({ ...keysOf(needed.table), why: needed.why });
+    }
   }
   await damage.add(
     damaged.map(({ why }) => why),

@@ -22,6 +22,8 @@ export interface StoreDamageOptions {
   readonly voters: ReadonlyMap<ShardId | null, readonly NodeId[]>;
   /** Whether the other one of two voters goes on alone when this one is quarantined. */
   readonly repairsPairs: boolean;
+  /** Resolves to the other nodes that run now. Without it, all count as running. */
+  readonly findRunning?: (() => Promise<ReadonlySet<NodeId>>) | undefined;
 }
 
 /**
@@ -56,16 +58,27 @@ export class StoreDamage implements KnownDamage {
     this.#keys = keys;
   }
 
-  /** Reads the ranges of keys that earlier starts have recorded. */
-  static async open(options: StoreDamageOptions): Promise<StoreDamage> {
+  /**
+   * Reads the ranges of keys that earlier starts have recorded.
+   *
+   * @param unrecorded further ranges into which a compaction has copied damage
+   */
+  static async open(
+    options: StoreDamageOptions,
+    unrecorded: readonly KeyRange[] = [],
+  ): Promise<StoreDamage> {
     const folder = join(options.path, "damaged");
     const isOpen = await access(folder).then(
       () => true,
       () => false,
     );
     const damage = new StoreDamage(options, folder, isOpen, await readKeys(join(folder, "keys")));
-    const copied = await readKeys(join(folder, "copied"));
-    if (damage.canRestore(copied)) {
+    const copied = [...(await readKeys(join(folder, "copied"))), ...unrecorded];
+    if (unrecorded.length > 0) {
+      await damage.#makeFolder();
+      await damage.#change(() => writeDurably(join(folder, "copied"), encodeKeys(copied)));
+    }
+    if (!(await damage.mustKeep(copied))) {
       damage.#keys = [...damage.#keys, ...copied];
     } else {
       const why = `a compaction has copied damage in ${join(options.path, "store")}`;
@@ -113,9 +126,32 @@ export class StoreDamage implements KnownDamage {
 
   /** Returns whether other nodes can restore all replicas that may have records with these keys. */
   canRestore(keys: readonly KeyRange[]): boolean {
-    return [...this.#options.voters].every(
-      ([shard, voters]) =>
-        this.#restores(voters) || !keys.some((each) => shard === null || concerns(each, shard)),
+    return this.#votersOf(keys).every(([, voters]) => this.#restores(voters));
+  }
+
+  /**
+   * Resolves to whether this node may have the last copy of the rows beside these damaged keys,
+   * because too few other voters exist or run. The running node repairs them when that changes.
+   */
+  async mustKeep(keys: readonly KeyRange[]): Promise<boolean> {
+    const { findRunning } = this.#options;
+    if (!this.canRestore(keys)) {
+      return true;
+    }
+    // A repair that has begun goes on.
+    if (findRunning === undefined || keys.length === 0 || this.#keys.length > 0) {
+      return false;
+    }
+    const running = await findRunning();
+    return this.#votersOf(keys).some(([shard, voters]) => {
+      const others = shard === null ? running.size : voters.filter((id) => running.has(id)).length;
+      return voters.length === 2 ? others === 0 : voters.length > 0 && 2 * others <= voters.length;
+    });
+  }
+
+  #votersOf(keys: readonly KeyRange[]): readonly [ShardId | null, readonly NodeId[]][] {
+    return [...this.#options.voters].filter(([shard]) =>
+      keys.some((each) => shard === null || concerns(each, shard)),
     );
   }
 

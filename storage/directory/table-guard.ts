@@ -2,7 +2,7 @@ import { closeSync, existsSync, openSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import type { ReadGuard } from "../disk/level-database.ts";
-import type { LostRanges } from "../disk/lost-ranges.ts";
+import { type LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type HeldTable, HeldTables, spanOf } from "./held-tables.ts";
 import { currentManifest, damagedFile, type LiveTable } from "./level-manifest.ts";
 import type { StoreDamage } from "./store-damage.ts";
@@ -32,6 +32,10 @@ export class TableGuard implements ReadGuard {
   #usedMs = 0;
   /** Sentences about the damaged tables, by their numbers. */
   readonly #damaged = new Map<number, string>();
+  /** Replaced tables that LevelDB has not deleted yet, because an older iterator may read them. */
+  #retired: readonly HeldTable[] = [];
+  /** Their number when the deleted ones were last sorted out. */
+  #retiredKept = 0;
   /** The time up to which `verifyKeyIfIdle` has used its share. */
   #paidUntilMs = -Infinity;
   #checker: TableChecker | null = null;
@@ -43,8 +47,9 @@ export class TableGuard implements ReadGuard {
     this.#tables = new HeldTables(store, (table, keys) => this.#compacted(table, keys));
   }
 
-  /** Call when LevelDB has opened the store. */
-  async attach(): Promise<void> {
+  /** Call when LevelDB has opened the store. See `HeldTables` for `onSplit`. */
+  async attach(onSplit: HeldTables["onSplit"]): Promise<void> {
+    this.#tables.onSplit = onSplit;
     this.#tables.attach(await currentManifest(this.#store));
   }
 
@@ -82,6 +87,9 @@ export class TableGuard implements ReadGuard {
     this.#usedMs = performance.now();
     this.#tables.follow();
     this.#tables.overlapping(range).forEach((table) => this.#verify(table, range, null));
+    for (const table of this.#retired.filter((each) => overlaps(spanOf([each]), range))) {
+      this.#verify(table, range, null);
+    }
     this.lost.refuse(range);
   }
 
@@ -183,6 +191,16 @@ export class TableGuard implements ReadGuard {
     this.#maps.delete(number);
   }
 
+  #retire(table: HeldTable): void {
+    const tables = [...this.#retired, { ...table, path: this.#nameOf(table) }];
+    // Asking for every file each time would take quadratic time during a long backup.
+    const isDue = tables.length > 2 * this.#retiredKept;
+    this.#retired = tables.filter(
+      ({ number, path }) => (!isDue && number !== table.number) || existsSync(path),
+    );
+    this.#retiredKept = isDue ? this.#retired.length : this.#retiredKept;
+  }
+
   /** A changed key disturbs the order of a compaction's output, so all its keys are in doubt. */
   #compacted(table: HeldTable, keys: KeyRange): void {
     const copied = (why: string | null | undefined): void => {
@@ -202,6 +220,7 @@ export class TableGuard implements ReadGuard {
         copied(await this.#checker.whatIsWrong(table, table.path).catch(() => null));
       }
       this.#checker = --this.#unchecked === 0 ? null : this.#checker;
+      this.#retire(table);
       await this.#tables.release(table);
       this.#dropMap(table.number);
     };

@@ -1,5 +1,10 @@
 import { randomBytes } from "node:crypto";
-import type { ChainedBatch, Iterator as LevelIterator, Snapshot } from "classic-level";
+import type {
+  BatchOperation,
+  ChainedBatch,
+  Iterator as LevelIterator,
+  Snapshot,
+} from "classic-level";
 import { ClassicLevel } from "classic-level";
 import { assert } from "../../cluster/assert.ts";
 import type {
@@ -16,7 +21,7 @@ import { storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
 import { keyAfter } from "./key-ranges.ts";
 import { LogSpace } from "./log-space.ts";
-import { type LostRanges, overlaps } from "./lost-ranges.ts";
+import { DamagedRead, type LostRanges, overlaps } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
@@ -81,6 +86,11 @@ export class LevelDatabase implements Database {
   /** Number of writes in progress. */
   #writing = 0;
   #bytesSinceClear = 0;
+  /** Number of those writes that change records. */
+  #changing = 0;
+  /** The keys that wait for `renew`, and the renewal in progress, which holds back all changes. */
+  readonly #splitKeys: Uint8Array[] = [];
+  #renewing: Promise<void> | null = null;
 
   private constructor(level: Level) {
     this.#level = level;
@@ -184,14 +194,14 @@ export class LevelDatabase implements Database {
   batch(): DatabaseBatch {
     this.#checkUsable();
     try {
-      return new LevelDatabaseBatch(this.#level.batch(), this.#writer, this.garbage);
+      return new LevelDatabaseBatch(this.#level.batch(), this.#change, this.garbage);
     } catch (error) {
       throw this.#poison("writing to", error);
     }
   }
 
   async clear(range: KeyRange): Promise<void> {
-    await this.#writer(async () => {
+    await this.#change(async () => {
       const { gte, lt } = range;
       // LevelDB cannot measure recent writes, so assume that all of them are in the range.
       const recentBytes = Math.min(this.#bytesSinceClear, recentBytesMax);
@@ -266,8 +276,73 @@ export class LevelDatabase implements Database {
     }
   }
 
+  /**
+   * Writes the newest version of a key again, as soon as no change is in progress. Call it for a
+   * key whose versions lie in two tables of one level. LevelDB 1.20 may move only the table with
+   * the newer versions down, and then finds an older version first. The copy hides them all.
+   */
+  readonly renew = (key: Uint8Array): void => {
+    this.#splitKeys.push(key);
+    this.#renewIfQuiet();
+  };
+
+  #renewIfQuiet(): void {
+    const isQuiet = this.#changing === 0 && this.#renewing === null;
+    if (this.#splitKeys.length > 0 && isQuiet) {
+      this.#renewing = Promise.resolve()
+        .then(() => this.#copyNewest(this.#splitKeys.splice(0)))
+        // A failure has stopped the database, and the next write reports it.
+        .catch(() => {})
+        .then(() => {
+          this.#renewing = null;
+          this.#renewIfQuiet();
+        });
+    }
+  }
+
+  async #copyNewest(keys: readonly Uint8Array[]): Promise<void> {
+    if (this.#level.status !== "open") {
+      return;
+    }
+    const newest = await Promise.all(keys.map((key) => this.#newestOf(key)));
+    await this.#writer(() => this.#level.batch(newest.flat(), { sync: true }));
+  }
+
+  /** An iterator orders versions by their age, whatever their levels are. */
+  async #newestOf(key: Uint8Array): Promise<BatchOperation<Level, Uint8Array, Uint8Array>[]> {
+    const iterator = this.iterate({ gte: key, lt: keyAfter(key) });
+    try {
+      const value = (await iterator.next(1))[0]?.[1];
+      return [value === undefined ? { type: "del", key } : { type: "put", key, value }];
+    } catch (error) {
+      if (error instanceof DamagedRead) {
+        return [];
+      }
+      throw error;
+    } finally {
+      await iterator.close();
+    }
+  }
+
+  /** Like `#writer`, for a write that changes records. */
+  readonly #change = async (write: () => Promise<void>, bytes = 0): Promise<void> => {
+    while (this.#renewing !== null) {
+      await this.#renewing;
+    }
+    this.#changing += 1;
+    try {
+      await this.#writer(write, bytes);
+    } finally {
+      this.#changing -= 1;
+      this.#renewIfQuiet();
+    }
+  };
+
   async close(): Promise<void> {
     try {
+      while (this.#renewing !== null) {
+        await this.#renewing;
+      }
       await this.#level.close();
       const { guard } = this;
       this.guard = null;

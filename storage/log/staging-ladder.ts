@@ -1,5 +1,5 @@
 import type { ShardId } from "../../cluster/types.ts";
-import type { Database } from "../disk/database.ts";
+import { type Database, pairsOf } from "../disk/database.ts";
 import type { Generation } from "../disk/keys.ts";
 import {
   generationPrefix,
@@ -25,8 +25,8 @@ export async function readStagingLadder(
   generation: Generation,
 ): Promise<"none" | "complete" | "broken"> {
   const range = prefixRange(generationPrefix(recordKind.stagingRung, shard, generation));
-  const iterator = database.iterate(range);
-  const [rung, marker, ...others] = await iterator.next(3).finally(() => iterator.close());
+  // One step of an iterator may return a single pair, as it does in a damaged store.
+  const [rung, marker, ...others] = await Array.fromAsync(pairsOf(database, range));
   if (rung === undefined) {
     return "none";
   }

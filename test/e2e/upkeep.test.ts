@@ -170,6 +170,46 @@ test("the last of two voters keeps its damaged replica, also at its next start",
   });
 });
 
+test("a node that starts with damage keeps its replica while the others are away", async (context) => {
+  const { cluster, urls, directory, lines } = await startCluster(context, { shards: 1 });
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  await fill(client, "key/", 200);
+  const startAloneWith = async (harm: (table: string) => Promise<void>): Promise<void> => {
+    await eventually("all keys on n1", limits.settleMs, async () => {
+      const url = `${urls[0]}/v1/kv?prefix=key/&limit=1000&consistency=stale`;
+      const text = await fetch(url).then((it) => it.text(), String);
+      return text.includes('"key/199"') || null;
+    });
+    assert.equal((await client.compact({ nodes: ["n1"] }))[0]?.ok, true);
+    await Promise.all(["n1", "n2", "n3"].map((id) => cluster.stop(id)));
+    await harm(await largestTable(join(directory, "n1")));
+    await cluster.restart("n1");
+  };
+  const logged = async (text: string): Promise<void> => {
+    const from = lines.length;
+    await eventually(text, limits.settleMs, () =>
+      Promise.resolve(lines.slice(from).find((line) => line.includes(text)) ?? null),
+    );
+  };
+  const othersReturn = async (): Promise<void> => {
+    const repaired = logged("all replicas are complete again");
+    await Promise.all([cluster.restart("n2"), cluster.restart("n3"), repaired]);
+    await cluster.ready(limits.settleMs);
+  };
+  const refusal = "cannot restore the damaged";
+
+  await context.test("and repairs it when they return", async () => {
+    await Promise.all([logged(refusal), startAloneWith(damage)]);
+    await othersReturn();
+  });
+
+  await context.test("unless it cannot start with the damage", async () => {
+    const harm = (table: string) => writeFile(table, "damage", { flag: "r+" });
+    await Promise.all([logged("the store was damaged on the disk"), startAloneWith(harm)]);
+    await othersReturn();
+  });
+});
+
 test("a running node repairs damage that scrubbing finds", async (context) => {
   const options = { shards: 2, flags: scrubQuickly };
   const { cluster, urls, directory, lines } = await startCluster(context, options);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
-import { open, readdir, readFile } from "node:fs/promises";
+import { cp, open, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
@@ -188,4 +188,60 @@ test("a filter that is damaged after its first use hides no key", async (context
     }
     await directory.close();
   }
+});
+
+test("an iterator notices damage to a table that a compaction has replaced", async (context) => {
+  const { directory, level, path } = await twoTables(context);
+  const iterator = level.iterate(all);
+  await level.compact();
+  // The type of the record changes from a value to a deletion.
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  await assert.rejects(iterator.next(rows), DamagedRead);
+  await iterator.close();
+  await directory.close();
+});
+
+test("damage that a compaction has copied just before a crash is found", async (context) => {
+  const { options, directory, level, path } = await twoTables(context);
+  directory.guard.follow();
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  level.guard = null;
+  await level.compact();
+  const crashed = { ...options, path: `${options.path}-crashed` };
+  await cp(options.path, crashed.path, { recursive: true });
+  level.guard = directory.guard;
+  await directory.close();
+  await assert.rejects(DataDirectory.open(crashed), /a compaction has copied damage/);
+});
+
+test("a key whose versions lie in two tables keeps its newest value", async (context) => {
+  const path = join(await temporaryDirectory(context), "data");
+  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null });
+  const level = directory.levels.state;
+  const [first, split, last] = [Buffer.from(" a"), Buffer.from(" b"), Buffer.from(" c")];
+  const put = async (key: Uint8Array, value: Uint8Array): Promise<void> => {
+    const batch = level.batch();
+    batch.put(key, value);
+    await batch.write(false);
+  };
+  // Level 2 gets two tables, and level 1 gets one.
+  for (const key of [first, last, first]) {
+    await put(key, key);
+    await level.flush();
+  }
+  // The snapshot keeps all versions, and a table ends after 2 MiB.
+  const snapshot = level.snapshot();
+  const values = Array.from({ length: 4 }, () => randomBytes(800_000));
+  for (const value of values) {
+    await put(first, first);
+    await put(split, value);
+    await put(last, last);
+  }
+  await level.compact({ gte: split, lt: split });
+  await snapshot.close();
+  await put(Buffer.from(" d"), first);
+  // This moves only the table with the newer versions to level 2.
+  await level.compact({ gte: first, lt: first });
+  assert.ok(values.at(-1)?.equals(level.getSync(split) ?? first));
+  await directory.close();
 });

@@ -1,6 +1,9 @@
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
 import { hasCode } from "../../../storage/backup/failure.ts";
-import { DataDirectory } from "../../../storage/directory/data-directory.ts";
+import {
+  DataDirectory,
+  type DataDirectoryOptions,
+} from "../../../storage/directory/data-directory.ts";
 import type { CheckProgress } from "../../../storage/directory/store-check.ts";
 import { AuditLog } from "../../base/access/audit-log.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
@@ -59,7 +62,11 @@ type GivenParts = Pick<
 >;
 
 /** Opens the data directory and the other parts. `progress` follows the check of the directory. */
-export async function openParts(given: GivenParts, progress: CheckProgress): Promise<NodeParts> {
+export async function openParts(
+  given: GivenParts,
+  progress: CheckProgress,
+  findRunning: DataDirectoryOptions["findRunning"],
+): Promise<NodeParts> {
   const { config, log, version } = given;
   const bootstrapHash = await readBootstrapToken(config, log).catch(blame("bootstrapTokenFile"));
   const stores = await openBackupStores(config);
@@ -76,6 +83,7 @@ export async function openParts(given: GivenParts, progress: CheckProgress): Pro
     cacheBytes: config.blockCacheBytes,
     openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
     progress,
+    findRunning,
     onConverted: () => {
       const { nodeId, data: path } = config;
       const detail = `${nodeId} has converted the data directory of an earlier release, which can no longer open it`;
