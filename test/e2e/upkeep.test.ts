@@ -174,6 +174,10 @@ test("a node that starts with damage keeps its replica while the others are away
   const { cluster, urls, directory, lines } = await startCluster(context, { shards: 1 });
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   await fill(client, "key/", 200);
+  const run = (...words: readonly string[]) =>
+    spawnSync(process.execPath, [commandPath, "--endpoints", urls[0] ?? "", ...words], {
+      encoding: "utf8",
+    });
   const startAloneWith = async (harm: (table: string) => Promise<void>): Promise<void> => {
     await eventually("all keys on n1", limits.settleMs, async () => {
       const url = `${urls[0]}/v1/kv?prefix=key/&limit=1000&consistency=stale`;
@@ -207,6 +211,16 @@ test("a node that starts with damage keeps its replica while the others are away
     const harm = (table: string) => writeFile(table, "damage", { flag: "r+" });
     await Promise.all([logged("the store was damaged on the disk"), startAloneWith(harm)]);
     await othersReturn();
+  });
+
+  await context.test("and saves its intact keys after a recovery", async () => {
+    await Promise.all([logged(refusal), startAloneWith(damage)]);
+    const plan = run("recover", "plan");
+    const id = /recover apply (\w+)$/m.exec(plan.stdout)?.[1];
+    assert.ok(id !== undefined, plan.stdout + plan.stderr);
+    const applied = run("recover", "apply", id);
+    assert.equal(applied.status, 0, applied.stderr);
+    assert.match(run("backup", join(directory, "rescued")).stderr, /other 19\d keys/);
   });
 });
 

@@ -1,4 +1,5 @@
 import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
@@ -78,7 +79,7 @@ export class Survivor {
       mayStartEmpty: true,
       reachable,
       replicas: [...multiRaft.replicas()].map((replica) => ({
-        ...stateOf(replica),
+        ...stateOf(replica, multiRaft),
         transactions: openOn(replica, lostShards),
       })),
       objection: objections[0] ?? "",
@@ -91,7 +92,7 @@ export class Survivor {
     const { nodeId } = env;
     const { shard } = revival;
     const replica = replicas.multiRaft.replica(shard);
-    const state = replica && stateOf(replica);
+    const state = replica && stateOf(replica, replicas.multiRaft);
     const changed = `the replica of shard ${shard} on ${nodeId} has changed`;
     if (state !== null && eraOf(state.term) >= eraOf(recovery.term)) {
       // The shard has started again already. A fault since then needs a new plan.
@@ -171,13 +172,16 @@ export class Survivor {
   }
 }
 
-function stateOf(replica: Replica): Omit<ReplicaState, "transactions"> {
+function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "transactions"> {
   const { shard, raft, machine } = replica;
   const { isLeader, term, lastIndex } = raft;
   const { voters, votersOutgoing } = raft.configuration;
+  // A replica with damaged rows is better than none, but must not replace an intact one.
+  const isLastCopy =
+    replica.standsBack && !replica.otherMembers().some((id) => multiRaft.isReachable(id));
   return {
     shard,
-    isIntact: !raft.isQuarantined && !replica.isOutOfService && !raft.isInstalling,
+    isIntact: !raft.isQuarantined && (!replica.isOutOfService || isLastCopy) && !raft.isInstalling,
     isLeader,
     term,
     lastTerm: raft.termAt(lastIndex) ?? 0,
