@@ -16,6 +16,7 @@ import type { IdIssuer } from "../data/watch/positions.ts";
 import { WatchService } from "../data/watch/service.ts";
 import { lossOf } from "../routing/failures.ts";
 import type { NodeCore } from "../routing/node-core.ts";
+import { RollCalls } from "../routing/roll-calls.ts";
 import type { WholeCore } from "./core.ts";
 import type { ClusterNodeOptions } from "./replicas/node-options.ts";
 
@@ -96,8 +97,15 @@ export function buildData(
 
 function watchesOf(core: WholeCore): WatchService {
   const { env, hub, signals } = core;
+  const rollCalls = new RollCalls({
+    forwarder: core.forwarder,
+    isReachable: (peer) => core.multiRaft.isReachable(peer),
+    patienceMs: currentMsOf(env.config),
+    tickMs: env.config.tickMs,
+  });
+  signals.on("tick", () => rollCalls.tick());
   const watches = new WatchService({
-    access: new NodeWatchAccess(core),
+    access: new NodeWatchAccess(core, rollCalls),
     hub,
     timers: env.timers,
     progressMs: watchProgressMs,

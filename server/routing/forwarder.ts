@@ -87,6 +87,24 @@ export class Forwarder {
     this.#finish(response.id, { type: "answered", response });
   }
 
+  /** Returns the ids of the selected requests that have no answer yet, for each node. */
+  waiting(selects: (call: ForwardCall) => boolean): ReadonlyMap<NodeId, readonly number[]> {
+    const ids = new Map<NodeId, number[]>();
+    for (const [id, { to, call }] of this.#pending.entries()) {
+      if (selects(call)) {
+        const own = ids.get(to) ?? [];
+        own.push(id);
+        ids.set(to, own);
+      }
+    }
+    return ids;
+  }
+
+  /** Ends these requests before their time limit, unless they have ended. */
+  giveUp(ids: readonly number[]): void {
+    ids.forEach((id) => this.#finish(id, lostByTimeout));
+  }
+
   /** Ends all requests to a node that is disconnected or silent. */
   onPeerLost(peer: NodeId): void {
     for (const [id, pending] of this.#pending.entries()) {

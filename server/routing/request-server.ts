@@ -15,6 +15,7 @@ import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Clearance, LocalWrites } from "./local-writes.ts";
 import type { PeerCalls } from "./peer-calls.ts";
+import { encodeRoll, isRollCall } from "./roll-calls.ts";
 import { backlogBytesMax, bytesHeldFor } from "./write.ts";
 
 /**
@@ -59,6 +60,8 @@ export class RequestServer {
   readonly #accounts = new Map<NodeId, Account>();
   /** Size of the large answers to polls that are not passed to their connections yet. */
   #pollAnswerBytes = 0;
+  /** The request ids of each node's polls that have no answer yet. */
+  readonly #polls = new Map<NodeId, Set<number>>();
 
   constructor(options: RequestServerOptions) {
     this.#options = options;
@@ -251,6 +254,11 @@ export class RequestServer {
 
   async #watch(from: NodeId, request: ForwardRequest): Promise<void> {
     const { watches, multiRaft } = this.#options;
+    const polls = this.#polls.get(from) ?? new Set();
+    if (isRollCall(request)) {
+      return this.#reply(from, request, encodeRoll(polls));
+    }
+    this.#polls.set(from, polls.add(request.id));
     let ownBytes = 0;
     // One change can answer thousands of polls before the first answer reaches the connection.
     const hasRoom = (bytes: number): boolean => {
@@ -259,10 +267,12 @@ export class RequestServer {
       this.#pollAnswerBytes += ownBytes;
       return fits;
     };
-    const answer = await watches
-      .answer(request.shard, request.payload, hasRoom)
-      .finally(() => (this.#pollAnswerBytes -= ownBytes));
-    this.#reply(from, request, answer);
+    try {
+      this.#reply(from, request, await watches.answer(request.shard, request.payload, hasRoom));
+    } finally {
+      this.#pollAnswerBytes -= ownBytes;
+      polls.delete(request.id);
+    }
   }
 
   #respond(

@@ -8,6 +8,7 @@ import { lossOf } from "../../routing/failures.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { bytesForm } from "../../routing/peer-calls.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
+import type { RollCalls } from "../../routing/roll-calls.ts";
 import type { ChangeSource } from "./changes.ts";
 
 /** A page of keys, with the log index at which it was read. */
@@ -57,10 +58,11 @@ export interface WatchAccess {
   scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null>;
   /** Returns the other voters of the shard. Readers are left out, because they may be far away. */
   members(shard: ShardId): readonly NodeId[];
+  /** Returns whether messages get through to a node, and back. */
   isReachable(node: NodeId): boolean;
   /**
    * Sends a poll to another node. Resolves to null if that node did not answer or could not serve
-   * the poll.
+   * the poll, and soon after the poll or its answer was lost.
    */
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null>;
   /** Returns whether watches begin at the state of this node, because it is a cut-off reader. */
@@ -70,7 +72,7 @@ export interface WatchAccess {
 }
 
 const pollCall = { kind: "watch", request: bytesForm, answer: bytesForm } as const;
-/** Time after which a read for a watch fails. The watch then repeats it. */
+/** Time after which the read of a page fails. The watch then repeats it. */
 const patienceMs = 5000;
 const pauseMs = 100;
 
@@ -82,9 +84,11 @@ export function currentMsOf(config: NodeCore["env"]["config"]): number {
 /** Connects watches with the router, the replicas and the other nodes. */
 export class NodeWatchAccess implements WatchAccess {
   readonly #core: NodeCore;
+  readonly #rollCalls: Pick<RollCalls, "isDeaf">;
   readonly #layouts = new WeakMap<RoutingTable, KeyPlaces>();
 
-  constructor(core: NodeCore) {
+  constructor(core: NodeCore, rollCalls: Pick<RollCalls, "isDeaf">) {
+    this.#rollCalls = rollCalls;
     this.#core = core;
   }
 
@@ -131,7 +135,8 @@ export class NodeWatchAccess implements WatchAccess {
 
   async confirm(shard: ShardId): Promise<boolean> {
     const { localReads, env } = this.#core;
-    return (await unlessRefused(localReads.confirm(shard, env.clock() + patienceMs))) ?? false;
+    const deadlineMs = env.clock() + currentMsOf(env.config);
+    return (await unlessRefused(localReads.confirm(shard, deadlineMs))) ?? false;
   }
 
   standsAlone(shard: ShardId): boolean {
@@ -158,12 +163,16 @@ export class NodeWatchAccess implements WatchAccess {
   }
 
   members(shard: ShardId): readonly NodeId[] {
-    const { router, env } = this.#core;
-    return (router.table.voters.get(shard) ?? []).filter((member) => member !== env.nodeId);
+    const { router, env, replicas } = this.#core;
+    // If the replica here gets no changes, the link to its leader is the likely reason.
+    const leader = replicas.multiRaft.replica(shard)?.raft.leader;
+    return (router.table.voters.get(shard) ?? [])
+      .filter((member) => member !== env.nodeId)
+      .sort((a, b) => Number(a === leader) - Number(b === leader));
   }
 
   isReachable(node: NodeId): boolean {
-    return this.#core.replicas.multiRaft.isReachable(node);
+    return this.#core.replicas.multiRaft.isReachable(node) && !this.#rollCalls.isDeaf(node);
   }
 
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null> {

@@ -126,12 +126,13 @@ export class ShardFeed {
     if (this.#current !== null && !isCurrent(this.shard)) {
       this.#leave(this.position);
       this.#contact = "unknown";
+      this.#next = 0;
       this.#options.wake();
     }
     if (this.#poll !== null && !this.#options.access.isReachable(this.#poll.to)) {
       this.#poll.abandon();
     }
-    return this.#contact === "failing";
+    return this.#contact === "failing" || (this.#poll !== null && this.#contact !== "served");
   }
 
   /** Updates `moves` from the replica on this node, if there is one. */
@@ -382,13 +383,15 @@ export class ShardFeed {
         return;
       }
       // The silence of a long poll means "no change" only after an answer.
-      const answer = await this.#askAnyone(after, this.#contact === "served" ? waitMs : 0, unasked);
+      const isProbe = waitMs > 0 && this.#contact !== "served";
+      const answer = await this.#askAnyone(after, isProbe ? 0 : waitMs, unasked);
       if (answer?.type === "changes") {
         const { changes, position } = answer.chunk;
         // Without progress, the polled node may be behind or busy, so the next poll asks another.
+        // But a feed stays with a node that it has just found, since the others may be cut off.
         const hasProgress =
           changes.length > 0 || position.index > after.index || answer.moves !== undefined;
-        this.#next += hasProgress ? 0 : 1;
+        this.#next += hasProgress || isProbe ? 0 : 1;
         if (waitMs === 0 && !hasProgress) {
           await access.pause(this.shard);
         }

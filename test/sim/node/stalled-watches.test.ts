@@ -166,11 +166,42 @@ for (const broken of ["both ways", "from the leader", "to the leader"]) {
     }
     for (const value of ["1", "2", "3"]) {
       await put(cluster, followers[1] ?? "", value);
-      // A node that still hears its peer notices a lost poll only by its time limit.
-      await allHave(cluster, all, value, broken === "to the leader" ? 16_000 : noticeMs);
+      await allHave(cluster, all, value, 4000);
     }
   });
 }
+
+for (const kind of ["follower", "node without a replica", "reader"]) {
+  test(`a watch fails in time on a ${kind} that can only receive`, async () => {
+    const { cluster } = await withReader(4, { shards: 1, replaceAfterMs: 600_000 });
+    const { names, leader, followers, others } = rolesOf(cluster);
+    const [name = assert.fail()] =
+      kind === "follower" ? followers : others.filter((id) => (id === r1) === (kind === "reader"));
+    const all = await watchOn(cluster, [name]);
+    await put(cluster, leader, "old");
+    names.forEach((to) => to === name || cluster.network.cut(name, to));
+    all.push(watch(cluster, name));
+    await put(cluster, leader, "1");
+    await cluster.pass(100);
+    await put(cluster, leader, "2");
+    await cluster.pass(noticeMs);
+    for (const { error, values } of all) {
+      assert.match(error ?? values.at(-1) ?? "nothing", /^(no_leader|2)$/);
+    }
+  });
+}
+
+test("a watch delivers soon after the answer to its poll was lost", async () => {
+  const cluster = await start(4, { shards: 1, replaceAfterMs: 600_000 });
+  const { names, leader, others } = rolesOf(cluster);
+  const [name = assert.fail()] = others;
+  const all = await watchOn(cluster, [name]);
+  names.forEach((from) => from === name || cluster.network.cut(from, name));
+  await put(cluster, leader, "new");
+  await cluster.pass(60);
+  names.forEach((from) => cluster.network.mend(from, name));
+  await allHave(cluster, all, "new", 1500);
+});
 
 test("an idle cluster and a failover fail no watch", async () => {
   const { cluster } = await withReader(4, { shards: 2, replaceAfterMs: 600_000 });
