@@ -23,6 +23,7 @@ import { access, copyFaults, laggard, loads, nemesis, randomHarms } from "./part
 import { reads, writers } from "./parts/reads.ts";
 import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
+import { silence } from "./parts/silence.ts";
 import { snapshotLists } from "./parts/snapshots.ts";
 import { type Legacy, Standby } from "./parts/standby.ts";
 import { type ProcedureName, StepFaults, stepsOf } from "./parts/step-faults.ts";
@@ -177,6 +178,7 @@ function all(seed: number, random: Prng): Plan {
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
   const keepsCopies = !recovers && !parts.includes(factor);
   moments.push(keepsCopies && new Prng(seed ^ 0xb17).chance(0.6) && flippedBits);
+  moments.push(new Prng(seed ^ 0x511).chance(0.4) && silence);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });

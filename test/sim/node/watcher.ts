@@ -207,7 +207,7 @@ export const watchedPrefixes = ["", "", "register", "{", "register1", "counter1"
  * A node refuses watches until it knows whether its clients need a token, and during a restore. It
  * ends them while it gets no changes of a shard.
  */
-function passIfTemporary(error: unknown): void {
+export function passIfTemporary(error: unknown): void {
   if (!(error instanceof ServiceError && /^(starting|restoring|no_leader)$/.test(error.code))) {
     throw error;
   }
