@@ -126,7 +126,6 @@ export class ShardFeed {
     if (this.#current !== null && !isCurrent(this.shard)) {
       this.#leave(this.position);
       this.#contact = "unknown";
-      this.#next = 0;
       this.#options.wake();
     }
     if (this.#poll !== null && !this.#options.access.isReachable(this.#poll.to)) {
@@ -300,6 +299,7 @@ export class ShardFeed {
     const isCurrent = this.#options.access.isCurrent(this.shard);
     if (isCurrent) {
       this.#contact = "here";
+      this.#next = 0;
       this.#poll?.abandon();
       this.#poll = null;
     }
@@ -464,9 +464,9 @@ export class ShardFeed {
     if (this.#poll === own) {
       this.#poll = null;
       this.#contact = decoded?.type === "changes" ? "served" : "failing";
+      this.#next += decoded === null ? 1 : 0;
     }
     if (decoded === null) {
-      this.#next += 1;
       return null;
     }
     const moves = (decoded.type === "changes" && decoded.moves) || [];
