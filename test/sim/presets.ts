@@ -176,9 +176,8 @@ function all(seed: number, random: Prng): Plan {
     own.chance(0.2 * density) && snapshotLists,
   ];
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
-  const keepsCopies = !recovers && !parts.includes(factor);
-  moments.push(keepsCopies && new Prng(seed ^ 0xb17).chance(0.6) && flippedBits);
-  moments.push(new Prng(seed ^ 0x511).chance(0.4) && silence);
+  const flips = !recovers && !parts.includes(factor) && new Prng(seed ^ 0xb17).chance(0.6);
+  moments.push(flips && flippedBits, new Prng(seed ^ 0x511).chance(0.4) && silence);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });
