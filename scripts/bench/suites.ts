@@ -94,6 +94,9 @@ export const suites: Readonly<Record<string, Suite>> = {
   http: { about: "the HTTP layer compared with plain Fastify [--seconds N]", program: "http.ts" },
   access: { about: "cost of access control for a read [--rounds N]", program: "access.ts" },
   disk: { about: "disk space for each key", program: "disk.ts" },
-  start: { about: "time to start a node, and of `flotilla get` [--root DIR]", program: "start.ts" },
+  start: {
+    about: "start, memory and first writes [--release DIR --rounds N --only clone,package,etcd]",
+    program: "start.ts",
+  },
   scrape: { about: "one scrape of the metrics", program: "scrape.ts" },
 };

@@ -4,7 +4,8 @@ import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { type Load, measure, settle, warmUp } from "../measure.ts";
 import { preload } from "../preload.ts";
-import { type Store, withFlotilla } from "../store.ts";
+import { npmStart, withStarted } from "../started.ts";
+import type { Store } from "../store.ts";
 import { median } from "../table.ts";
 
 /** Compares plain writes and reads with those of another checkout, in alternating rounds. */
@@ -31,7 +32,10 @@ const load: Load = {
 async function compare(own: Store, other: Store): Promise<void> {
   for (const store of [own, other]) {
     await preload(store, { ...load, from: 1, to: load.keys });
-    await warmUp(store, load, Number(values.warmup));
+  }
+  // In turns, so that neither store has been idle for longer when the rounds begin.
+  for (const store of [own, other, other, own]) {
+    await warmUp(store, load, Number(values.warmup) / 2);
   }
   const rateOf = async (store: Store, workload: Load["workload"]): Promise<number> => {
     await settle([own, other], 5);
@@ -52,8 +56,6 @@ async function compare(own: Store, other: Store): Promise<void> {
   }
 }
 
-await withFlotilla({ directory: join(directory, "own"), shards: 8 }, (own) =>
-  withFlotilla({ directory: join(directory, "other"), shards: 8, checkout }, (other) =>
-    compare(own, other),
-  ),
+await withStarted(npmStart(resolve(import.meta.dirname, "../../..")), directory, (own) =>
+  withStarted(npmStart(checkout), directory, (other) => compare(own, other)),
 ).finally(() => rm(directory, { recursive: true, force: true }));

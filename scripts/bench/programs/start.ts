@@ -1,130 +1,121 @@
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { get } from "node:http";
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { setTimeout as delay } from "node:timers/promises";
+import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { freePorts } from "../../lib/free-ports.ts";
 import { usageOf } from "../../lib/process-usage.ts";
-import { median, ms } from "../table.ts";
+import { hasEtcd } from "../etcd-cluster.ts";
+import { measure } from "../measure.ts";
+import { npmStart, whileRunning, withStarted } from "../started.ts";
+import { type Store, withEtcd } from "../store.ts";
+import { median } from "../table.ts";
 
 /**
- * Measures the time from the command until a new node is ready, from the sources and from dist/,
- * and the time of `flotilla get`. `--root` names another checkout. The first run of each case has
- * an empty cache of compiled code.
+ * Measures young nodes as users start them: the time until they are ready, their memory, and their
+ * first writes. Another checkout and etcd run in alternating rounds. The first round only fills the
+ * caches of compiled code.
  */
-
-interface Times {
-  readonly wallMs: number;
-  readonly cpuMs: number;
-}
 
 const { values } = parseArgs({
   options: {
-    root: { type: "string", default: join(import.meta.dirname, "../../..") },
-    runs: { type: "string", default: "9" },
+    release: { type: "string" },
+    rounds: { type: "string", default: "5" },
+    only: { type: "string", default: "clone,package,etcd" },
   },
 });
-
+const parts = values.only.split(",");
 const directory = mkdtempSync(join(tmpdir(), "flotilla-start-"));
-const port = await freePorts(2);
-const url = `http://127.0.0.1:${port}`;
+const own = resolve(import.meta.dirname, "../../..");
+
+type Figures = Readonly<Record<string, number>>;
+type Round = (isCounted: boolean) => Promise<Figures>;
+
+async function young(store: Store, startMs: number, isCounted: boolean): Promise<Figures> {
+  const usages = store.pids().map(usageOf);
+  const load = { connections: 63, directory, prefix: "key", keys: 100_000, valueBytes: 256 };
+  const writes = await measure(store, { ...load, workload: "write", seconds: isCounted ? 10 : 1 });
+  if (writes.errors > 0) {
+    throw new Error(`${writes.errors} writes failed`);
+  }
+  return {
+    "start of three nodes, ms": startMs,
+    "memory of a ready node, MiB": median(usages.map(({ rssMiB }) => rssMiB)),
+    "of which private, MiB": median(usages.map(({ ownMiB }) => ownMiB)),
+    "writes per second in the first 10 s": writes.requestsPerSecond,
+  };
+}
+
+/** Installs the package of a checkout into a new project, and returns the path of its command. */
+function install(checkout: string): string {
+  const project = mkdtempSync(join(directory, "project-"));
+  const npm = (cwd: string, ...args: string[]): string =>
+    execFileSync("npm", [...args, "--silent"], { cwd, encoding: "utf8" });
+  const file = npm(checkout, "pack", `--pack-destination=${project}`).trim().split("\n").at(-1);
+  npm(project, "install", "--prefix=.", "--no-audit", "--prefer-offline", `./${file}`);
+  return join(project, "node_modules/.bin/flotilla");
+}
+
+async function ofPackage(command: string): Promise<Figures> {
+  const words = (...args: string[]) => ({ words: [command, ...args], cwd: directory });
+  const dev = await withStarted(words("dev"), directory, async (_, startMs) => startMs);
+  const line = { ready: /"url":"(.+)"/, count: 1 };
+  return whileRunning(words("temporary"), line, async ([match], startMs) => {
+    const url = match?.[1] ?? "";
+    await fetch(`${url}/v1/kv/key`, { method: "PUT", body: "value" });
+    const beganMs = performance.now();
+    execFileSync(command, ["get", "key", "-e", url]);
+    return {
+      "flotilla dev, ms": dev,
+      "flotilla temporary, ms": startMs,
+      "flotilla get, ms": performance.now() - beganMs,
+    };
+  });
+}
+
+function roundOf(checkout: string): Round {
+  const command = parts.includes("package") ? install(checkout) : null;
+  const ofClone: Round = (isCounted) =>
+    withStarted(npmStart(checkout), directory, (store, ms) => young(store, ms, isCounted));
+  return async (isCounted) => ({
+    ...(parts.includes("clone") ? await ofClone(isCounted) : {}),
+    ...(command === null ? {} : await ofPackage(command)),
+  });
+}
+
+const etcdRound: Round = (isCounted) => {
+  const beganMs = performance.now();
+  return withEtcd({ directory }, (store) => young(store, performance.now() - beganMs, isCounted));
+};
+
+function summary(numbers: readonly number[]): string {
+  const all = [median(numbers), Math.min(...numbers), Math.max(...numbers)];
+  const [middle, low, high] = all.map(Math.round);
+  return numbers.length === 0 ? "" : `${middle} (${low} to ${high})`;
+}
 
 try {
-  console.log("| case | wall | processor | first run: wall | first run: processor |");
-  console.log("| --- | --- | --- | --- | --- |");
-  await measure("node from the sources", (env) => runNode("server/main.ts", env));
-  if (existsSync(join(values.root, "dist"))) {
-    await measure("node from dist/", (env) => runNode("dist/server/main.js", env));
-  } else {
-    console.error("There is no dist/ to measure: run npm run build");
+  const sides = new Map([["this checkout", roundOf(own)]]);
+  if (values.release !== undefined) {
+    sides.set(values.release, roundOf(resolve(values.release)));
   }
-  await runNode("server/main.ts", newEnvironment(), async () => {
-    await fetch(`${url}/v1/kv/key`, { method: "PUT", body: "value" });
-    const launcher = join(values.root, "client/cli/flotilla.mjs");
-    await measure("flotilla get", (env) => runProgram([launcher, "get", "key", "-e", url], env));
-    await measure("Node.js without a program", (env) => runProgram(["--eval", ""], env));
-  });
+  if (parts.includes("etcd") && hasEtcd()) {
+    sides.set("etcd", etcdRound);
+  }
+  const samples: { side: string; name: string; value: number }[] = [];
+  for (let round = 0; round <= Number(values.rounds); round++) {
+    for (const [side, run] of round % 2 === 0 ? sides : [...sides].toReversed()) {
+      const figures = Object.entries(await run(round > 0));
+      samples.push(...(round > 0 ? figures : []).map(([name, value]) => ({ side, name, value })));
+    }
+  }
+  console.log(`| median (range) | ${[...sides.keys()].join(" | ")} |`);
+  console.log(`|${" --- |".repeat(sides.size + 1)}`);
+  for (const [name, row] of Map.groupBy(samples, (sample) => sample.name)) {
+    const cells = [...sides.keys()].map((side) =>
+      summary(row.filter((sample) => sample.side === side).map(({ value }) => value)),
+    );
+    console.log(`| ${name} | ${cells.join(" | ")} |`);
+  }
 } finally {
   rmSync(directory, { recursive: true, force: true });
-}
-
-/** Returns the environment of a user who has no cache and no settings yet. */
-function newEnvironment(): NodeJS.ProcessEnv {
-  const home = mkdtempSync(join(directory, "home-"));
-  return { HOME: home, TMPDIR: home };
-}
-
-/** Prints the median of the runs after the first, and the first. */
-async function measure(
-  name: string,
-  run: (env: NodeJS.ProcessEnv) => Times | Promise<Times>,
-): Promise<void> {
-  const env = newEnvironment();
-  const first = await run(env);
-  const later: Times[] = [];
-  while (later.length < Number(values.runs)) {
-    later.push(await run(env));
-  }
-  const usual = [later.map(({ wallMs }) => wallMs), later.map(({ cpuMs }) => cpuMs)].map(median);
-  console.log(`| ${[name, ...[...usual, first.wallMs, first.cpuMs].map(ms)].join(" | ")} |`);
-}
-
-/** Starts a node with a new directory, and stops it after `use`. Returns the time of the start. */
-async function runNode(
-  main: string,
-  env: NodeJS.ProcessEnv,
-  use?: () => Promise<void>,
-): Promise<Times> {
-  const data = mkdtempSync(join(directory, "data-"));
-  const flags = [`--data=${data}`, `--http-port=${port}`, `--peer-port=${port + 1}`];
-  const startMs = performance.now();
-  const child = spawn(process.execPath, [join(values.root, main), ...flags, "--log-level=warn"], {
-    env,
-    stdio: "inherit",
-  });
-  const ended = once(child, "exit");
-  try {
-    while (!(await isReady())) {
-      if (child.exitCode !== null || performance.now() - startMs > 60_000) {
-        throw new Error(`${main} did not become ready`);
-      }
-      await delay(5);
-    }
-    const wallMs = performance.now() - startMs;
-    const cpuMs = 1000 * usageOf(child.pid ?? 0).cpuSeconds;
-    await use?.();
-    return { wallMs, cpuMs };
-  } finally {
-    // Node.js writes the cache when the process exits in order.
-    child.kill();
-    await ended;
-  }
-}
-
-function isReady(): Promise<boolean> {
-  // Without an agent, no connection stays open, for which a node would wait when it stops.
-  return new Promise((resolve) => {
-    get(`${url}/readyz`, { agent: false }, (answer) =>
-      resolve(answer.resume().statusCode === 200),
-    ).on("error", () => resolve(false));
-  });
-}
-
-function runProgram(args: readonly string[], env: NodeJS.ProcessEnv): Times {
-  const [startMs, usedMs] = [performance.now(), childrenCpuMs()];
-  const { status, stderr } = spawnSync(process.execPath, args, { env, encoding: "utf8" });
-  if (status !== 0) {
-    throw new Error(`${args.join(" ")} failed: ${stderr}`);
-  }
-  return { wallMs: performance.now() - startMs, cpuMs: childrenCpuMs() - usedMs };
-}
-
-/** Returns the processor time of the children that have ended, in steps of 10 ms. */
-function childrenCpuMs(): number {
-  const stat = readFileSync("/proc/self/stat", "utf8");
-  const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-  return 10 * (Number(fields[13]) + Number(fields[14]));
 }
