@@ -82,13 +82,22 @@ export class Distances {
     }
   }
 
+  /** Returns the distance of a peer, or Infinity if it is not known. */
+  to(peer: NodeId): number {
+    const known = this.#peers.get(peer);
+    if (known === undefined || known.count < measurementsMin) {
+      return Infinity;
+    }
+    const ms = Math.min(known.presentMs, known.lastMs);
+    return known.isDoubtful && ms > nearMs ? Infinity : ms;
+  }
+
   /** Returns the known distances of the reachable peers, to a tenth of a millisecond. */
   roundTrips(isReachable: (peer: NodeId) => boolean): RoundTrips {
     return Object.fromEntries(
-      [...this.#peers]
-        .filter(([peer, { count }]) => count >= measurementsMin && isReachable(peer))
-        .filter(([, it]) => !it.isDoubtful || Math.min(it.presentMs, it.lastMs) <= nearMs)
-        .map(([peer, it]) => [peer, Math.round(10 * Math.min(it.presentMs, it.lastMs)) / 10]),
+      [...this.#peers.keys()]
+        .filter((peer) => this.to(peer) < Infinity && isReachable(peer))
+        .map((peer) => [peer, Math.round(10 * this.to(peer)) / 10]),
     );
   }
 }

@@ -5,6 +5,7 @@ import { Distances, majorityMs, type RoundTrips } from "./distances.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { waitMsOf } from "./leadership.ts";
+import { NarrowRounds } from "./narrow-rounds.ts";
 import type { DesiredReplicas, MultiRaftOptions, NewReplica } from "./options.ts";
 import { emptyShard } from "./options.ts";
 import { Peers } from "./peers.ts";
@@ -41,6 +42,7 @@ export class MultiRaft {
   readonly #snapshots: Snapshots;
   readonly #desired = new Map<ShardId, DesiredReplicas>();
   readonly #heartbeats: Heartbeats;
+  readonly #narrowRounds: NarrowRounds;
   #epoch = 0;
   #isHeld = false;
   #isStopping = false;
@@ -93,6 +95,11 @@ export class MultiRaft {
     });
     this.links = this.#makeLinks();
     this.#heartbeats = this.#makeHeartbeats();
+    this.#narrowRounds = new NarrowRounds({
+      options,
+      patienceMs: this.#peers.patienceMs,
+      mark: (replica) => this.#turn.mark(replica),
+    });
     this.#snapshots = new Snapshots({
       ...options,
       get epoch() {
@@ -155,6 +162,7 @@ export class MultiRaft {
     }
     this.#isStopped = true;
     this.#snapshots.stop();
+    this.#narrowRounds.stop();
     this.#housekeeping.catchUp.stop();
     await this.#turn.stop();
     for (const replica of this.#replicas.values()) {
@@ -453,6 +461,16 @@ export class MultiRaft {
     return { roundTripsMs, majorityMs: Number.isFinite(longestMs) ? longestMs : null };
   }
 
+  /** Returns the round trip to a peer without the delays of load, or Infinity if unknown. */
+  distanceMs(peer: NodeId): number {
+    return this.#distances.to(peer);
+  }
+
+  /** Returns the time after which a peer's answer is overdue: a few of its usual round trips. */
+  patienceMs(peer: NodeId): number {
+    return this.#peers.patienceMs(peer);
+  }
+
   /** Returns for how long the oldest write in flight has been waiting for the disk. */
   writeAgeMs(): number {
     return this.#turn.writeAgeMs(this.#options.clock());
@@ -584,6 +602,7 @@ export class MultiRaft {
     }
     this.#options.events.onProgress?.(replica.shard);
     this.#heartbeats.look(replica);
+    this.#narrowRounds.look(replica);
     this.#housekeeping.catchUp.look(replica);
   }
 }

@@ -6,6 +6,13 @@ import type { DesiredReplicas } from "./options.ts";
  * trip time.
  */
 const roundTripSamples = 32;
+/** Weight of a new measurement in the usual round trip. */
+const usualWeight = 1 / 8;
+/** An answer is overdue after this many usual round trips, plus the time for the peer's turn. */
+const patientRoundTrips = 3;
+const turnMs = 5;
+/** Longer measurements come from a pause, and would hide the next one. */
+const usualMsMax = 250;
 
 /**
  * Shortest round trips to a peer, in the last complete series of measurements and in the current
@@ -28,6 +35,8 @@ export class Peers {
   readonly #epochs = new Map<NodeId, number>();
   readonly #stopping = new Set<NodeId>();
   readonly #roundTrips = new Map<NodeId, RoundTrips>();
+  /** Moving average of the round trips to each peer, including the delays of its load. */
+  readonly #usualMs = new Map<NodeId, number>();
   /** Peers whose disks are nearly full. */
   readonly #low = new Set<NodeId>();
   #readers: ReadonlySet<NodeId> = new Set();
@@ -56,6 +65,7 @@ export class Peers {
         this.#stopping.delete(id);
         this.#low.delete(id);
         this.#roundTrips.delete(id);
+        this.#usualMs.delete(id);
       }
     }
     for (const id of peers) {
@@ -80,6 +90,9 @@ export class Peers {
     if (roundTripMs === null || !this.#lastHeardTick.has(peer)) {
       return;
     }
+    const sampleMs = Math.min(roundTripMs, usualMsMax);
+    const usualMs = this.#usualMs.get(peer) ?? sampleMs;
+    this.#usualMs.set(peer, usualMs + usualWeight * (sampleMs - usualMs));
     const known = this.#roundTrips.get(peer) ?? { count: 0, presentMs: Infinity, lastMs: null };
     known.count += 1;
     known.presentMs = Math.min(known.presentMs, roundTripMs);
@@ -89,6 +102,10 @@ export class Peers {
       this.#roundTrips.set(peer, known);
     }
   }
+
+  /** Returns the time after which a peer's answer is overdue, and another peer should be asked. */
+  readonly patienceMs = (peer: NodeId): number =>
+    turnMs + patientRoundTrips * (this.#usualMs.get(peer) ?? 0);
 
   /**
    * Returns the round trip to the farthest connected peer that is not a reader. Busy nodes answer

@@ -59,6 +59,8 @@ export function becomeLeader(core: Core): void {
     transfer: null,
     isLeaseForfeited: false,
     leaseWantedUntil: 0,
+    quickest: [],
+    narrowRound: null,
     lossRound: -1,
     isDirty: true,
   };

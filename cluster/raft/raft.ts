@@ -40,7 +40,8 @@ import { isWaking, mayQuiesce, wakeUp } from "./quiesce.ts";
 import type { ConfChange, ConfChangeResult, OldEntries, ProposeResult, Ready } from "./ready.ts";
 import type { UnreachableEvidence, WantedEntries } from "./ready.ts";
 import { commitNotices, hasCommittedInTerm, isCommitUntold, sendHeartbeats } from "./replicate.ts";
-import { sendOldEntries, wantedEntries } from "./replicate.ts";
+import { sendOldEntries, startRound, wantedEntries } from "./replicate.ts";
+import type { NarrowRound } from "./role.ts";
 import { describe, type Status } from "./status.ts";
 
 /**
@@ -302,6 +303,23 @@ export class Raft {
       forwardRead(core, role, context);
     } else {
       core.reads.push({ context, index: null });
+    }
+  }
+
+  /** The round for which reads wait, if this leader has asked only some members. Otherwise null. */
+  get narrowRound(): NarrowRound | null {
+    const { role } = this.#core;
+    return role.type === "leader" ? role.narrowRound : null;
+  }
+
+  /**
+   * Asks all members, because an answer to `narrowRound` is overdue. Without this call, the reads
+   * wait for the next regular round.
+   */
+  widenRound(): void {
+    const { role } = this.#core;
+    if (role.type === "leader" && role.narrowRound !== null) {
+      startRound(this.#core, role);
     }
   }
 

@@ -44,6 +44,11 @@ export class ReadRounds {
     return this.#latest;
   }
 
+  /** Number of the latest round that a quorum has answered, or 0. */
+  get confirmed(): number {
+    return this.#confirmed;
+  }
+
   get isEmpty(): boolean {
     return this.#waiting.length === 0 && this.#asked.length === 0;
   }

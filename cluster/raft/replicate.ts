@@ -4,10 +4,10 @@ import type { Entry, EntryType, NodeId } from "../types.ts";
 import { answerRead, send } from "./core.ts";
 import type { Core } from "./core.ts";
 import { sliceEntries } from "./log.ts";
-import { isLearner } from "./membership.ts";
+import { isLearner, isVoter } from "./membership.ts";
 import type { CommitNotice, Heartbeat } from "./message.ts";
 import type { Progress } from "./progress.ts";
-import { quorumReached } from "./quorum.ts";
+import { quorumReached, quorumVote } from "./quorum.ts";
 import type { OldEntries, WantedEntries } from "./ready.ts";
 import type { Leader } from "./role.ts";
 
@@ -107,7 +107,7 @@ export function commitNotices(
 export function flush(core: Core, leader: Leader, tellsCommit: boolean): void {
   leader.isDirty = false;
   if (leader.reads.wantsRound && hasCommittedInTerm(core, leader)) {
-    startRound(core, leader);
+    startRound(core, leader, mayNarrow(core, leader) ? leader.quickest : null);
   }
   for (const [member, progress] of leader.progress) {
     replicateTo(core, member, progress, tellsCommit);
@@ -115,21 +115,43 @@ export function flush(core: Core, leader: Leader, tellsCommit: boolean): void {
 }
 
 /**
- * Starts a heartbeat round. The answers confirm the reads that were registered before the round,
- * and extend the lease if one is wanted.
+ * Returns whether the quickest voters can be expected to confirm a round. A group that was idle
+ * asks all members, because its regular round is due.
  */
-export function startRound(core: Core, leader: Leader): void {
+function mayNarrow(core: Core, leader: Leader): boolean {
+  const answers = (voter: NodeId): boolean =>
+    voter === core.id ||
+    (leader.quickest.includes(voter) && leader.progress.get(voter)?.state === "replicate");
+  return (
+    leader.heartbeatElapsed < core.options.heartbeatTicks &&
+    quorumVote(core.configuration, answers) === "won"
+  );
+}
+
+/**
+ * Starts a heartbeat round. The answers confirm the reads that were registered before the round,
+ * and extend the lease if one is wanted. With `members`, the round is narrow: it asks only them,
+ * and does not postpone the next regular round.
+ */
+export function startRound(
+  core: Core,
+  leader: Leader,
+  members: readonly NodeId[] | null = null,
+): void {
   const { log } = core;
   const index = hasCommittedInTerm(core, leader) ? log.commitIndex : null;
   leader.reads.start(core.clock, index);
-  leader.heartbeatElapsed = 0;
+  leader.narrowRound = members === null ? null : { round: leader.reads.latest, members };
+  if (members === null) {
+    leader.heartbeatElapsed = 0;
+  }
   sendHeartbeats(core, leader, false);
   confirmRounds(core, leader);
 }
 
 /**
- * Sends each member a heartbeat with the number of the latest round. R12: unless the heartbeat
- * announces a lease, the leader gives up the one that it has.
+ * Sends a heartbeat to each member that the latest round asks. R12: unless the heartbeat announces
+ * a lease, the leader gives up the one that it has.
  */
 export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): void {
   const takesLease = !quiesce && core.clock < leader.leaseWantedUntil;
@@ -137,6 +159,9 @@ export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): vo
     leader.reads.dropLease();
   }
   for (const [member, progress] of leader.progress) {
+    if (leader.narrowRound?.members.includes(member) === false) {
+      continue;
+    }
     // After `matchIndex`, a member may have entries that differ from the leader's. It must not
     // commit them.
     const commit = tellableCommit(core, progress);
@@ -157,6 +182,13 @@ export function sendHeartbeats(core: Core, leader: Leader, quiesce: boolean): vo
 /** R11: answers the reads of every round that a quorum has answered. */
 export function confirmRounds(core: Core, leader: Leader): void {
   const round = quorumReached(core.configuration, leader.roundOf);
+  if (round === leader.narrowRound?.round) {
+    leader.narrowRound = null;
+  } else if (round > leader.reads.confirmed) {
+    leader.quickest = core.peers.filter(
+      (peer) => isVoter(core.configuration, peer) && leader.roundOf(peer) >= round,
+    );
+  }
   for (const read of leader.reads.confirm(round)) {
     answerRead(core, read, read.index);
   }

@@ -87,10 +87,20 @@ export interface Leader {
   isLeaseForfeited: boolean;
   /** Time on the leader's clock until which its rounds take a lease. Lease reads extend it. */
   leaseWantedUntil: number;
+  /** The voters that have answered first when all members were last asked. */
+  quickest: readonly NodeId[];
+  /** The latest round, if it is narrow and not confirmed yet. */
+  narrowRound: NarrowRound | null;
   /** Latest heartbeat round at the time when a voter last reported a lost log, or -1. */
   lossRound: number;
   /** Whether something has changed, so that the next `ready()` may have to send messages. */
   isDirty: boolean;
+}
+
+/** A heartbeat round for reads that has asked only the members which a quorum needs. */
+export interface NarrowRound {
+  readonly round: number;
+  readonly members: readonly NodeId[];
 }
 
 /** A transfer of leadership in progress. */

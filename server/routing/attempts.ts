@@ -209,15 +209,9 @@ export class Attempts {
     payload: Uint8Array,
   ): Promise<AttemptOutcome<LocalRead>> {
     const attempt = await this.readBytes(routed, to, payload);
-    if (attempt.type !== "done") {
-      return attempt;
-    }
-    const refusal = routed.context.hold(attempt.value.length);
-    if (refusal !== null) {
-      throw refusal;
-    }
-    const { value, servedBy, stalenessMs = 0 } = attempt;
-    return { type: "done", value: { value: decodeQueryResult(value), stalenessMs }, servedBy };
+    return attempt.type === "done"
+      ? { type: "done", value: decodeRead(routed, attempt), servedBy: to }
+      : attempt;
   }
 
   /** Like `read`, but neither decodes the answer nor reserves memory for it. */
@@ -322,6 +316,24 @@ export class Attempts {
     }
     throw refusal;
   }
+}
+
+/** Another node's answer to a read. */
+export interface EncodedRead {
+  readonly value: Uint8Array;
+  readonly stalenessMs?: number | undefined;
+}
+
+/** Reserves memory for an answer, and decodes it. Throws if the request gets no more memory. */
+export function decodeRead(
+  { context }: RoutedRequest,
+  { value, stalenessMs = 0 }: EncodedRead,
+): LocalRead {
+  const refusal = context.hold(value.length);
+  if (refusal !== null) {
+    throw refusal;
+  }
+  return { value: decodeQueryResult(value), stalenessMs };
 }
 
 /** The outcome of an attempt that was not applied and found no leader. */

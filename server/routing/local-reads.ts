@@ -64,7 +64,7 @@ const scansMax = 8;
 const freeBytes = 16 * 1024;
 
 /** Age of a state from which a replica trails. A dead leader is noticed earlier. */
-const trailingMs = 2000;
+export const trailingMs = 2000;
 
 /** Longest pause between two looks at a locked key. */
 const lookMsMax = 100;

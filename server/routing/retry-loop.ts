@@ -28,6 +28,8 @@ export interface RoutingTable {
    */
   readonly members: ReadonlyMap<ShardId, readonly NodeId[]>;
   readonly voters: ReadonlyMap<ShardId, readonly NodeId[]>;
+  /** The other nodes on the machine of this node. */
+  readonly siblings: ReadonlySet<NodeId>;
   /** `ShardRecord.lastMove` of each shard. */
   readonly lastMoves: ReadonlyMap<ShardId, number>;
 }

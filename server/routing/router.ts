@@ -26,11 +26,12 @@ import { decodeChoice } from "./free-keys.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
 import { NamespaceRouter } from "./namespace-router.ts";
-import { type RoutingTable, RetryLoop, type RetryLoopOptions } from "./retry-loop.ts";
+import { NearReads, type NearReadsOptions } from "./near-reads.ts";
+import { type RoutingTable, RetryLoop } from "./retry-loop.ts";
 import { encodeForKeys, RoutedWrite } from "./write.ts";
 
 /** The dependencies of the router. */
-export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, RetryLoopOptions {
+export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, NearReadsOptions {
   readonly window: RequestWindow;
   readonly localReads: LocalReads;
 }
@@ -47,6 +48,7 @@ export class Router {
   readonly #options: RouterOptions;
   readonly #attempts: Attempts;
   readonly #retries: RetryLoop;
+  readonly #nearReads: NearReads;
   #table: RoutingTable | null = null;
   #lastMove = 0;
 
@@ -54,6 +56,7 @@ export class Router {
     this.#options = options;
     this.#attempts = new Attempts({ ...options, epoch: () => this.table.epoch });
     this.#retries = new RetryLoop(options, () => this.table);
+    this.#nearReads = new NearReads(options, this.#attempts, () => this.table);
     this.calls = new NamespaceRouter({
       ...options,
       attempts: this.#attempts,
@@ -337,7 +340,15 @@ export class Router {
     query: Query,
     consistency: Consistency,
   ): Promise<Served<QueryResult>> {
-    const { nodeId } = this.#options;
+    const { nodeId, localReads } = this.#options;
+    // If the replica here is behind, only the leader is sure to be further.
+    const asking = localReads.hosts(routed.shard)
+      ? null
+      : this.#nearReads.read(routed, query, consistency);
+    const near = asking === null ? null : await asking;
+    if (near !== null) {
+      return { ...near.value, shard: routed.shard, servedBy: near.servedBy };
+    }
     const { value, servedBy } = await this.#retries.run(routed, async (target) => {
       const { shard, context } = routed;
       if (target !== nodeId) {

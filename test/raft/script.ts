@@ -249,6 +249,8 @@ export class Script {
         return [];
       case "quiesce":
         return [raft.quiesce() ? "quiesced" : "refused"];
+      case "widen":
+        return widen(raft);
       case "wake":
         raft.wake();
         return [];
@@ -465,4 +467,10 @@ function configurationOf(voters: readonly NodeId[], learners: readonly NodeId[])
     learnersNext: [],
     autoLeave: false,
   };
+}
+
+function widen(raft: Raft): string[] {
+  const members = raft.narrowRound?.members;
+  raft.widenRound();
+  return members === undefined ? [] : [`had asked ${members.join()}`];
 }

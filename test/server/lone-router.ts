@@ -88,6 +88,7 @@ export function routerOf(
     localWrites: writesOf(lone),
     majorities,
     clock,
+    timers: systemTimers,
     isReachable: () => true,
     recoveryTerm: () => 0,
     work: null,
@@ -97,6 +98,7 @@ export function routerOf(
   const map = change(found({ shardCount: 1, tokensPerShard: 1 }));
   router.setTable({
     lastMoves: new Map(),
+    siblings: new Set(),
     epoch: 1,
     featureLevel: newestFeatureLevel,
     ring: new Ring(map),

@@ -1,6 +1,7 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { DesiredReplicas } from "../../../cluster/multiraft/options.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
 import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
@@ -67,6 +68,7 @@ export class MapReconciler {
         map.shards.map(({ id, voters, learners }) => [id, [...voters, ...learners]]),
       ),
       voters: new Map(map.shards.map(({ id, voters }) => [id, voters])),
+      siblings: siblingsOf(this.#options.nodeId, map),
       lastMoves: new Map(map.shards.map(({ id, lastMove = 0 }) => [id, lastMove])),
     });
     this.#known.resolve();
@@ -141,4 +143,11 @@ function sameRoutes(a: ClusterMap, b: ClusterMap): boolean {
  */
 function sameTokens(a: readonly number[], b: readonly number[]): boolean {
   return a === b || (a.length === b.length && a.every((token, index) => token === b[index]));
+}
+
+/** Returns the other nodes on the machine of a node. */
+function siblingsOf(id: NodeId, { nodes }: ClusterMap): ReadonlySet<NodeId> {
+  const own = machineOf(nodes.find((node) => node.id === id) ?? { id });
+  const beside = nodes.filter((node) => node.id !== id && machineOf(node) === own);
+  return new Set(beside.map((node) => node.id));
 }
