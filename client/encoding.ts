@@ -1,5 +1,11 @@
+/** The `Buffer` that a bundler adds to a web page may lack base64url. */
+const hasBuffer = typeof Buffer === "function" && Buffer.isEncoding("base64url");
+
 /** Encodes bytes as base64, or as base64url, which fits into a URL. */
 export function toBase64(bytes: Uint8Array, form: "base64" | "base64url"): string {
+  if (hasBuffer) {
+    return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString(form);
+  }
   // Large arrays do not fit into the arguments of one call.
   let text = "";
   for (let at = 0; at < bytes.length; at += 8192) {

@@ -15,7 +15,7 @@ import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { seed } from "../support/seed.ts";
-import { answers, refuses, startScriptedNode } from "./scripted-node.ts";
+import { answers, isSilent, refuses, startScriptedNode } from "./scripted-node.ts";
 
 const main = fileURLToPath(new URL("../../client/cli/main.ts", import.meta.url));
 
@@ -351,4 +351,15 @@ test("an export that fails keeps its keys, and has no mark at its end", async (c
   assert.equal(code, 5);
   assert.match(stderr, /incomplete: it has 1 key/);
   assert.match(stdout, /^\{"key":"due".*"expires_in_ms":1,"export_start":true\}\n$/);
+});
+
+test("an export into a closed pipe does not wait for the page that it has requested", async (context) => {
+  const items = ["a", "b", "c"].map((key) => ({ key, value: "v".repeat(70_000) }));
+  const page = answers(200, { items, more: true, next_cursor: "next" });
+  const { url, keys } = await startScriptedNode(context, page, isSilent);
+  const child = spawn(process.execPath, [main, "export", "--endpoints", url]);
+  child.stdout.destroy();
+  const [[code], stderr] = await Promise.all([once(child, "close"), text(child.stderr)]);
+  assert.deepEqual([code, stderr], [0, ""]);
+  assert.ok(keys.length <= 2, "the request was repeated");
 });

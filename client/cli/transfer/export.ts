@@ -13,13 +13,18 @@ import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import type { ExportedKey } from "./backup-entries.ts";
 import { quoted, ttlMsMax } from "./items.ts";
+import { pagesOf } from "./pages.ts";
+
+/** Number of characters that are collected for one write. */
+const chunkLength = 64 * 1024;
 
 /**
  * Prints keys with their values, one JSON document per line. The first and the last line carry a
  * mark, by which `import` notices a missing end. The marks have no lines of their own, because
  * programs rely on finding a key in every line.
  */
-export async function dump(input: Input, { client, caller }: Connection): Promise<void> {
+export async function dump(input: Input, connection: Connection): Promise<void> {
+  const { caller } = connection;
   const prefix = input.args[0] ?? "";
   if (input.has("snapshot")) {
     input.refuse(["stale"], "does not go with --snapshot");
@@ -30,8 +35,13 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
   let count = 0;
   let lost = 0;
   try {
-    for await (const key of keysOf(input, client, salvage)) {
+    for await (const key of keysOf(input, connection, salvage)) {
       const { entry } = key;
+      if (entry.large === undefined && key.chunks === undefined) {
+        await file.add(fieldsOf(entry));
+        progress?.set(count++);
+        continue;
+      }
       try {
         let isWritten = false;
         for await (const line of linesOf(caller, key, salvage !== null)) {
@@ -76,7 +86,7 @@ export async function dump(input: Input, { client, caller }: Connection): Promis
 
 async function* keysOf(
   input: Input,
-  client: Connection["client"],
+  { client, caller }: Connection,
   salvage: Salvage | null,
 ): AsyncGenerator<ExportedKey> {
   const prefix = input.args[0] ?? "";
@@ -85,10 +95,27 @@ async function* keysOf(
     const { keysOfBackup } = await import("./backup-entries.ts");
     return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
   }
-  for await (const entry of salvage?.entries() ??
-    client.list({ prefix, consistency: "linearizable" })) {
-    yield { entry };
+  const [size, query] = [new PageSize(), { prefix, consistency: "linearizable" }];
+  for await (const page of salvage?.pages() ??
+    pagesOf((cursor, signal) => readPage(caller, size, query, cursor, signal))) {
+    for (const item of wire.listOf(page["items"])) {
+      yield { entry: wire.entryOf(item) };
+    }
   }
+}
+
+async function readPage(
+  caller: Caller,
+  size: PageSize,
+  query: wire.Query,
+  cursor: string | undefined,
+  signal: AbortSignal,
+): Promise<Uint8Array> {
+  const { body } = await size.read(cursor, (limit) => {
+    const path = wire.pathWith(wire.paths.range, { ...query, cursor, limit });
+    return caller.call({ method: "GET", kind: "repeatable", path }, { signal });
+  });
+  return body;
 }
 
 /** Says what no export has. The export is whole even if the cluster names no namespaces. */
@@ -101,14 +128,18 @@ async function noteOmissions(caller: Caller): Promise<void> {
   }
 }
 
-/** Writes lines, and marks the first and the last one. */
+/** Writes lines in chunks, and marks the first and the last one. */
 class ExportFile {
   /** Waits until it is known whether another line follows. */
   #held: object | null = null;
   #hasBegun = false;
+  #chunk = "";
 
   async add(line: object): Promise<void> {
-    await this.flush();
+    this.#release();
+    if (this.#chunk.length >= chunkLength) {
+      await this.flush();
+    }
     this.#held = this.#hasBegun ? line : { ...line, export_start: true };
     this.#hasBegun = true;
   }
@@ -125,11 +156,17 @@ class ExportFile {
   }
 
   async flush(): Promise<void> {
-    const line = this.#held;
-    this.#held = null;
-    if (line !== null) {
-      await write(textOf(line));
+    this.#release();
+    const chunk = this.#chunk;
+    this.#chunk = "";
+    if (chunk !== "") {
+      await write(chunk);
     }
+  }
+
+  #release(): void {
+    this.#chunk += this.#held === null ? "" : textOf(this.#held);
+    this.#held = null;
   }
 }
 
@@ -218,25 +255,21 @@ class Salvage {
     this.#prefix = prefix;
   }
 
-  async *entries(): AsyncGenerator<Entry> {
-    let cursor: string | undefined;
-    do {
-      const page = await this.#page(cursor);
+  pages(): AsyncGenerator<wire.Document> {
+    return pagesOf(this.#page.bind(this), (page) => {
       const missing = page["missing_shards"];
       this.missing = Array.isArray(missing) ? missing.map(String) : this.missing;
       wire.listOf(page["lost_ranges"] ?? []).forEach((it) => this.lostRanges.add(lostText(it)));
-      yield* wire.listOf(page["items"]).map((item) => wire.entryOf(item));
-      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-    } while (cursor !== undefined);
+    });
   }
 
   /** Gives up the first shard only after the usual retries, because its node may be restarting. */
-  async #page(cursor: string | undefined): Promise<wire.Document> {
+  async #page(cursor: string | undefined, signal: AbortSignal): Promise<Uint8Array> {
     if (this.missing.length + this.lostRanges.size > 0) {
-      return this.#read(cursor, true);
+      return this.#read(cursor, true, signal);
     }
     try {
-      return await this.#read(cursor, false);
+      return await this.#read(cursor, false, signal);
     } catch (error) {
       if (
         !hasCode(error, "no_leader") &&
@@ -245,25 +278,20 @@ class Salvage {
       ) {
         throw error;
       }
-      return this.#read(cursor, true).catch((second: unknown) => {
+      return this.#read(cursor, true, signal).catch((second: unknown) => {
         // Nodes of older releases refuse the parameter.
         throw second instanceof FlotillaError && second.status === 400 ? error : second;
       });
     }
   }
 
-  async #read(cursor: string | undefined, partial: boolean): Promise<wire.Document> {
+  #read(cursor: string | undefined, partial: boolean, signal: AbortSignal): Promise<Uint8Array> {
     const query = {
       prefix: this.#prefix,
       consistency: "stale",
-      cursor,
       partial,
       skip_shard: this.missing,
     };
-    const { body } = await this.#size.read(cursor, (limit) => {
-      const path = wire.pathWith(wire.paths.range, { ...query, limit });
-      return this.#caller.call({ method: "GET", kind: "repeatable", path });
-    });
-    return wire.parseDocument(body);
+    return readPage(this.#caller, this.#size, query, cursor, signal);
   }
 }

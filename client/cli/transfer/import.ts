@@ -208,6 +208,7 @@ class Import {
       onConflict: this.#onConflict,
       skip: this.#skip,
       handle,
+      readsValues: !isWriting || this.#onConflict !== "overwrite",
       isAlone: (item) => this.#target.groups.isAlone(item),
       onBatch: (count) => progress.advance(count, source.readBytes),
     });

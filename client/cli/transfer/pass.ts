@@ -15,6 +15,8 @@ export interface PassOptions {
   readonly skip: number;
   /** Writes a batch, or only finds out what a write would do. */
   readonly handle: (items: readonly Item[]) => Promise<readonly Outcome[]>;
+  /** Whether `handle` may read the stored values, whose size the file does not show. */
+  readonly readsValues: boolean;
   /** Returns whether a key that was handled is left without the TTL group that the file names. */
   readonly isAlone: (item: Item) => boolean;
   /** Called with the number of keys after each batch. */
@@ -32,8 +34,10 @@ interface Pending {
 }
 
 const operationsPerBatch = 100;
-/** Maximum number of batches in flight. */
+/** Maximum number of batches in flight, whatever their size. */
 const batchesMax = 4;
+/** Maximum number of batches in flight while they have less than `bytesPerBatch` together. */
+const smallBatchesMax = 16;
 /** Memory for recognising keys that the file repeats. It is enough for about 100,000 keys. */
 const seenBytesMax = 8 * 1024 * 1024;
 const seenBytesPerKey = 64;
@@ -60,6 +64,7 @@ export class Pass {
   #seenBytes = 0;
   #batch: Pending[] = [];
   #batchBytes = 0;
+  #sendingBytes = 0;
   #read = 0;
   /** The failure that is nearest to the beginning of the file. */
   #failure: { readonly position: number; readonly error: unknown } | null = null;
@@ -113,7 +118,7 @@ export class Pass {
     if (this.#batch.length === operationsPerBatch || this.#batchBytes + bytes > bytesPerBatch) {
       this.#send();
     }
-    if (this.#sending.size >= batchesMax) {
+    while (this.#sending.size >= this.#batchesMax) {
       await Promise.race(this.#sending);
     }
     this.#batch.push({ item, id, position, isRepeated: this.#seen.has(id) });
@@ -130,8 +135,14 @@ export class Pass {
     }
   }
 
+  get #batchesMax(): number {
+    const { readsValues } = this.#options;
+    return readsValues || this.#sendingBytes >= bytesPerBatch ? batchesMax : smallBatchesMax;
+  }
+
   #send(): void {
     const batch = this.#batch;
+    const bytes = this.#batchBytes;
     const [first] = batch;
     this.#batch = [];
     this.#batchBytes = 0;
@@ -148,8 +159,12 @@ export class Pass {
         this.counts.unknown += batch.length;
         this.#fail(first.position, error);
       })
-      .finally(() => this.#sending.delete(sent));
+      .finally(() => {
+        this.#sending.delete(sent);
+        this.#sendingBytes -= bytes;
+      });
     this.#sending.add(sent);
+    this.#sendingBytes += bytes;
   }
 
   #count({ item, id, position, isRepeated }: Pending, outcome: Outcome): void {

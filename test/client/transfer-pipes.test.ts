@@ -1,0 +1,83 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import type { Item } from "../../client/cli/transfer/items.ts";
+import { pagesOf } from "../../client/cli/transfer/pages.ts";
+import { Pass, type PassOptions } from "../../client/cli/transfer/pass.ts";
+
+const bodyOf = (more: boolean) => Buffer.from(JSON.stringify({ more, next_cursor: "next" }));
+
+test("an export requests one page ahead, and cancels it when it ends early", async () => {
+  const signals: AbortSignal[] = [];
+  const pages = pagesOf((_, signal) => (signals.push(signal), Promise.resolve(bodyOf(true))));
+  await pages.next();
+  await nextTurn();
+  assert.deepEqual([signals.length, signals[1]?.aborted], [2, false]);
+  await pages.return(null);
+  assert.deepEqual([signals.length, signals[1]?.aborted], [2, true]);
+});
+
+test("a page that has failed is requested again only if the output has stalled", async (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  const secondPageAfter = async (ms: number) => {
+    const bodies = [bodyOf(true), null, bodyOf(false)];
+    const pages = pagesOf(async () => bodies.shift() ?? assert.fail("timed out"));
+    await pages.next();
+    nowMs += ms;
+    return (await pages.next()).value?.["more"];
+  };
+  await assert.rejects(secondPageAfter(10), /timed out/);
+  assert.equal(await secondPageAfter(60_000), false);
+});
+
+/** Imports keys. Each batch ends when no more can be sent, the newest first. */
+async function load(keys: readonly string[], valueBytes: number, own: Partial<PassOptions> = {}) {
+  const value = Buffer.alloc(valueBytes);
+  const open: (() => void)[] = [];
+  const stored = new Map<string, number>();
+  const pass = new Pass({
+    ...{ name: "file", onConflict: "overwrite", skip: 0, readsValues: false },
+    isAlone: () => false,
+    onBatch: () => {},
+    handle: async (items) => {
+      await new Promise<void>((resolve) => open.push(resolve));
+      assert.ok(!items.some(({ key }) => key.toString() === "refused"));
+      return items.map(({ key, line }) => (stored.set(key.toString(), line), "stored"));
+    },
+    ...own,
+  });
+  async function* items(): AsyncGenerator<Item> {
+    for (const [at, key] of keys.entries()) {
+      yield { key: Buffer.from(key), value, line: at + 1, ttlMs: null, contentType: "" };
+    }
+  }
+  const running = pass.run(items()).catch(() => {});
+  let batchesMax = 0;
+  for (await nextTurn(); open.length > 0; await nextTurn()) {
+    batchesMax = Math.max(batchesMax, open.length);
+    open.pop()?.();
+  }
+  await running;
+  return { pass, stored, batchesMax };
+}
+
+const numbers = Array.from({ length: 3000 }, (_, at) => String(at));
+
+test("an import has more batches in flight only if they are known to be small", async () => {
+  assert.equal((await load(numbers, 256)).batchesMax, 16);
+  assert.equal((await load(numbers, 4096)).batchesMax, 4);
+  assert.equal((await load(numbers.slice(0, 20), 900_000)).batchesMax, 4);
+  assert.equal((await load(numbers, 256, { readsValues: true })).batchesMax, 4);
+});
+
+test("the later line of a key wins, although later batches end first", async () => {
+  const { stored, pass } = await load(numbers.with(1200, "7"), 256);
+  assert.deepEqual([stored.get("7"), pass.counts.repeated], [1201, 1]);
+});
+
+test("a failed import counts all batches in flight, and continues at the failed one", async () => {
+  const { stored, pass } = await load(numbers.with(250, "refused"), 256);
+  assert.deepEqual([pass.done, pass.counts.unknown, pass.counts.stored], [200, 100, stored.size]);
+  assert.ok(numbers.slice(0, 200).every((key) => stored.has(key)));
+});
