@@ -1,5 +1,5 @@
 import type { ShardId } from "../../cluster/types.ts";
-import { type Database, pairsOf } from "../disk/database.ts";
+import { type Database, type DatabasePair, pairsOf } from "../disk/database.ts";
 import type { Generation } from "../disk/keys.ts";
 import {
   generationPrefix,
@@ -26,7 +26,11 @@ export async function readStagingLadder(
 ): Promise<"none" | "complete" | "broken"> {
   const range = prefixRange(generationPrefix(recordKind.stagingRung, shard, generation));
   // One step of an iterator may return a single pair, as it does in a damaged store.
-  const [rung, marker, ...others] = await Array.fromAsync(pairsOf(database, range));
+  const pairs: DatabasePair[] = [];
+  for await (const pair of pairsOf(database, range)) {
+    pairs.push(pair);
+  }
+  const [rung, marker, ...others] = pairs;
   if (rung === undefined) {
     return "none";
   }
