@@ -4,8 +4,8 @@
 #   docker run -p 127.0.0.1:8080:8080 flotilla --insecure
 ARG NODE_IMAGE=node:24-bookworm-slim
 
-# Compiles. Its dependencies stay here: install scripts are not needed, the one native module brings
-# its binaries along.
+# Compiles and bundles. Its dependencies stay here: install scripts are not needed, the native
+# modules bring their binaries along.
 FROM ${NODE_IMAGE} AS build
 WORKDIR /src
 COPY package.json package-lock.json ./
@@ -25,6 +25,15 @@ RUN npm ci --omit=dev --ignore-scripts --no-audit --no-fund \
         classic-level/prebuilds/darwin-* classic-level/prebuilds/win32-* \
     && find . -type d -empty -delete
 
+# The whole program, with the code that V8 compiles for a start. A container has no lasting place
+# for that code.
+FROM dependencies AS program
+COPY LICENSE ./
+COPY --from=build /src/dist dist
+COPY client/cli/flotilla.mjs client/cli/
+COPY scripts/precompile.mjs /tmp/
+RUN node /tmp/precompile.mjs .
+
 # The memory allocator. The base must be Debian or a descendant of it.
 FROM ${NODE_IMAGE} AS allocator
 RUN apt-get update && apt-get install --yes --no-install-recommends libjemalloc2
@@ -43,10 +52,10 @@ ENV NODE_ENV=production \
     FLOTILLA_HTTP_HOST=0.0.0.0
 RUN install -d -o node -g node /var/lib/flotilla /var/backups/flotilla
 WORKDIR /opt/flotilla
-COPY package.json LICENSE ./
 COPY --from=dependencies /src/node_modules node_modules
-COPY --from=build /src/dist dist
-COPY client/cli/flotilla.mjs client/cli/
+COPY --from=program /src/package.json /src/LICENSE ./
+COPY --from=program /src/client client
+COPY --from=program /src/dist dist
 RUN ln -s /opt/flotilla/client/cli/flotilla.mjs /usr/local/bin/flotilla
 # The user `node`. Kubernetes accepts only a number as proof that it is not root.
 USER 1000:1000
@@ -58,4 +67,4 @@ HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=5 \
   CMD ["node", "dist/server/healthcheck.js"]
 # The process itself is pid 1 and gets SIGTERM: npm would swallow it. Reaping orphans is left to
 # `init: true`. scripts/lib/local-cluster.ts explains the options of Node.js.
-ENTRYPOINT ["node", "--max-semi-space-size=16", "--use-largepages=silent", "--enable-source-maps", "dist/server/main.js"]
+ENTRYPOINT ["node", "--max-semi-space-size=16", "--use-largepages=silent", "dist/server/main.js"]

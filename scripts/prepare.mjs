@@ -1,5 +1,5 @@
 // npm runs this file in a clone after `npm ci`, and before it installs a git URL in another
-// project. Only the second case needs dist/, because a clone runs from the sources.
+// project. Only the second case needs dist/, because a clone builds its own bundles.
 import { existsSync, mkdirSync, realpathSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { root } from "./lib/compile.mjs";

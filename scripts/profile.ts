@@ -1,12 +1,14 @@
-import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { SourceMap } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { findBundle } from "../server/launcher/bundles.mjs";
 import { Inspector } from "./bench/inspector.ts";
 import { isWorkload, type Workload } from "./bench/load.ts";
 import { type Load, measure, warmUp } from "./bench/measure.ts";
 import { preload } from "./bench/preload.ts";
-import { type CpuProfile, type Share, summarize } from "./bench/profile-summary.ts";
+import { type CpuProfile, inSources, type Share, summarize } from "./bench/profile-summary.ts";
 import { inspectorPort, withFlotilla, withNamespace } from "./bench/store.ts";
 import { hasWrk } from "./bench/wrk.ts";
 import { runProgram } from "./lib/program.ts";
@@ -26,6 +28,7 @@ const usage = `npm run profile -- WORKLOAD [options]: where one of three nodes s
 The .cpuprofile opens in the developer tools of a browser. Needs wrk (Debian package wrk).`;
 
 const functionsShown = 25;
+const root = new URL("../", import.meta.url).href;
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -54,7 +57,10 @@ async function main(): Promise<void> {
   }
   const directory = await mkdtemp(join(tmpdir(), "flotilla-profile-"));
   try {
-    const profile = await profiled(workload, directory);
+    const bundle = findBundle("server");
+    const map = bundle && new SourceMap(JSON.parse(await readFile(`${bundle.path}.map`, "utf8")));
+    const raw = await profiled(workload, directory);
+    const profile = map === null ? raw : inSources(raw, map, root);
     await mkdir(values.out, { recursive: true });
     const file = join(values.out, `${workload}.cpuprofile`);
     await writeFile(file, JSON.stringify(profile));
@@ -91,7 +97,6 @@ async function profiled(workload: Workload, directory: string): Promise<CpuProfi
 }
 
 function print(profile: CpuProfile): void {
-  const root = new URL("../", import.meta.url).href;
   const { totalMs, idleMs, modules, functions } = summarize(profile, root);
   const busy = (100 * (totalMs - idleMs)) / totalMs;
   console.log(`\nMain thread of n1: busy ${busy.toFixed(0)} % of ${totalMs.toFixed(0)} ms`);

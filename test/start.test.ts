@@ -3,11 +3,14 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { SourceMap } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
+import { inSources } from "../scripts/bench/profile-summary.ts";
+import { findBundle } from "../server/launcher/bundles.mjs";
 import { compileCacheFolder } from "../server/launcher/folders.mjs";
 
 const run = promisify(execFile);
@@ -61,6 +64,31 @@ test("a plain node and `flotilla get` load no module that only other uses need",
     /node_modules\/(?!commander\/)|\/(server|storage)\/|client\/(flotilla|cli\/(keys|health|restore))/;
   assert.equal(loaded(ofGet, /cli\/get\.ts$/).length, 1);
   assert.deepEqual(loaded(ofGet, ofOtherCommands), []);
+});
+
+test("a node runs one bundle, whose places lead back to the sources", async () => {
+  const [list, profiles] = [join(folder, "bundled.txt"), join(folder, "profiles")];
+  const main = join(import.meta.dirname, "../server/main.mjs");
+  const options = [recordModules(list), "--cpu-prof", `--cpu-prof-dir=${profiles}`];
+  const flags = [`--data=${folder}/bundled`, "--http-port=0", "--peer-port=0"];
+  const node = spawn(process.execPath, [...options, main, ...flags]);
+  node.stdout.on("data", (text: Buffer) => text.includes("node started") && node.kill());
+  assert.deepEqual(await once(node, "exit"), [0, null]);
+  const modules = readFileSync(list, "utf8").split("\n");
+  const unbundled = /\.ts$|node_modules\/(@aws|@smithy|@opentel|@peculiar|@grpc|fastify|pino|ajv)/;
+  assert.deepEqual(
+    modules.filter((url) => unbundled.test(url)),
+    [],
+  );
+  const { path } = findBundle("server") ?? assert.fail("there is no bundle");
+  const read = (file: string) => JSON.parse(readFileSync(file, "utf8"));
+  const map = new SourceMap(read(`${path}.map`));
+  const { sources } = map.payload;
+  assert.doesNotMatch(sources.join(), /@aws|@smithy|@opentelemetry\/(?!api\/)|@peculiar/);
+  const profile = read(join(profiles, readdirSync(profiles)[0] ?? ""));
+  const { nodes } = inSources(profile, map, "");
+  const places = nodes.map(({ callFrame: { functionName, url } }) => `${functionName} ${url}`);
+  assert.ok(places.includes("main server/program.ts"));
 });
 
 /** Returns a new temporary folder, and the place of the cache in it. */

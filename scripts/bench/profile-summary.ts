@@ -1,3 +1,5 @@
+import type { SourceMap, SourceMapping } from "node:module";
+
 /** The parts of a V8 CPU profile that the summary needs. */
 export interface CpuProfile {
   readonly nodes: readonly ProfileNode[];
@@ -14,6 +16,7 @@ interface ProfileNode {
     readonly url: string;
     /** Number of the line, counted from 0. */
     readonly lineNumber: number;
+    readonly columnNumber?: number;
   };
 }
 
@@ -62,6 +65,22 @@ export function summarize(profile: CpuProfile, root: string): ProfileSummary {
     modules: shares(modules, busyMs),
     functions: shares(functions, busyMs),
   };
+}
+
+/** Returns the profile with places in the sources below `root`, instead of those in a bundle. */
+export function inSources(profile: CpuProfile, map: SourceMap, root: string): CpuProfile {
+  const nodes = profile.nodes.map((node) => {
+    const { url, lineNumber, columnNumber = 0 } = node.callFrame;
+    const isBundled = /\/server(-\w+)?\.cjs$/.test(url);
+    const place: Partial<SourceMapping> = isBundled ? map.findEntry(lineNumber, columnNumber) : {};
+    const { originalSource, originalLine = 0, originalColumn = 0 } = place;
+    if (originalSource === undefined) {
+      return node;
+    }
+    const own = { lineNumber: originalLine, columnNumber: originalColumn };
+    return { ...node, callFrame: { ...node.callFrame, ...own, url: root + originalSource } };
+  });
+  return { ...profile, nodes };
 }
 
 function add(sums: Map<string, number>, name: string, spentMs: number): void {

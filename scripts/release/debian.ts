@@ -88,6 +88,8 @@ export async function collectProgram(source: string, tree: string): Promise<void
   }
   const launcher = readFileSync(join(source, "client/cli/flotilla.mjs"), "utf8");
   write(join(tree, home, "client/cli/flotilla.mjs"), launcher.replace(/^#!.*/, `#!/${home}/node`));
+  copy("package.json", `${home}/package.json`);
+  await run(source, join(tree, home, "node"), "scripts/precompile.mjs", join(tree, home));
   mkdirSync(join(tree, "usr/bin"));
   symlinkSync("../lib/flotilla/client/cli/flotilla.mjs", join(tree, "usr/bin/flotilla"));
 }

@@ -1,11 +1,12 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { existsSync } from "node:fs";
-import { cp, readdir, readFile, symlink, writeFile } from "node:fs/promises";
+import { existsSync, globSync } from "node:fs";
+import { chmod, cp, readdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
+import { nodeFlags } from "../../scripts/lib/local-cluster.ts";
 import { run, runWell } from "../ops/support/run.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
@@ -46,6 +47,7 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
       const url = await tryEverything(inner, global);
       const help = await invoke(global, "start", "--help");
       assert.deepEqual(await missingPages(join(prefix, "lib/node_modules/flotilla"), help), []);
+      await tryBundle(inner, global, join(prefix, "lib/node_modules/flotilla"), folder);
       await symlink(join(prefix, "lib/node_modules"), join(cwd, "node_modules"));
       await tryTesting(inner, global);
       await tryOldNode({ ...global, env: shellWith(await nodeOfVersion(20, folder)) }, url);
@@ -133,6 +135,48 @@ async function tryEverything(context: TestContext, flotilla: Installation): Prom
   await tryPages(url);
   assert.doesNotMatch(dev() + node(), npmScripts);
   return url;
+}
+
+/**
+ * The bundle has its licenses, and a running node has saved compiled code. In an installation that
+ * is read-only, the main file of the image uses shipped code, and also runs on the oldest Node.js.
+ */
+async function tryBundle(
+  context: TestContext,
+  flotilla: Installation,
+  installed: string,
+  folder: string,
+): Promise<void> {
+  const licenses = await readFile(join(installed, "dist/bundles/LICENSES"), "utf8");
+  assert.match(licenses, /^===== fastify .*\n\nMIT License/m);
+  assert.match(licenses, /^===== @grpc\/grpc-js .*\s+Apache License/m);
+  assert.equal(globSync(`${installed}/node_modules/.cache/flotilla/server-*.code`).length, 1);
+
+  /** Runs a node until it has stored a key. Returns the number of files of code that it leaves. */
+  const filesLeftBy = async (program: string): Promise<number> => {
+    const [temporary, port] = [await temporaryDirectory(context), await freePorts(2)];
+    const flags = [`--data=${temporary}/data`, `--http-port=${port}`, `--peer-port=${port + 1}`];
+    const args = [...nodeFlags, join(installed, "dist/server/main.js"), ...flags];
+    const node = spawn(program, args, { env: { TMPDIR: temporary }, stdio: "ignore" });
+    const [ended, url] = [once(node, "exit"), `http://127.0.0.1:${port}`];
+    try {
+      await eventually("a node", limits.settleMs, async () => (await isReady(url)) || null);
+      await invoke(flotilla, "put", "key", "value", "--endpoints", url);
+    } finally {
+      node.kill("SIGKILL");
+      await ended;
+    }
+    return globSync(`${temporary}/*/bundles/*.code`).length;
+  };
+  await chmod(installed, 0o555);
+  try {
+    const precompile = [join(root, "scripts/precompile.mjs"), installed];
+    await runWell(process.execPath, precompile, { timeoutMs: limits.jobMs });
+    assert.equal(await filesLeftBy(process.execPath), 0);
+    assert.equal(await filesLeftBy(await nodeOfVersion("22.18", folder)), 1);
+  } finally {
+    await chmod(installed, 0o755);
+  }
 }
 
 /** Loads the dashboard and the API reference, with the scripts and styles that they name. */

@@ -48,14 +48,14 @@ export async function missingPages(installed: string, help = ""): Promise<readon
   return pages.filter((page) => !existsSync(join(installed, page)));
 }
 
-/** Returns the program of a major version of Node.js. Installs it below `folder` if necessary. */
-export async function nodeOfVersion(major: number, folder: string): Promise<string> {
-  if (Number.parseInt(process.versions.node, 10) === major) {
+/** Returns the program of a version of Node.js. Installs it below `folder` if necessary. */
+export async function nodeOfVersion(version: number | string, folder: string): Promise<string> {
+  if (process.version.startsWith(`v${version}.`)) {
     return process.execPath;
   }
-  const project = await emptyProject(join(folder, `node-${major}`), {
+  const project = await emptyProject(join(folder, `node-${version}`), {
     allowScripts: { node: true },
   });
-  await npm(project, "install", `node@${major}`);
+  await npm(project, "install", `node@${version}`);
   return join(project, "node_modules/node/bin/node");
 }
