@@ -1,5 +1,4 @@
-import { setImmediate as nextTurn } from "node:timers/promises";
-import { now } from "../../time.ts";
+import { now, soon } from "../../time.ts";
 import * as wire from "../../wire.ts";
 
 /** Reads the page of a list at `cursor`. Resolves to its body. */
@@ -29,7 +28,7 @@ export async function* pagesOf(
       let next = read(cursor, stop.signal);
       next.catch(() => {});
       // Writing to a file never returns to the event loop, so the request must leave first.
-      await nextTurn();
+      await new Promise<void>((resolve) => soon(resolve));
       yield page;
       if (now() - startedMs > stallMs) {
         // A full pipe can block the whole process, until the time of the request is up.
