@@ -229,10 +229,15 @@ export class Archiving implements Part {
       (revision ?? 0) > (base.manifest.lowest_revision ?? 0) &&
       (revision ?? 0) <= end.revision &&
       atMs >= takenAtMs(start);
-    const changes = [...this.#stage.chronicle.changes]
-      .flatMap(([key, all]) =>
-        all.filter(isInside).map((change) => ({ ...change, key, revision: change.revision ?? 0 })),
-      )
+    const inside = [...this.#stage.chronicle.changes].flatMap(([key, all]) =>
+      all.filter(isInside).map((change) => ({ ...change, key, revision: change.revision ?? 0 })),
+    );
+    // A survivor applies the rest of its log in a recovery, with revisions that lost changes had.
+    const lost = inside.filter(({ place, atMs }) => place?.lostMs && atMs <= takenAtMs(end));
+    const isRevived = ({ place, atMs }: Happened): boolean =>
+      lost.some((it) => it.place?.shard === place?.shard && atMs >= (it.place?.lostMs ?? 0));
+    const changes = inside
+      .filter((change) => change.isOfTransaction || !isRevived(change))
       .sort((a, b) => a.revision - b.revision);
     const lowest = Math.max(
       base.manifest.revision,
