@@ -22,7 +22,6 @@ import { Reloader } from "./node/process/reload.ts";
 import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
 import type * as Supervised from "./node/process/supervised.ts";
 import type { Node, NodeControls } from "./node.ts";
-import { warmUpQuickly } from "./base/runtime/engine.ts";
 import type { Log } from "./base/runtime/log.ts";
 import { systemTimers } from "./base/runtime/timers.ts";
 
@@ -170,12 +169,7 @@ class Program {
     this.#node = starting;
     this.#outputs.configure({ node: config.nodeId });
     await this.#run(config);
-    // V8 uses kept code only with the options that were set when it was saved, so all nodes save it
-    // before their options begin to differ.
     keepCode();
-    if (settings.join.length > 0) {
-      warmUpQuickly(systemTimers);
-    }
   }
 
   /** Runs the node until a signal arrives, or until the cluster has removed it. */

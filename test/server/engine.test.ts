@@ -1,16 +1,15 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { engineFlags, heapGrowth, warmUpFlags } from "../../server/base/runtime/engine.ts";
+import { engineFlags, heapGrowth } from "../../server/base/runtime/engine.ts";
 
 /** Address of the module for programs that run in a process of their own. */
 const engine = import.meta.resolve("../../server/base/runtime/engine.ts");
 
 test("this version of Node accepts every V8 option of a node without a message", () => {
   const program = `
-    import { fitHeapInto, tuneEngine, warmUpQuickly } from ${JSON.stringify(engine)};
+    import { fitHeapInto, tuneEngine } from ${JSON.stringify(engine)};
     tuneEngine();
-    warmUpQuickly({ after: (ms, run) => run() });
     fitHeapInto(1);`;
   const args = ["--no-warnings", "--input-type=module", "--eval", program];
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
@@ -27,7 +26,7 @@ test("an option on the command line of Node.js keeps its value", () => {
   const tagWith = (...flags: string[]) =>
     execFileSync(process.execPath, [...flags, "--input-type=module", "--eval", program]).toString();
   const usual = tagWith();
-  assert.equal(tagWith("--invocation-count-for-turbofan=500"), usual);
+  assert.equal(tagWith("--concurrent-turbofan-max-threads=1"), usual);
   assert.notEqual(tagWith("--invocation-count-for-turbofan=20000"), usual);
 });
 
@@ -46,9 +45,7 @@ const knownEverywhere = [
 
 test("other versions of Node get only V8 options that every supported version knows", () => {
   for (const major of [22, 23, 25, 26]) {
-    const names = [...engineFlags(major), ...warmUpFlags].map((flag) =>
-      flag.replace(/^--(no-)?|=.*$/g, ""),
-    );
+    const names = engineFlags(major).map((flag) => flag.replace(/^--(no-)?|=.*$/g, ""));
     const unknown = names.filter((name) => !knownEverywhere.includes(name));
     assert.deepEqual(unknown, [], `Node ${major}`);
   }

@@ -1,14 +1,24 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
-import type { Timers } from "./timers.ts";
 
 /** Range of the growth of the heap between two full collections, in percent. */
 const growthMin = 20;
 const growthMax = 120;
 let growth = growthMax;
 
-const earlyTurbofan = "--invocation-count-for-turbofan=500";
+/**
+ * Lets the fast compiler Maglev optimize early, and TurboFan only what stays hot. TurboFan would
+ * take half of the processor time in a node's first seconds. Gain: 1.6 times the writes in those.
+ */
+const maglevFirst = [
+  "--maglev",
+  "--invocation-count-for-maglev=100",
+  "--invocation-count-for-turbofan=10000",
+];
+
+/** Node 22 has no reliable Maglev. Code that runs once per turn would stay slow for minutes. */
+const turbofanEarly = ["--no-maglev", "--invocation-count-for-turbofan=500"];
 
 /** Options that only Node 24 is known to have. */
 const flagsOfNode24 = [
@@ -36,9 +46,7 @@ export function engineFlags(nodeMajor: number): readonly string[] {
     // Keeps the peak of memory predictable: by default, V8 lets the heap grow more on a busy
     // machine. A collection every half second would cost a sixth of the writes.
     `--heap-growing-percent=${growthMax}`,
-    // Much code runs only once per turn, and would stay slow for minutes. Gain: 19 % more writes.
-    "--no-maglev",
-    earlyTurbofan,
+    ...(nodeMajor >= 24 ? maglevFirst : turbofanEarly),
     // Four compiler threads compete with the requests after a start. Gain: a p99 of 210 to 237 ms
     // instead of 238 to 344 ms during large transactions.
     "--concurrent-turbofan-max-threads=1",
@@ -86,27 +94,6 @@ function setUnlessGiven(flag: string): void {
   if (!process.execArgv.map(nameOf).includes(nameOf(flag))) {
     setFlagsFromString(flag);
   }
-}
-
-/** V8 options for `warmUpQuickly`. */
-export const warmUpFlags = [
-  "--maglev",
-  "--invocation-count-for-maglev=100",
-  "--invocation-count-for-turbofan=10000",
-] as const;
-const warmUpMs = 60_000;
-
-/**
- * Prefers the fast compiler Maglev to TurboFan for a minute. This suits a node that joins a running
- * cluster: it gets its full load at once, and its slow first answers delay the other nodes, too.
- * While three nodes grow to five, the p99 is 112 to 149 ms instead of 216 to 227 ms. The price is
- * that the node reaches its highest speed later.
- *
- * Afterwards, TurboFan optimizes early again. Maglev stays on, because it may still have jobs.
- */
-export function warmUpQuickly(timers: Timers): void {
-  warmUpFlags.forEach(setUnlessGiven);
-  timers.after(warmUpMs, () => setUnlessGiven(earlyTurbofan));
 }
 
 /**
