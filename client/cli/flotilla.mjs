@@ -50,7 +50,7 @@ function followLauncher() {
  * the same check in server/launcher/folders.mjs.
  */
 function enableCache() {
-  // This command promises to leave no file behind.
+  // This command promises to leave nothing in the temporary folder.
   if (process.argv[2] === "temporary") {
     return;
   }

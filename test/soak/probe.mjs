@@ -1,11 +1,8 @@
 // Each node of a soak test loads this file first. On SIGUSR2, the node prints what it holds after a
 // full garbage collection. Without the collection, garbage would hide a small leak.
-import { flushCompileCache } from "node:module";
 import process from "node:process";
 
 process.on("SIGUSR2", () => {
-  // A killed process saves no compiled code, without which the next start takes much longer.
-  flushCompileCache();
   globalThis.gc();
   // The first collection only begins to free the buffers outside the heap.
   globalThis.gc();
