@@ -1,44 +1,12 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { nextEra } from "../../cluster/raft/force.ts";
-import { checkInvariants } from "./invariants.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../cluster/raft/membership.ts";
 import type { AppendEntries, Heartbeat, Message } from "../../cluster/raft/message.ts";
-import type { RaftOptions } from "../../cluster/raft/options.ts";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, Term } from "../../cluster/types.ts";
 import type { Configuration, Entry } from "../../cluster/types.ts";
-import { smallOptions } from "./options.ts";
-
-const [a, b, c] = [NodeId("a"), NodeId("b"), NodeId("c")];
-const nothing = new Uint8Array(0);
-
-const options: RaftOptions = { ...smallOptions, id: a, heartbeatTicks: 1, random: () => 0 };
-
-function members(voters: readonly NodeId[], learners: readonly NodeId[] = []): Configuration {
-  return { voters, votersOutgoing: [], learners, learnersNext: [], autoLeave: false };
-}
-
-function entry(index: number, term: number): Entry {
-  return { index: LogIndex(index), term: Term(term), type: "command", payload: nothing };
-}
-
-function open(
-  configuration: Configuration,
-  entries: readonly Entry[] = [],
-  term = 0,
-  isQuarantined = false,
-): Raft {
-  return new Raft(options, {
-    hardState: { term: Term(term), vote: null, commit: LogIndex(0) },
-    compactedIndex: LogIndex(0),
-    compactedTerm: Term(0),
-    entries,
-    appliedIndex: LogIndex(0),
-    configuration,
-    isQuarantined,
-  });
-}
+import { a, b, c, entry, members, nothing, open, options, write } from "./by-hand.ts";
 
 /**
  * Returns a replica that leads term 1 and has written everything. No other replicas exist: the test
@@ -61,20 +29,6 @@ function leading(configuration = members([a, b, c])): Raft {
   write(raft);
   assert(raft.isLeader);
   return raft;
-}
-
-function write(raft: Raft): readonly Message[] {
-  const messages: Message[] = [];
-  while (raft.hasReady) {
-    const ready = raft.ready();
-    messages.push(...ready.messages);
-    if (ready.write !== null) {
-      messages.push(...ready.write.messages);
-      raft.advance();
-    }
-    checkInvariants(raft);
-  }
-  return messages;
 }
 
 function append(entries: readonly Entry[], prev = { index: 0, term: 0 }, term = 1): AppendEntries {
