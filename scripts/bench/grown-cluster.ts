@@ -18,6 +18,7 @@ export async function withGrownClusters<T>(
   directory: string,
   [processes, ...others]: readonly number[],
   use: (clusters: readonly GrownCluster[]) => Promise<T>,
+  checkout?: string,
 ): Promise<T> {
   if (processes === undefined) {
     return use([]);
@@ -32,6 +33,7 @@ export async function withGrownClusters<T>(
     nodes,
     shards: shardsPerNode * nodes,
     replicationFactor: machines,
+    checkout,
     cluster: {
       ids,
       founders: machines,
@@ -41,7 +43,7 @@ export async function withGrownClusters<T>(
   return withFlotilla(options, async (store) => {
     const cluster = new GrownCluster(store, ids);
     await cluster.balanced();
-    return withGrownClusters(directory, others, (rest) => use([cluster, ...rest]));
+    return withGrownClusters(directory, others, (rest) => use([cluster, ...rest]), checkout);
   });
 }
 

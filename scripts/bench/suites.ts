@@ -49,6 +49,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "plain writes and reads beside another checkout --release DIR [--rounds N --keys N]",
     program: "release.ts",
   },
+  everyday: {
+    about: "nine nodes, export and import beside --release DIR [--only reads,transfer --rounds N]",
+    program: "everyday.ts",
+  },
   "catch-up": {
     about: "a follower returns during large writes [--down-seconds N --share N --rate N]",
     program: "catch-up.ts",
