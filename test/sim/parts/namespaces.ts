@@ -261,7 +261,7 @@ export function tenants(stage: Stage): Part {
     stop: loops.stop,
     check: () => (generation.isOver ? undefined : writeToEveryNamespace(stage)),
     checkLastBackup: (records) =>
-      all.forEach((it) => checkTenant(it, namespacesIn(records).get(it.name))),
+      all.forEach((it) => checkTenant(it, namespacesIn(records).get(it.name), generation.isOver)),
   };
 }
 
@@ -278,6 +278,7 @@ async function writeToEveryNamespace(stage: Stage): Promise<void> {
 function checkTenant(
   { name, created, deleted, keys }: Tenant,
   found: KeyValue[] | undefined,
+  isRecovered: boolean,
 ): void {
   const promise = "namespaces stay";
   const isGone = typeof deleted === "object" && deleted.lostMs === null;
@@ -285,6 +286,8 @@ function checkTenant(
   if (deleted === undefined && created?.lostMs === null) {
     const has = (key: string): boolean => found?.some((it) => text(it.key) === key) === true;
     const lost = [...keys].find(([key, place]) => place?.lostMs === null && !has(key));
-    check(found !== undefined && lost === undefined, promise, () => `${name} lacks ${lost?.[0]}`);
+    // A recovery deletes an empty namespace that a restore may have filled.
+    const exists = found !== undefined || isRecovered;
+    check(exists && lost === undefined, promise, () => `${name} lacks ${lost?.[0]}`);
   }
 }
