@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
+import { readFileSync } from "node:fs";
+import { stripTypeScriptTypes } from "node:module";
 import { test } from "node:test";
 import { engineFlags, heapGrowth } from "../../server/base/runtime/engine.ts";
 
@@ -16,6 +18,20 @@ test("this version of Node accepts every V8 option of a node without a message",
   assert.deepEqual({ status, stdout, stderr }, { status: 0, stdout: "", stderr: "" });
 });
 
+test("a node survives hot code in a V8 that may not compile to machine code", () => {
+  // Without WebAssembly, Node.js cannot load TypeScript.
+  const source = stripTypeScriptTypes(readFileSync(new URL(engine), "utf8"));
+  const program = `${source}
+    tuneEngine();
+    const next = (number) => number + 1;
+    for (let number = 0; number < 300_000; ) number = next(number);`;
+  for (const flag of ["--jitless", "--lite-mode"]) {
+    const args = [flag, "--input-type=module", "--eval", program];
+    const { status, signal } = spawnSync(process.execPath, args);
+    assert.deepEqual({ status, signal }, { status: 0, signal: null }, flag);
+  }
+});
+
 test("an option on the command line of Node.js keeps its value", () => {
   // The tag is a hash of V8's options.
   const program = `
@@ -28,6 +44,8 @@ test("an option on the command line of Node.js keeps its value", () => {
   const usual = tagWith();
   assert.equal(tagWith("--concurrent-turbofan-max-threads=1"), usual);
   assert.notEqual(tagWith("--invocation-count-for-turbofan=20000"), usual);
+  assert.notEqual(tagWith("--invocation_count_for_turbofan=20000"), usual);
+  assert.equal(tagWith("--nomaglev"), tagWith("--no-maglev"));
 });
 
 /**

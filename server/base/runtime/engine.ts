@@ -10,12 +10,10 @@ let growth = growthMax;
 /**
  * Lets the fast compiler Maglev optimize early, and TurboFan only what stays hot. TurboFan would
  * take half of the processor time in a node's first seconds. Gain: 1.6 times the writes in those.
+ *
+ * Maglev is on by default. Do not add `--maglev`: after `--jitless`, it crashes the process.
  */
-const maglevFirst = [
-  "--maglev",
-  "--invocation-count-for-maglev=100",
-  "--invocation-count-for-turbofan=10000",
-];
+const maglevFirst = ["--invocation-count-for-maglev=100", "--invocation-count-for-turbofan=10000"];
 
 /** Node 22 has no reliable Maglev. Code that runs once per turn would stay slow for minutes. */
 const turbofanEarly = ["--no-maglev", "--invocation-count-for-turbofan=500"];
@@ -90,7 +88,8 @@ export function tuneEngine(): void {
 
 /** Sets an option of V8, unless the command line of Node.js has chosen its value. */
 function setUnlessGiven(flag: string): void {
-  const nameOf = (option: string): string => option.replace(/^--(no-)?|=.*$/g, "");
+  // V8 also accepts underscores, and `--nomaglev` for `--no-maglev`.
+  const nameOf = (option: string): string => option.replace(/^--?(no)?|[-_]|=.*$/g, "");
   if (!process.execArgv.map(nameOf).includes(nameOf(flag))) {
     setFlagsFromString(flag);
   }
