@@ -52,7 +52,9 @@ function load(name) {
  * Compiles a bundle, with kept code if possible. The program calls `keep` when it has started. By
  * then, V8 has also compiled the functions that the start has called.
  */
-function compile(name, filename, text, digest) {
+function compile(name, filename, text, bundleDigest) {
+  // V8 does not notice the patches of Node.js, and code of another patch level can crash it.
+  const digest = digestOf([bundleDigest, process.version, process.versions.v8].join());
   const isDisabled = Boolean(process.env.NODE_DISABLE_COMPILE_CACHE);
   // The tag stands for the version of V8, its options and the processor.
   const tag = cachedDataVersionTag();
@@ -60,18 +62,17 @@ function compile(name, filename, text, digest) {
     const folder = isDisabled ? null : bundleFolder();
     return folder && join(folder, `${name}-${digest}-${tag}.code`);
   };
-  const attempt = (bytes) => {
-    const cachedData = bytes?.subarray(digest.length);
+  const intact = (bytes) => {
+    const code = bytes?.subarray(digest.length);
     // V8 checks only the length of the source, and would crash on damaged code.
-    if (!bytes || bytes.toString("latin1", 0, digest.length) !== sealOf(digest, cachedData)) {
-      return null;
-    }
-    return new Script(text, { filename, cachedData });
+    const isIntact = bytes && bytes.toString("latin1", 0, digest.length) === sealOf(digest, code);
+    return isIntact ? code : undefined;
   };
-  let script = isDisabled ? null : attempt(readShipped(filename));
-  if (script?.cachedDataRejected !== false) {
-    script = attempt(readPrivate(ownPath())) ?? script ?? new Script(text, { filename });
-  }
+  // There is only one attempt: V8 ignores the code for a source that it has already compiled.
+  const cachedData = isDisabled
+    ? undefined
+    : (intact(readPrivate(ownPath())) ?? intact(readShipped(filename)));
+  const script = new Script(text, { filename, cachedData });
   const isKept = script.cachedDataRejected === false;
   const keep = () => {
     try {
@@ -88,9 +89,9 @@ function compile(name, filename, text, digest) {
   return { script, keep };
 }
 
-/** Returns the text that precedes compiled code in its file, and ties it to its bundle. */
-function sealOf(bundleDigest, code) {
-  return digestOf(bundleDigest + digestOf(code));
+/** Returns the text that precedes compiled code in its file, and ties it to `digest`. */
+function sealOf(digest, code) {
+  return digestOf(digest + digestOf(code));
 }
 
 /** Returns the compiled code that the image and the Debian package have beside a bundle. */

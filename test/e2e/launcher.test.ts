@@ -174,6 +174,29 @@ describe("Compiled code", () => {
     }
   });
 
+  test("of another Node.js is not used, although V8 would accept it", async (context) => {
+    const { write, run, files } = await newClone(context);
+    write("other.cjs", 'Object.defineProperty(process, "version", { value: "v24.0.99" });');
+    await run();
+    await run("--require=./other.cjs", "server/main.mjs");
+    assert.equal(files("code").length, 2);
+  });
+
+  test("is used although the package brings code that does not fit", async (context) => {
+    const { at, write, run, only } = await newClone(context);
+    await run();
+    write("bundles/server.cjs", readFileSync(only("cjs"), "utf8").split("\n//# inputs=")[0] ?? "");
+    cpSync(only("code"), at("bundles/server.code"));
+    // Without this file, the clone is a package.
+    rmSync(at("server/main.ts"));
+    const loads = async (): Promise<number> => {
+      const output = await run("--profile-deserialization", "--no-opt", "server/main.mjs");
+      return output.split("[Deserializing from").length;
+    };
+    const first = await loads();
+    assert.equal(await loads(), first + 1);
+  });
+
   test("is not needed, and a damaged bundle is built again", async (context) => {
     const { run, only } = await newClone(context);
     await run();
