@@ -22,6 +22,7 @@ const usage = `npm run profile -- WORKLOAD [options]: where one of three nodes s
   --shards N         shards of the cluster                 (8)
   --keys N           keys, all written before the load     (20000)
   --value-bytes N    size of a value                       (256)
+  --batch-keys N     write batches of so many keys
   --etcd             load a namespace over gRPC, instead of native keys
   --out DIR          where the profile is written          (bench-results)
 
@@ -39,6 +40,7 @@ const { values, positionals } = parseArgs({
     shards: { type: "string", default: "8" },
     keys: { type: "string", default: "20000" },
     "value-bytes": { type: "string", default: "256" },
+    "batch-keys": { type: "string" },
     etcd: { type: "boolean", default: false },
     out: { type: "string", default: "bench-results" },
     help: { type: "boolean", default: false },
@@ -79,6 +81,7 @@ async function profiled(workload: Workload, directory: string): Promise<CpuProfi
     prefix: "bench-",
     keys: Number(values.keys),
     valueBytes: Number(values["value-bytes"]),
+    ...(values["batch-keys"] === undefined ? {} : { batchKeys: Number(values["batch-keys"]) }),
     directory,
   };
   const options = { directory, shards: Number(values.shards), isInspected: true };
