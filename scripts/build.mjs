@@ -1,5 +1,5 @@
 // Writes dist/: the compiled client, the bundles, and the files that they read at run time.
-import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { programs } from "../server/launcher/bundles.mjs";
 import { compile, root } from "./lib/compile.mjs";
@@ -42,19 +42,10 @@ function removeServerTypes() {
   }
 }
 
-/** Returns the name and the version of a package, with its license and notices. */
-function licenseOf(folder) {
-  const read = (name) => readFileSync(join(root, folder, name), "utf8");
-  const { name, version, license, author = "its authors" } = JSON.parse(read("package.json"));
-  const files = readdirSync(join(root, folder)).filter((it) => /^(licen[cs]e|notice)/i.test(it));
-  const text = files.map(read).join("\n") || `By ${author.name ?? author}.\n`;
-  return `===== ${name} ${version} (${license}) =====\n\n${text}`;
-}
-
 /** Writes the bundles, the licenses of the packages in them, and the files that start them. */
 async function writeBundles() {
   // The bundler may have been installed only a moment ago.
-  const { bundle, packagesOf } = await import("./lib/bundler.mjs");
+  const { bundle, licensesOf } = await import("./lib/bundler.mjs");
   const folder = join(dist, "bundles");
   const bundled = [];
   mkdirSync(folder);
@@ -64,7 +55,7 @@ async function writeBundles() {
     writeFileSync(join(folder, `${name}.cjs.map`), map);
     bundled.push(...inputs);
   }
-  writeFileSync(join(folder, "LICENSES"), packagesOf(bundled).map(licenseOf).join("\n"));
+  writeFileSync(join(folder, "LICENSES"), licensesOf(bundled));
   for (const main of ["server/main", "scripts/start"]) {
     cpSync(join(root, `${main}.mjs`), join(dist, `${main}.js`));
   }

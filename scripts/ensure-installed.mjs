@@ -24,7 +24,9 @@ if (!isInstalled) {
   }
   console.error("Installing dependencies (npm ci) ...");
   // A clone takes its Node.js and the libraries of its web pages from the development dependencies.
-  const options = ["--include=dev", "--no-audit", "--no-fund", "--loglevel=error"];
+  // The binary of esbuild is an optional one.
+  const kinds = ["--include=dev", "--include=optional"];
+  const options = [...kinds, "--no-audit", "--no-fund", "--loglevel=error"];
   const result = spawnSync("npm", ["ci", ...options], {
     cwd: root,
     stdio: ["ignore", 2, 2],

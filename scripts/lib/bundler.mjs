@@ -1,7 +1,7 @@
 // Joins a program and its libraries into one script, which server/launcher runs. This file is plain
 // JavaScript, because npm runs it with the user's version of Node.js.
-import { readFileSync } from "node:fs";
-import { join, relative, sep } from "node:path";
+import { readdirSync, readFileSync } from "node:fs";
+import { dirname, join, relative, sep } from "node:path";
 import { build } from "esbuild";
 import { engineFile, programs } from "../../server/launcher/bundles.mjs";
 import { root } from "../../server/launcher/folders.mjs";
@@ -70,7 +70,10 @@ async function script(entry, firstLine, plugins) {
     supported: { "dynamic-import": false },
     define: { "import.meta.main": "false" },
     tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
-    banner: { js: `${firstLine}(function (require, module, __dirname, bundleRootUrl) {` },
+    // Modules are strict, but esbuild makes an ordinary script of them.
+    banner: {
+      js: `${firstLine}(function (require, module, __dirname, bundleRootUrl) { "use strict";`,
+    },
     footer: { js: "})" },
     sourcemap: "external",
     sourcesContent: false,
@@ -105,4 +108,26 @@ export function packagesOf(inputs) {
     (path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [],
   );
   return [...new Set(folders)].sort();
+}
+
+/** Returns the licenses and notices in the folder of a file, and above it up to `top`. */
+function licenseFilesOf(path, top) {
+  const folder = dirname(path);
+  const names = readdirSync(join(root, folder)).filter((it) => /^(licen[cs]e|notice)/i.test(it));
+  const above = folder === top ? [] : licenseFilesOf(folder, top);
+  return [...above, ...names.map((name) => `${folder}/${name}`)];
+}
+
+/** Returns the names, versions, licenses and notices of the packages of these files. */
+export function licensesOf(inputs) {
+  const read = (path) => readFileSync(join(root, path), "utf8");
+  const sections = packagesOf(inputs).map((folder) => {
+    const manifest = JSON.parse(read(`${folder}/package.json`));
+    const { name, version, license, author = "its authors" } = manifest;
+    const own = inputs.filter((path) => packagesOf([path])[0] === folder);
+    const files = new Set(own.flatMap((path) => licenseFilesOf(path, folder)));
+    const text = [...files].map(read).join("\n") || `By ${author.name ?? author}.\n`;
+    return `===== ${name} ${version} (${license}) =====\n\n${text}`;
+  });
+  return sections.join("\n");
 }

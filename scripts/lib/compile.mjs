@@ -24,7 +24,9 @@ export function compile(project, ...options) {
     // The npm that runs this script passes its options on, such as --global and --omit=dev.
     const here = ["--global=false", "--location=project", `--prefix=${root}`, "--dry-run=false"];
     const quiet = ["--no-audit", "--no-fund", "--loglevel=error"];
-    runOrExit("npm", ["ci", "--include=dev", "--ignore-scripts", ...here, ...quiet]);
+    // The binary of esbuild is an optional dependency.
+    const kinds = ["--include=dev", "--include=optional"];
+    runOrExit("npm", ["ci", ...kinds, "--ignore-scripts", ...here, ...quiet]);
   }
   runOrExit(process.execPath, [compiler, "-p", join(root, project), ...options]);
 }

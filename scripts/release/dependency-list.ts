@@ -22,7 +22,7 @@ interface Bill {
 export async function installDependencies({ source }: Release): Promise<void> {
   const lock = await readFile(join(source, "package-lock.json"), "utf8");
   checkInstallScripts(JSON.parse(lock) as LockFile);
-  await run(source, "npm", "ci", "--include=dev", "--ignore-scripts");
+  await run(source, "npm", "ci", "--include=dev", "--include=optional", "--ignore-scripts");
 }
 
 /** Writes the locked dependencies of the server, and the libraries whose files it contains. */
