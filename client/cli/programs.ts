@@ -59,7 +59,8 @@ export async function become(program: string, args: readonly string[]): Promise<
   const path = fileURLToPath(new URL(`../../${file}`, import.meta.url));
   const command = ["--max-semi-space-size=16", "--use-largepages=silent", path, ...args];
   if (process.platform !== "win32" && typeof process.execve === "function") {
-    process.execve(process.execPath, [process.execPath, ...command]);
+    // Node.js 22.18 would pass an empty environment by default.
+    process.execve(process.execPath, [process.execPath, ...command], process.env);
   }
   const child = spawn(process.execPath, command, { stdio: "inherit" });
   const pass = (signal: NodeJS.Signals): void => void child.kill(signal);

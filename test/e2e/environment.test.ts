@@ -1,0 +1,16 @@
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { join } from "node:path";
+import { test } from "node:test";
+import { root } from "../tiers.ts";
+
+/** Behaves like Node.js 22.18, whose `execve` passes no variables by default. */
+const oldExecve = `const { execve } = process;
+  process.execve = (file, words, env = {}) => execve(file, words, env);`;
+
+test("`flotilla start` hands its environment to the node, also on Node.js 22.18", () => {
+  const preload = `--import=data:text/javascript,${encodeURIComponent(oldExecve)}`;
+  const words = [preload, join(root, "client/cli/flotilla.mjs"), "start", "--print-config"];
+  const env = { ...process.env, FLOTILLA_ZONE: "from-variable" };
+  assert.match(execFileSync(process.execPath, words, { env, encoding: "utf8" }), /from-variable/);
+});
