@@ -62,13 +62,21 @@ async function load(keys: readonly string[], valueBytes: number, own: Partial<Pa
   return { pass, stored, batchesMax };
 }
 
-const numbers = Array.from({ length: 3000 }, (_, at) => String(at));
+const numbers = Array.from({ length: 4000 }, (_, at) => String(at));
 
-test("an import has more batches in flight only if they are known to be small", async () => {
+test("an import has more batches in flight only if they are known to be small", async (context) => {
+  context.mock.method(performance, "now", () => 0);
   assert.equal((await load(numbers, 256)).batchesMax, 16);
   assert.equal((await load(numbers, 4096)).batchesMax, 4);
   assert.equal((await load(numbers.slice(0, 20), 900_000)).batchesMax, 4);
   assert.equal((await load(numbers, 256, { readsValues: true })).batchesMax, 4);
+});
+
+test("an import keeps few batches in flight if they end slowly", async (context) => {
+  let nowMs = 0;
+  context.mock.method(performance, "now", () => nowMs);
+  const { batchesMax } = await load(numbers, 256, { onBatch: () => (nowMs += 450) });
+  assert.equal(batchesMax, 4);
 });
 
 test("the later line of a key wins, although later batches end first", async () => {

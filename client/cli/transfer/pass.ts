@@ -1,4 +1,5 @@
 import { FlotillaError, NotDoneError } from "../../errors.ts";
+import { now } from "../../time.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { quoted, sizeOf, type Item } from "./items.ts";
 import { bytesPerBatch } from "./sender.ts";
@@ -38,6 +39,11 @@ const operationsPerBatch = 100;
 const batchesMax = 4;
 /** Maximum number of batches in flight while they have less than `bytesPerBatch` together. */
 const smallBatchesMax = 16;
+/**
+ * Further batches are in flight only if as many have ended within this time. Behind a slow link
+ * they would wait for each other until their attempts time out, after twice this time.
+ */
+const paceMs = 1000;
 /** Memory for recognising keys that the file repeats. It is enough for about 100,000 keys. */
 const seenBytesMax = 8 * 1024 * 1024;
 const seenBytesPerKey = 64;
@@ -62,6 +68,8 @@ export class Pass {
   readonly #pendingIds = new Set<string>();
   readonly #seen = new Set<string>();
   #seenBytes = 0;
+  /** The times at which the latest batches have ended. */
+  #endsMs: readonly number[] = [];
   #batch: Pending[] = [];
   #batchBytes = 0;
   #sendingBytes = 0;
@@ -118,7 +126,7 @@ export class Pass {
     if (this.#batch.length === operationsPerBatch || this.#batchBytes + bytes > bytesPerBatch) {
       this.#send();
     }
-    while (this.#sending.size >= this.#batchesMax) {
+    while (this.#isFull) {
       await Promise.race(this.#sending);
     }
     this.#batch.push({ item, id, position, isRepeated: this.#seen.has(id) });
@@ -135,9 +143,13 @@ export class Pass {
     }
   }
 
-  get #batchesMax(): number {
-    const { readsValues } = this.#options;
-    return readsValues || this.#sendingBytes >= bytesPerBatch ? batchesMax : smallBatchesMax;
+  get #isFull(): boolean {
+    const { size } = this.#sending;
+    if (size < batchesMax) {
+      return false;
+    }
+    const isSmall = !this.#options.readsValues && this.#sendingBytes < bytesPerBatch;
+    return !isSmall || now() - (this.#endsMs.at(-size - 1) ?? -Infinity) > paceMs;
   }
 
   #send(): void {
@@ -162,6 +174,7 @@ export class Pass {
       .finally(() => {
         this.#sending.delete(sent);
         this.#sendingBytes -= bytes;
+        this.#endsMs = [...this.#endsMs, now()].slice(-smallBatchesMax);
       });
     this.#sending.add(sent);
     this.#sendingBytes += bytes;
