@@ -363,3 +363,21 @@ test("an export into a closed pipe does not wait for the page that it has reques
   assert.deepEqual([code, stderr], [0, ""]);
   assert.ok(keys.length <= 2, "the request was repeated");
 });
+
+test("an export that is killed early leaves its first mark", async (context) => {
+  const items = ["a", "b", "c"].map((key) => ({ key, value: "v" }));
+  const page = answers(200, { items, more: true, next_cursor: "next" });
+  const { url, keys } = await startScriptedNode(context, page, isSilent);
+  const { child, ended } = start(url, ["export"]);
+  // The second page is requested again long after the first one was handled.
+  await eventually("a third request", 60_000, async () => keys.length > 2 || null);
+  child.kill("SIGKILL");
+  assert.match((await ended).stdout, /^\{"key":"a".*"export_start":true\}\n/);
+});
+
+test("an export that fails before its first key does not look like an empty one", async (context) => {
+  const { url } = await startScriptedNode(context, answers(403, { code: "forbidden" }));
+  const { code, stdout } = await run(url, ["export"]);
+  assert.notEqual(code, 0);
+  assert.equal(stdout, '{"export_start":true}\n');
+});

@@ -76,7 +76,8 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
     if (error instanceof Exit) {
       throw error;
     }
-    await file.flush();
+    // A terminal needs no mark.
+    await (process.stdout.isTTY ? file.flush() : file.end(null));
     const { code, text } = describeFailure(error);
     throw new Exit(code, `${text}\nThe export is incomplete: it has ${counted(count, "key")}.`);
   } finally {
@@ -134,10 +135,13 @@ class ExportFile {
   #held: object | null = null;
   #hasBegun = false;
   #chunk = "";
+  /** The first line leaves at once, because a killed export must not leave an empty file. */
+  #chunkLength = 1;
 
   async add(line: object): Promise<void> {
     this.#release();
-    if (this.#chunk.length >= chunkLength) {
+    if (this.#chunk.length >= this.#chunkLength) {
+      this.#chunkLength = chunkLength;
       await this.flush();
     }
     this.#held = this.#hasBegun ? line : { ...line, export_start: true };
