@@ -20,7 +20,11 @@ import { answers, isSilent, refuses, startScriptedNode } from "./scripted-node.t
 const main = fileURLToPath(new URL("../../client/cli/main.ts", import.meta.url));
 
 function start(url: string, words: readonly string[]) {
-  const env = { ...process.env, FLOTILLA_TIMEOUT: "60s", FLOTILLA_CONTEXTS: "/nonexistent" };
+  const env = {
+    ...process.env,
+    FLOTILLA_TIMEOUT: "60s",
+    FLOTILLA_CONTEXTS: "/nonexistent/contexts",
+  };
   const child = spawn(process.execPath, [main, ...words, "--endpoints", url], { env });
   child.stdin.on("error", () => {});
   const ended = Promise.all([once(child, "close"), text(child.stdout), text(child.stderr)]);
