@@ -19,10 +19,11 @@ async function main(name, path) {
   writePrivate(`${path}.map`, "");
   const startMs = statSync(`${path}.map`).ctimeMs;
   const { bundle, packagesOf } = await import("./lib/bundler.mjs");
-  const { code, map, inputs } = await bundle(name, ".ts");
+  const { code, map, inputs, links } = await bundle(name, ".ts");
   // A new file or a nested package can change what an import of a package means.
   const packages = packagesOf(inputs).flatMap((it) => [it, `${it}/package.json`]);
-  const stamps = [...recipe, ...inputs, ...packages].map((input) => [input, ...stampOf(input)]);
+  const paths = new Set([...recipe, ...inputs, ...links, ...packages]);
+  const stamps = [...paths].map((input) => [input, ...stampOf(input)]);
   const isSettled = ([input, changedMs]) =>
     changedMs === undefined ? recipe.includes(input) : changedMs < startMs;
   // The bundle may have the old content of a file that has changed during the build.

@@ -1,7 +1,7 @@
 // Joins a program and its libraries into one script, which server/launcher runs. This file is plain
 // JavaScript, because npm runs it with the user's version of Node.js.
-import { readdirSync, readFileSync } from "node:fs";
-import { dirname, join, relative, sep } from "node:path";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { dirname, join, posix, relative, sep } from "node:path";
 import { build } from "esbuild";
 import { engineFile, programs } from "../../server/launcher/bundles.mjs";
 import { root } from "../../server/launcher/folders.mjs";
@@ -87,7 +87,23 @@ async function script(entry, firstLine, plugins) {
   // A single character above 255 would double the memory of the source. esbuild leaves such
   // characters in comments and regular expressions.
   const escape = (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return { code: code.replace(/[^\0-\x7f]/g, escape), map, inputs: Object.keys(metafile.inputs) };
+  const [inputs, links] = [Object.keys(metafile.inputs), linksOf(metafile)];
+  return { code: code.replace(/[^\0-\x7f]/g, escape), map, inputs, links };
+}
+
+/** Returns the imported paths that lead through a symbolic link. esbuild names only its target. */
+function linksOf({ inputs }) {
+  return Object.entries(inputs).flatMap(([importer, { imports }]) =>
+    imports.flatMap(({ path, original }) => {
+      if (original === undefined) {
+        return [];
+      }
+      const named = original.startsWith(".")
+        ? posix.join(posix.dirname(importer), original)
+        : packagesOf([`node_modules/${original}`])[0];
+      return !path.startsWith(named) && existsSync(join(root, named)) ? named : [];
+    }),
+  );
 }
 
 /**
@@ -99,7 +115,8 @@ export async function bundle(name, suffix) {
   const engine = name === "server" ? await script(engineFile, "", [addresses]) : null;
   const firstLine = `//${JSON.stringify(engine?.code ?? null)}\n`;
   const whole = await script(programs[name], firstLine, [addresses, withoutEngine, withoutTracing]);
-  return { ...whole, inputs: [...whole.inputs, ...(engine?.inputs ?? [])] };
+  const both = (list) => [...whole[list], ...(engine?.[list] ?? [])];
+  return { ...whole, inputs: both("inputs"), links: both("links") };
 }
 
 /** Returns the folders of the packages to which these files belong. */

@@ -93,6 +93,27 @@ describe("A clone", () => {
     await assert.rejects(run(), /cannot bundle them[^]*ERR_MODULE_NOT_FOUND/);
   });
 
+  for (const [path, text, expected] of [
+    ["server/word.ts", 'export const word = "N";', "2. bundle"],
+    ["node_modules/library/index.js", 'exports.mark = "N";', "one2 bundle"],
+  ] as const) {
+    test(`notices that a link to ${path} leads elsewhere`, async (context) => {
+      const { at, write, run } = await newClone(context);
+      const isFolder = path.startsWith("node_modules");
+      const link = at(isFolder ? dirname(path) : path);
+      const runWith = (version: string): Promise<string> => {
+        const target = `${version}/${path.replace("node_modules/", "")}`;
+        write(`${version}/library/package.json`, "{}");
+        write(target, text.replace("N", version));
+        rmSync(link, { recursive: true });
+        symlinkSync(at(isFolder ? dirname(target) : target), link);
+        return run();
+      };
+      await runWith("1");
+      assert.equal(await runWith("2"), expected);
+    });
+  }
+
   test("does not keep a bundle whose source has changed during the build", async (context) => {
     const { at, write, run } = await newClone(context);
     renameSync(at("scripts/lib/bundler.mjs"), at("scripts/lib/real.mjs"));
