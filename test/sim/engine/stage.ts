@@ -444,8 +444,19 @@ export class Stage {
     }
     if (hasLoss && shard !== metaShard && !isNamespace(shard)) {
       this.loseData();
+      this.#loseMovedWrites(machine, shard);
     }
     this.parts.forEach((part) => part.onRevival?.(shard));
+  }
+
+  /** A survivor that has missed a move to a forgotten shard has also missed the writes there. */
+  #loseMovedWrites({ process }: Machine, shard: ShardId): void {
+    for (const [key, changes] of this.chronicle.changes) {
+      const hasLeft = changes.some(({ place }) => place && this.#forgotten.has(place.shard));
+      if (hasLeft && process?.node.router.shardOf(Buffer.from(key)) === shard) {
+        this.chronicle.giveUp(key, this.logs.keptUntilMs(shard), this.time.now);
+      }
+    }
   }
 
   #noticeReusedIds(): void {
