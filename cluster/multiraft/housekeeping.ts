@@ -10,6 +10,7 @@ import { LogTrimmer } from "./long-log/trimmer.ts";
 import type { DesiredReplicas } from "./options.ts";
 import type { Replica } from "./replica.ts";
 import { writtenBytesOf } from "./retention.ts";
+import { unlessDamaged } from "./state/confined-damage.ts";
 import {
   bestSuccessor,
   electionDelay,
@@ -361,7 +362,8 @@ export class Housekeeping {
     if (!replica.raft.isLeader) {
       return;
     }
-    for (const command of replica.machine.dueCommands(dueCommandsMax, replica.raft.term)) {
+    const due = unlessDamaged(() => replica.machine.dueCommands(dueCommandsMax, replica.raft.term));
+    for (const command of due ?? []) {
       // The result does not matter: if the command is refused, `dueCommands` returns it again
       // later.
       if (!replica.proposeDue(command)) {

@@ -89,10 +89,10 @@ interface Round {
   readonly onClock: Checkpoint[] | null;
 }
 
-/** Returns the size of the records that a command for a deadline changes. */
+/** Returns the size of the records that a command for a deadline changes, or null if damaged. */
 export interface DeadlineCosts {
-  readonly expiration: (of: DeadlineId) => number;
-  readonly checkpoint: (of: DeadlineId) => number;
+  readonly expiration: (of: DeadlineId) => number | null;
+  readonly checkpoint: (of: DeadlineId) => number | null;
   /** Returns whether a record is moving between shards, so that no command can change it now. */
   readonly isMoving?: ((name: Uint8Array) => boolean) | undefined;
 }
@@ -256,8 +256,11 @@ export class Deadlines {
         this.#heapOf(first).move(first, Math.ceil(this.#graceEndMs) + offsetMs);
       } else {
         const of = publicId(first);
-        commands.push(encode({ type: "expire", ...of, deadlineRevision: first.revision }));
-        bytesLeft -= costs.expiration(of);
+        const bytes = costs.expiration(of);
+        if (bytes !== null) {
+          commands.push(encode({ type: "expire", ...of, deadlineRevision: first.revision }));
+          bytesLeft -= bytes;
+        }
         this.#heapOf(first).move(first, Math.ceil(nowMs + reofferMs) + offsetMs);
       }
     }
@@ -322,8 +325,9 @@ export class Deadlines {
     }
     const reservedBytes = deadline.kind === "lock_waiter" ? checkpointBytesMax / 2 : 0;
     const isAllowed = this.#checkpointBytes > reservedBytes;
-    this.#checkpointBytes -= isAllowed ? costs.checkpoint(publicId(deadline)) : 0;
-    return isAllowed;
+    const bytes = isAllowed ? costs.checkpoint(publicId(deadline)) : null;
+    this.#checkpointBytes -= bytes ?? 0;
+    return bytes !== null;
   }
 
   #put(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {

@@ -1,3 +1,4 @@
+import { unlessDamaged } from "../../cluster/multiraft/state/confined-damage.ts";
 import type { ArcSteps } from "../arcs/steps.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
@@ -42,8 +43,8 @@ export class DueCommands {
     const own = [idempotency.due(), arcSteps.due(), trim].filter((command) => command !== null);
     const first = [...this.#raise(), ...own.map((command) => encode(command, features.level))];
     const due = deadlines.due(limit - first.length, {
-      expiration: (of) => expirationBytesOf(of, store),
-      checkpoint: (of) => checkpointBytesOf(of, store),
+      expiration: (of) => unlessDamaged(() => expirationBytesOf(of, store)),
+      checkpoint: (of) => unlessDamaged(() => checkpointBytesOf(of, store)),
       isMoving: arcs.transfer === null ? undefined : (name) => !arcs.mayChange(name),
     });
     return [...first, ...due];

@@ -38,8 +38,8 @@ function codeOf(error: unknown): string {
   return error.code;
 }
 
-function put(cluster: ScriptedCluster, name: string, key: string, value: string) {
-  const command = make.put(key, value);
+function put(cluster: ScriptedCluster, name: string, key: string, value: string, more = {}) {
+  const command = make.put(key, value, more);
   return cluster.run(
     name,
     ({ router }) =>
@@ -106,6 +106,20 @@ test("a lone damaged node refuses the lost keys, and serves the others", async (
   assert.equal(await put(cluster, "n1", "b", "new"), "damaged");
   assert.equal(await put(cluster, "n1", "c", "new"), "stored");
   assert.equal(await get(cluster, "n1", "c"), "new");
+});
+
+test("a lone node goes on when a damaged key is due to expire", async () => {
+  const { cluster, flip } = await damagedLeader(1, true);
+  for (const key of ["a", "b", "c"]) {
+    await put(cluster, "n1", key, "mortal", { ttlMs: 8000 });
+  }
+  await cluster.pass(5000);
+  flip();
+  await cluster.pass(10_000);
+  assert.equal(await get(cluster, "n1", "a"), null);
+  assert.equal(await get(cluster, "n1", "b"), "damaged");
+  assert.equal(await get(cluster, "n1", "c"), null);
+  assert.equal(await put(cluster, "n1", "c", "new"), "stored");
 });
 
 test("a watch that needs lost keys says so, instead of trying for ever", async () => {
