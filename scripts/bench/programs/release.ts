@@ -8,12 +8,15 @@ import { npmStart, withStarted } from "../started.ts";
 import type { Store } from "../store.ts";
 import { median } from "../table.ts";
 
-/** Compares plain writes and reads with those of another checkout, in alternating rounds. */
+/**
+ * Compares plain writes and reads with those of another checkout, in alternating rounds. The order
+ * of the starts can change a rate by a tenth, so all rounds run once in each order.
+ */
 
 const { values } = parseArgs({
   options: {
     release: { type: "string" },
-    rounds: { type: "string", default: "9" },
+    rounds: { type: "string", default: "6" },
     seconds: { type: "string", default: "3" },
     warmup: { type: "string", default: "30" },
     keys: { type: "string", default: "100000" },
@@ -29,33 +32,44 @@ const load: Load = {
   ...{ prefix: "key", keys: Number(values.keys), valueBytes: 256 },
 };
 
-async function compare(own: Store, other: Store): Promise<void> {
-  for (const store of [own, other]) {
+const workloads = ["write", "read"] as const;
+const ratios = { write: [] as number[], read: [] as number[] };
+
+/** Adds the ratios of the own store to the other one. `first` has started first. */
+async function compare(first: Store, second: Store, isOwnFirst: boolean): Promise<void> {
+  for (const store of [first, second]) {
     await preload(store, { ...load, from: 1, to: load.keys });
   }
-  // In turns, so that neither store has been idle for longer when the rounds begin.
-  for (const store of [own, other, other, own]) {
+  for (const store of [first, second, second, first]) {
     await warmUp(store, load, Number(values.warmup) / 2);
   }
-  const rateOf = async (store: Store, workload: Load["workload"]): Promise<number> => {
-    await settle([own, other], 5);
-    return (await measure(store, { ...load, workload })).requestsPerSecond;
-  };
-  for (const workload of ["write", "read"] as const) {
-    const ratios: number[] = [];
+  for (const workload of workloads) {
     for (let round = 0; round < Number(values.rounds); round++) {
       const rates = new Map<Store, number>();
-      for (const store of round % 2 === 0 ? [own, other] : [other, own]) {
-        rates.set(store, await rateOf(store, workload));
+      for (const store of round % 2 === 0 ? [first, second] : [second, first]) {
+        await settle([first, second], 5);
+        rates.set(store, (await measure(store, { ...load, workload })).requestsPerSecond);
       }
-      ratios.push((rates.get(own) ?? NaN) / (rates.get(other) ?? NaN));
+      const ratio = (rates.get(first) ?? NaN) / (rates.get(second) ?? NaN);
+      ratios[workload].push(isOwnFirst ? ratio : 1 / ratio);
     }
-    const [middle, low, high] = [median(ratios), Math.min(...ratios), Math.max(...ratios)];
-    const spread = `${low.toFixed(2)} to ${high.toFixed(2)}`;
-    console.log(`${workload}s: ${middle.toFixed(2)} (${spread}) times the rate of ${checkout}`);
   }
 }
 
-await withStarted(npmStart(resolve(import.meta.dirname, "../../..")), directory, (own) =>
-  withStarted(npmStart(checkout), directory, (other) => compare(own, other)),
-).finally(() => rm(directory, { recursive: true, force: true }));
+const own = resolve(import.meta.dirname, "../../..");
+try {
+  for (const isOwnFirst of [true, false]) {
+    await withStarted(npmStart(isOwnFirst ? own : checkout), directory, (first) =>
+      withStarted(npmStart(isOwnFirst ? checkout : own), directory, (second) =>
+        compare(first, second, isOwnFirst),
+      ),
+    );
+  }
+} finally {
+  await rm(directory, { recursive: true, force: true });
+}
+for (const workload of workloads) {
+  const all = ratios[workload];
+  const spread = `${Math.min(...all).toFixed(2)} to ${Math.max(...all).toFixed(2)}`;
+  console.log(`${workload}s: ${median(all).toFixed(2)} (${spread}) times the rate of ${checkout}`);
+}
