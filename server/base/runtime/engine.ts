@@ -33,8 +33,8 @@ const flagsOfNode24 = [
  * that it does not know. The gains were measured in alternating rounds on two cores.
  *
  * Two more options must be on the command line, because they take effect before any code runs.
- * `--max-semi-space-size=16` saves about 100 MB. With `--use-largepages`, a node writes 1.2 times
- * as much.
+ * `--max-semi-space-size=16` saves about 100 MB; with 8, a node is no faster and hardly smaller.
+ * `--use-largepages` makes a node about a tenth faster. Node 26 ignores it, and is no faster.
  *
  * Do not add `--external-memory-accounted-in-global-limit`. It halves the number of full
  * collections, but the buffers of large answers then pile up beyond the memory budget.
