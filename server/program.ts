@@ -1,5 +1,6 @@
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
+import { exitProcess } from "../cluster/daemon/exit.ts";
 import {
   type Activity,
   finalExitCode,
@@ -29,7 +30,7 @@ import { systemTimers } from "./base/runtime/timers.ts";
  * Handles SIGTERM and SIGINT. Without a handler, process 1 of a container would ignore them. A node
  * that is still starting has no requests to finish, so it exits at once.
  */
-let onSignal: (signal: string) => void = () => process.exit(0);
+let onSignal: (signal: string) => void = () => exitProcess(0);
 process.on("SIGTERM", (signal) => onSignal(signal));
 process.on("SIGINT", (signal) => onSignal(signal));
 
@@ -106,6 +107,8 @@ class Program {
   readonly #supervision: Supervision | null;
   #node: NodeControls = without({ type: "working", text: "starting" });
   #isEnding = false;
+  /** Whether the last node has stopped in order, so that LevelDB has no work left. */
+  #isClosed = false;
 
   constructor(settings: Config, supervision: Supervision | null) {
     this.#supervision = supervision;
@@ -182,6 +185,7 @@ class Program {
       removed.resolve();
       return null;
     };
+    this.#isClosed = false;
     this.#reloader.starting(config);
     const { Node } = await import("./node.ts");
     const node = await Node.start(config, {
@@ -286,7 +290,7 @@ class Program {
     this.#isEnding = true;
     onSignal = (signal) => this.#log.info({ signal }, "already stopping");
     const told = this.#manager.stopping(this.#settings.shutdownTimeoutMs + 2 * stopGraceMs);
-    void Promise.all([stopped, told]).then(() => process.exit(code));
+    void Promise.all([stopped, told]).then(() => exitProcess(code, this.#isClosed));
   }
 
   /** Stops the node in order. Ends the process with an error if that fails or takes too long. */
@@ -300,12 +304,13 @@ class Program {
       ?.stop()
       .catch((error: unknown) => this.#die(error, "the node could not stop in order"));
     timer.cancel();
+    this.#isClosed = true;
   }
 
   /** `isFinal` says that a restart would not help. */
   #die(error: unknown, what: string, isFinal = false): never {
     this.#log.fatal({ error, ...this.#caution(String(error)) }, what);
-    process.exit(isFinal && (isManaged() || isSupervised) ? finalExitCode : 1);
+    exitProcess(isFinal && (isManaged() || isSupervised) ? finalExitCode : 1);
   }
 
   /** Returns the fields for a message that may advise moving the directory of process 1. */

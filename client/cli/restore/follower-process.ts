@@ -1,4 +1,5 @@
 import { constants } from "node:os";
+import { exitProcess } from "../../../cluster/daemon/exit.ts";
 import { LineOutput, LostLines } from "../../../cluster/daemon/line-output.ts";
 import {
   type Activity,
@@ -44,7 +45,7 @@ export class FollowerProcess {
         await this.stopping();
         process.removeAllListeners(signal).kill(process.pid, signal);
         // Process 1 of a container survives its own signal.
-        process.exit(128 + constants.signals[signal]);
+        exitProcess(128 + constants.signals[signal]);
       };
       process.on(signal, () => void end());
     }

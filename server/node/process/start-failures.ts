@@ -9,6 +9,7 @@ import {
   realpathSync,
   statSync,
 } from "node:fs";
+import { realpath } from "node:fs/promises";
 import { basename, dirname, join, resolve } from "node:path";
 import { parseTarget } from "../../../storage/backup/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
@@ -142,8 +143,13 @@ export function checkMounts({ data, backupTarget }: Config, log: Log): void {
       throw new StartFailure(`${labelOf("data")}: ${link}. Mount its disk, or create it`);
     }
   }
-  if (backupTarget !== null && parseTarget(backupTarget) === null && isUnmounted(backupTarget)) {
-    log.warn({ backups: resolve(backupTarget) }, `the backup target ${text}`);
+  if (backupTarget !== null && parseTarget(backupTarget) === null) {
+    // The target may be a dead mount, for which neither the start nor a signal may wait.
+    void lookUpRealPath(resolve(backupTarget)).then((real) => {
+      if (isBelowAny(real, missingMounts())) {
+        log.warn({ backups: resolve(backupTarget) }, `the backup target ${text}`);
+      }
+    });
   }
 }
 
@@ -180,16 +186,20 @@ function isEmpty(directory: string): boolean {
 }
 
 /** Returns whether a path belongs to a file system of `planned` that `mounted` lacks. */
-export function isUnmounted(
-  path: string,
-  planned = "/etc/fstab",
-  mounted = "/proc/self/mounts",
-): boolean {
-  const [present, real] = [mountPointsIn(mounted), realPathOf(resolve(path))];
+export function isUnmounted(path: string, planned?: string, mounted?: string): boolean {
+  return isBelowAny(realPathOf(resolve(path)), missingMounts(planned, mounted));
+}
+
+function isBelowAny(path: string, points: readonly string[]): boolean {
+  return points.some((point) => `${path}/`.startsWith(`${point}/`));
+}
+
+function missingMounts(planned = "/etc/fstab", mounted = "/proc/self/mounts"): readonly string[] {
+  const present = mountPointsIn(mounted);
   return mountPointsIn(planned)
     .filter((point) => !present.includes(point))
     .map(realPathOf)
-    .some((point) => `${real}/`.startsWith(`${point}/`) && !present.includes(point));
+    .filter((point) => !present.includes(point));
 }
 
 /** Follows the symbolic links in an absolute path, whose end need not exist. */
@@ -199,6 +209,13 @@ function realPathOf(path: string): string {
   } catch {
     return path === dirname(path) ? path : join(realPathOf(dirname(path)), basename(path));
   }
+}
+
+/** Does the same as `realPathOf`, without blocking. */
+function lookUpRealPath(path: string): Promise<string> {
+  return realpath(path).catch(async () =>
+    path === dirname(path) ? path : join(await lookUpRealPath(dirname(path)), basename(path)),
+  );
 }
 
 function mountPointsIn(table: string): readonly string[] {

@@ -1,4 +1,5 @@
 import { once } from "node:events";
+import { exitProcess } from "../../../cluster/daemon/exit.ts";
 import type { Activity } from "../../../cluster/daemon/service-manager.ts";
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
@@ -68,7 +69,7 @@ export function newcomerIds(firstId: NodeId): readonly string[] {
 
 /** Resolves to the assignment. From now on, this process ends when its supervisor has ended. */
 export async function receiveAssignment(): Promise<Assignment> {
-  process.on("disconnect", () => process.exit(1));
+  process.on("disconnect", () => exitProcess(1));
   process.on("message", (message: Newcomers) => (latest = message));
   const message = once(process, "message");
   // A message that arrives before its listener would be lost, so the supervisor waits for this one.

@@ -1,5 +1,6 @@
 import { renameSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { exitProcess } from "../../../cluster/daemon/exit.ts";
 import { LineOutput } from "../../../cluster/daemon/line-output.ts";
 import {
   type Activity,
@@ -49,6 +50,8 @@ const restartMs = { first: 1000, max: 30_000 };
 const steadyMs = 60_000;
 /** Time after `shutdownTimeoutMs` at which the remaining processes are killed. */
 const killAfterMs = 10_000;
+/** Time for which a killed process is awaited. It may wait for a disk that never answers. */
+const killedMs = 5000;
 const lastLinesMs = 1000;
 const waitText = `waiting for feature level ${featureLevels.machines}; see docs/upgrade.md`;
 
@@ -130,7 +133,7 @@ export class ProcessSupervisor {
     }
     this.#starting = this.#check().catch((error: unknown) => {
       this.#log.fatal({ error }, "the processes could not start");
-      process.exit(isLasting(error, config) && isManaged() ? finalExitCode : 1);
+      exitProcess(isLasting(error, config) && isManaged() ? finalExitCode : 1);
     });
     this.#startDue();
   }
@@ -161,6 +164,7 @@ export class ProcessSupervisor {
     systemTimers.after(limitMs, () => {
       this.#log.error({}, "killing the processes that did not stop in time");
       children.forEach((child) => child.end("SIGKILL"));
+      systemTimers.after(killedMs, () => void this.#exit(1));
     });
     await this.#manager.stopping(limitMs + killAfterMs);
     const ends = await Promise.all(children.map((child) => child.ended));
@@ -172,7 +176,7 @@ export class ProcessSupervisor {
   async #exit(code: number): Promise<void> {
     this.#isStopping = true;
     await Promise.race([Promise.all(this.#relays.values()), pause(systemTimers, lastLinesMs)]);
-    process.exit(code);
+    exitProcess(code, this.#relays.size > 0);
   }
 
   #children(): readonly Child[] {
