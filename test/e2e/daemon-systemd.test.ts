@@ -6,7 +6,8 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { defaultConfig } from "../../server/base/config/config.ts";
 import type { Log } from "../../server/base/runtime/log.ts";
-import { checkOwner, isUnmounted } from "../../server/node/process/start-failures.ts";
+import { isUnmounted } from "../../server/node/process/mounts.ts";
+import { checkOwner } from "../../server/node/process/start-failures.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { type Machine, newMachine, startDaemon, startNode } from "../support/daemon.ts";
@@ -118,10 +119,33 @@ describe("a node under a service manager", () => {
     const { folder } = await newMachine(context);
     const [planned, mounted] = [join(folder, "fstab"), join(folder, "mounts")];
     await writeFile(planned, "# a /old\na / ext4\nb\t/data/ xfs\nc /my\\040disk xfs\nd /var xfs\n");
-    await writeFile(mounted, "a / ext4\nd /var xfs\n");
+    await writeFile(mounted, "1 0 8:1 / / rw - ext4 a rw\n2 1 8:2 / /var rw - xfs d rw\n");
     const paths = ["/data", "/data/n1", "/my disk/n1", "/database", "/old/n1", "/var/lib"];
     const late = paths.filter((path) => isUnmounted(path, planned, mounted));
     assert.deepEqual(late, paths.slice(0, 3));
+  });
+
+  test("does not take a folder that is bound onto itself for its disk", async (context) => {
+    const { folder } = await newMachine(context);
+    const [planned, mounted] = [join(folder, "fstab"), join(folder, "mounts")];
+    const [disk, root] = ["LABEL=a /d/e ext4 nofail", "1 0 8:1 /@ / ro - btrfs a subvol=/@"];
+    const bound = "2 1 8:1 /@/d/e /d/e rw shared:1 - btrfs a rw,subvol=/@";
+    const [real, outer] = ["2 1 8:2 / /d/e rw - ext4 b rw", "2 1 8:2 / /d rw - ext4 b rw"];
+    for (const [line, mounts, isLate] of [
+      [disk, [bound], true],
+      [disk, [bound, bound.replace("2 1", "3 2")], true],
+      [disk, [outer, "3 2 8:2 /e /d/e rw - ext4 b rw"], true],
+      [disk, [real, real.replace("2 1", "3 2")], false],
+      [disk, [bound, real.replace("2 1", "3 2")], false],
+      ["/d/e /d/e none bind,noexec", [bound], false],
+      ["/other /d/e none bind", [bound], true],
+      ["/other /d/e none bind", [bound.replace("/@/d/e", "/@/other")], false],
+      ["a /d/e btrfs subvol=@/d/e", [`${bound}/d/e`], false],
+    ] as const) {
+      await writeFile(planned, line);
+      await writeFile(mounted, [root, ...mounts].join("\n"));
+      assert.equal(isUnmounted("/d/e/n1", planned, mounted), isLate, `${line}: ${mounts.join()}`);
+    }
   });
 
   test("creates no directory in the place of a disk that is not mounted", async (context) => {

@@ -6,17 +6,16 @@ import {
   readdirSync,
   readFileSync,
   readlinkSync,
-  realpathSync,
   statSync,
 } from "node:fs";
-import { realpath } from "node:fs/promises";
-import { basename, dirname, join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { parseTarget } from "../../../storage/backup/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
 import type { Config } from "../../base/config/config.ts";
 import { labelOf, WrongSetting } from "../../base/config/paths.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { MembershipRefusal } from "../membership/refusal.ts";
+import { isUnmounted, lookUpUnmounted } from "./mounts.ts";
 
 /** Failures of a data directory that stay until an operator acts. */
 const lastingCodes: readonly StoreFailureCode[] = [
@@ -145,8 +144,8 @@ export function checkMounts({ data, backupTarget }: Config, log: Log): void {
   }
   if (backupTarget !== null && parseTarget(backupTarget) === null) {
     // The target may be a dead mount, for which neither the start nor a signal may wait.
-    void lookUpRealPath(resolve(backupTarget)).then((real) => {
-      if (isBelowAny(real, missingMounts())) {
+    void lookUpUnmounted(backupTarget).then((isLate) => {
+      if (isLate) {
         log.warn({ backups: resolve(backupTarget) }, `the backup target ${text}`);
       }
     });
@@ -182,47 +181,5 @@ function isEmpty(directory: string): boolean {
     return readdirSync(directory).length === 0;
   } catch {
     return false;
-  }
-}
-
-/** Returns whether a path belongs to a file system of `planned` that `mounted` lacks. */
-export function isUnmounted(path: string, planned?: string, mounted?: string): boolean {
-  return isBelowAny(realPathOf(resolve(path)), missingMounts(planned, mounted));
-}
-
-function isBelowAny(path: string, points: readonly string[]): boolean {
-  return points.some((point) => `${path}/`.startsWith(`${point}/`));
-}
-
-function missingMounts(planned = "/etc/fstab", mounted = "/proc/self/mounts"): readonly string[] {
-  const present = mountPointsIn(mounted);
-  return mountPointsIn(planned)
-    .filter((point) => !present.includes(point))
-    .map(realPathOf)
-    .filter((point) => !present.includes(point));
-}
-
-/** Follows the symbolic links in an absolute path, whose end need not exist. */
-function realPathOf(path: string): string {
-  try {
-    return realpathSync(path);
-  } catch {
-    return path === dirname(path) ? path : join(realPathOf(dirname(path)), basename(path));
-  }
-}
-
-/** Does the same as `realPathOf`, without blocking. */
-function lookUpRealPath(path: string): Promise<string> {
-  return realpath(path).catch(async () =>
-    path === dirname(path) ? path : join(await lookUpRealPath(dirname(path)), basename(path)),
-  );
-}
-
-function mountPointsIn(table: string): readonly string[] {
-  try {
-    const rows = readFileSync(table, "utf8").matchAll(/^[ \t]*[^#\s]\S*[ \t]+(\/\S*)/gm);
-    return [...rows].map(([, point = ""]) => resolve(point.replaceAll("\\040", " ")));
-  } catch {
-    return [];
   }
 }
