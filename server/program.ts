@@ -11,6 +11,7 @@ import { handleSignals } from "../cluster/daemon/signals.ts";
 import { NodeId } from "../cluster/types.ts";
 import { parseTarget } from "../storage/backup/open-target.ts";
 import { removalMarkOf } from "../storage/directory/process-directories.ts";
+import { budgetsOf, memoryWarning } from "./base/config/budgets.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
 import { processNumbers } from "./base/config/processes.ts";
@@ -24,6 +25,7 @@ import { checkMounts, checkOwner, explained, isLasting } from "./node/process/st
 import type * as Supervised from "./node/process/supervised.ts";
 import type { Node, NodeControls } from "./node.ts";
 import type { Log } from "./base/runtime/log.ts";
+import { memoryLimit } from "./base/runtime/machine-limits.ts";
 import { systemTimers } from "./base/runtime/timers.ts";
 
 /**
@@ -70,7 +72,8 @@ export async function main(keepCode: () => void): Promise<void> {
   const numbers = supervision === null ? processNumbers(config) : [];
   if (numbers.length <= 1) {
     const program = new Program({ ...config, ...supervision?.reloaded }, supervision);
-    await program.start(warnings, keepCode);
+    const lack = supervision === null ? memoryWarning(config, 1, memoryLimit()) : null;
+    await program.start(lack === null ? warnings : [...warnings, lack], keepCode);
     return;
   }
   const { ProcessSupervisor } = await import("./node/process/supervisor.ts");
@@ -93,9 +96,14 @@ function readSettings(
   file?: SettingsFile,
 ): ConfigReading {
   const reading = readConfig(flags, env, version, file);
-  return reading.type === "config" && supervision !== null
-    ? { ...reading, config: supervision.settingsOfProcess(reading.config, supervision.place) }
-    : reading;
+  if (reading.type !== "config") {
+    return reading;
+  }
+  const config = supervision?.settingsOfProcess(reading.config, supervision.place) ?? {
+    ...reading.config,
+    ...budgetsOf(reading.config, 1, memoryLimit()),
+  };
+  return { ...reading, config };
 }
 
 /** Runs a node, and connects it to the signals, the outputs and the service manager. */

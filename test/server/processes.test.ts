@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
+import { budgetsOf, memoryWarning } from "../../server/base/config/budgets.ts";
 import { certifiedId } from "../../server/base/config/certificates.ts";
 import { type Config, readConfig } from "../../server/base/config/config.ts";
 import { automaticCount, processNumbers } from "../../server/base/config/processes.ts";
@@ -108,6 +109,18 @@ test("a further process has its own id, ports and files, and a part of the budge
     settingsOfProcess(configOf("--processes=4"), place, limitGiB * GiB).memoryBudget / GiB;
   assert.deepEqual([64, 3, 1].map(budgetIn), [1, 0.75, 0.5]);
   assert.equal(settingsOfProcess(configOf("--memory-budget=1GiB"), place).memoryBudget, GiB / 2);
+});
+
+test("one process fits into its container, or warns that it does not", () => {
+  const [usual, given] = [configOf("--processes=1"), configOf("--memory-budget=1000000000")];
+  const small = { memoryBudget: 0.75 * GiB, watchersMax: 7500 };
+  assert.partialDeepStrictEqual(budgetsOf(usual, 1, 0.75 * GiB), small);
+  assert.deepEqual({ ...usual, ...budgetsOf(usual, 1, 64 * GiB) }, usual);
+  assert.deepEqual({ ...given, ...budgetsOf(given, 1, 0.75 * GiB) }, given);
+  assert.equal(memoryWarning(usual, 1, 0.75 * GiB), null);
+  assert.equal(memoryWarning(given, 1, 999_997_440), null);
+  assert.match(memoryWarning(given, 1, 0.75 * GiB) ?? "", /768MiB, but --memory-budget is higher/);
+  assert.match(memoryWarning(usual, 2, 0.75 * GiB) ?? "", /each process needs 512MiB/);
 });
 
 test("only the processes of one machine say that they share a disk", async (context) => {

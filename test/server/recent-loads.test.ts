@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { mkdir, writeFile } from "node:fs/promises";
+import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
-import { processorLimit } from "../../server/base/runtime/processors.ts";
+import { memoryLimit, processorLimit } from "../../server/base/runtime/machine-limits.ts";
 import { RecentLoads } from "../../server/routing/recent-loads.ts";
 import { idleLoad } from "../support/loads.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -96,12 +97,33 @@ test("the limit of a container is the lowest one of its groups and its cpuset", 
     ["0::/\n", allowed("0-127"), null],
     ["0::/\n", { ...allowed("1"), "sys/fs/cgroup/cpu.max": "2 1" }, 1],
     ["0::/\n", { ...allowed("1"), "sys/fs/cgroup/cpu.max": "1 2" }, 0.5],
+    ["0::/\n", { ...allowed("0-3"), "sys/fs/cgroup/cpu.max": "16 1" }, 4],
   ] as const) {
-    const root = await temporaryDirectory(context);
-    for (const [path, text] of Object.entries({ ...files, "proc/self/cgroup": groups })) {
-      await mkdir(dirname(join(root, path)), { recursive: true });
-      await writeFile(join(root, path), text);
-    }
-    assert.equal(processorLimit(root), limit, groups);
+    assert.equal(processorLimit(await machineWith(context, groups, files)), limit, groups);
   }
 });
+
+test("the memory of a container is the lowest limit of its groups", async (context) => {
+  const [v1, v2] = ["sys/fs/cgroup/memory", "sys/fs/cgroup"];
+  const whole = memoryLimit(await machineWith(context, "", {}));
+  assert.ok(whole > 2 ** 28 && whole <= totalmem());
+  for (const [groups, files, limit] of [
+    ["0::/a/b\n", { [`${v2}/a/memory.max`]: "700\n", [`${v2}/a/b/memory.max`]: "max\n" }, 700],
+    ["0::/a/b\n", { [`${v2}/a/memory.high`]: "600\n", [`${v2}/a/b/memory.max`]: "800\n" }, 600],
+    ["0::/\n", { [`${v2}/memory.max`]: `${2 ** 50}\n` }, whole],
+    ["4:memory:/a/b\n", { [`${v1}/a/memory.limit_in_bytes`]: "500\n" }, 500],
+    ["4:memory:/x\n", { [`${v1}/memory.stat`]: "rss 1\nhierarchical_memory_limit 400\n" }, 400],
+  ] as const) {
+    assert.equal(memoryLimit(await machineWith(context, groups, files)), limit, groups);
+  }
+});
+
+/** Returns a folder that stands for the root of a machine. */
+async function machineWith(context: TestContext, groups: string, files: object): Promise<string> {
+  const root = await temporaryDirectory(context);
+  for (const [path, text] of Object.entries({ ...files, "proc/self/cgroup": groups })) {
+    await mkdir(dirname(join(root, path)), { recursive: true });
+    await writeFile(join(root, path), text);
+  }
+  return root;
+}

@@ -299,7 +299,7 @@ const table = {
   ),
   memoryBudget: bytes({
     section: limits,
-    help: "Memory of this node; the limits of docs/limits.md follow from it. If it is given, all --processes share it",
+    help: "Memory of this node; the limits of docs/limits.md follow from it. If it is given, all --processes share it. Otherwise, a smaller container lowers it",
     default: "1GiB",
     min: "512MiB",
     max: "64GiB",

@@ -1,4 +1,4 @@
-import { availableParallelism, totalmem } from "node:os";
+import { availableParallelism } from "node:os";
 import { dirname } from "node:path";
 import { parseAddress } from "../../../cluster/transport/probe.ts";
 import type { NodeId } from "../../../cluster/types.ts";
@@ -7,7 +7,7 @@ import {
   furtherProcesses,
   processesMax,
 } from "../../../storage/directory/process-directories.ts";
-import { processorLimit } from "../runtime/processors.ts";
+import { memoryLimit, processorLimit } from "../runtime/machine-limits.ts";
 import { isStream, labelOf, startFiles } from "./paths.ts";
 import { parsed, type SettingsTable, type ValuesOf } from "./setting-kinds.ts";
 
@@ -50,17 +50,15 @@ export function automaticCount(processors: number, memoryBytes: number): number 
   return Math.max(1, Math.floor(Math.min(processors / 2, memoryBytes / GiB, automaticMax)));
 }
 
-/** Returns the memory of the container, or else of the machine. */
-export function memoryLimit(): number {
-  return Math.min(totalmem(), process.constrainedMemory() || Infinity);
-}
-
 function wantedCount({ processes, given, memoryBudget }: Settings): number {
   if (processes !== "auto") {
     return processes;
   }
-  const memoryBytes = given.has("memoryBudget") ? memoryBudget : memoryLimit();
-  return automaticCount(processorLimit() ?? availableParallelism(), memoryBytes);
+  const memoryBytes = Math.min(memoryLimit(), given.has("memoryBudget") ? memoryBudget : Infinity);
+  return automaticCount(
+    Math.min(processorLimit() ?? Infinity, availableParallelism()),
+    memoryBytes,
+  );
 }
 
 /**

@@ -4,15 +4,11 @@ import type { Activity } from "../../../cluster/daemon/service-manager.ts";
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
+import { budgetsOf } from "../../base/config/budgets.ts";
 import { type Config, withNodeId } from "../../base/config/config.ts";
-import { planMemory } from "../../base/config/memory-plan.ts";
-import {
-  addressOfProcess,
-  idOfProcess,
-  memoryBudgetMin,
-  memoryLimit,
-} from "../../base/config/processes.ts";
+import { addressOfProcess, idOfProcess } from "../../base/config/processes.ts";
 import type { SettingsFile } from "../../base/config/settings-file.ts";
+import { memoryLimit } from "../../base/runtime/machine-limits.ts";
 import { systemTimers } from "../../base/runtime/timers.ts";
 
 /** The place of a process among those of its machine. */
@@ -127,22 +123,5 @@ export function settingsOfProcess(
     etcdListen: [],
     idleWhenRemoved: false,
     rejoinWhenRemoved: false,
-  };
-}
-
-function budgetsOf(machine: Config, count: number, memoryBytes: number): Partial<Config> {
-  const { given, logDiskBytes, backupFeedBytes } = machine;
-  const part = (bytes: number): number => Math.floor(bytes / count);
-  const share = given.has("memoryBudget")
-    ? part(machine.memoryBudget)
-    : Math.min(machine.memoryBudget, part(memoryBytes));
-  // Directories beyond `--processes` must start even if the budget has no room for them.
-  const memoryBudget = Math.max(memoryBudgetMin, share);
-  const limits = Object.entries(planMemory(memoryBudget)).filter(([name]) => !given.has(name));
-  return {
-    ...Object.fromEntries(limits),
-    memoryBudget,
-    logDiskBytes: part(logDiskBytes),
-    backupFeedBytes: part(backupFeedBytes),
   };
 }

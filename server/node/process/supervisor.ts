@@ -12,11 +12,12 @@ import { handleSignals } from "../../../cluster/daemon/signals.ts";
 import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import { directoryOfProcess } from "../../../storage/directory/process-directories.ts";
+import { memoryWarning } from "../../base/config/budgets.ts";
 import type { Config, ConfigReading } from "../../base/config/config.ts";
-import { memoryBudgetMin, memoryLimit } from "../../base/config/processes.ts";
 import type { SettingsFile } from "../../base/config/settings-file.ts";
 import type { Environment } from "../../base/config/variables.ts";
 import type { Log } from "../../base/runtime/log.ts";
+import { memoryLimit } from "../../base/runtime/machine-limits.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
 import { Child } from "./child.ts";
 import { Outputs } from "./outputs.ts";
@@ -128,8 +129,9 @@ export class ProcessSupervisor {
         "processes beyond --processes run until `flotilla remove` has removed their nodes";
       this.#log.warn({ processes: numbers.slice(config.processes) }, text);
     }
-    if (numbers.length * memoryBudgetMin > memoryLimit()) {
-      this.#log.warn({ bytes: memoryLimit() }, "too little memory: each process needs 512MiB");
+    const warning = memoryWarning(config, numbers.length, memoryLimit());
+    if (warning !== null) {
+      this.#log.warn({}, warning);
     }
     this.#starting = this.#check().catch((error: unknown) => {
       this.#log.fatal({ error }, "the processes could not start");
