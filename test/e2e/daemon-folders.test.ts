@@ -1,0 +1,66 @@
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { chmod, chown, mkdir, rename, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { describe, test, type TestContext } from "node:test";
+import { type DaemonOptions, newMachine, startNode } from "../support/daemon.ts";
+
+/** Returns a machine with a settings file in `etc`, and the folders `a` and `b`. */
+async function newFolders(context: TestContext) {
+  const machine = await newMachine(context);
+  const at = (path: string): string => join(machine.folder, path);
+  await Promise.all(["etc", "a", "b"].map((name) => mkdir(at(name))));
+  await writeFile(at("etc/node.conf"), "FLOTILLA_ZONE=z\n");
+  /** Runs a node in a folder, and creates a key. Resolves to whether it was new, and to the log. */
+  async function visit(folder: string, hasFile = true, options: DaemonOptions = {}) {
+    const flags = hasFile ? ["--config=../etc/node.conf"] : [];
+    const node = await startNode(machine, flags, { ...options, cwd: at(folder) });
+    await node.ready();
+    const headers = { "if-none-match": "*" };
+    const { ok } = await fetch(`${node.url}/v1/kv/key`, { method: "PUT", headers, body: "a" });
+    node.child.kill("SIGTERM");
+    assert.equal(await node.ended, 0);
+    return { isNew: ok, warns: node.output().includes("would not find the data directory") };
+  }
+  return { machine, at, visit };
+}
+
+const [fresh, found] = [true, false].map((isNew) => ({ isNew, warns: false }));
+
+describe("a settings file without a data directory", () => {
+  test("leads to the same store from every folder", async (context) => {
+    const { at, visit } = await newFolders(context);
+    assert.deepEqual(
+      [await visit("a"), await visit("b"), await visit("etc")],
+      [fresh, found, found],
+    );
+    assert.ok(existsSync(at("etc/.data/n1/flotilla.json")));
+  });
+
+  test("finds the store in the working directory, and then from elsewhere", async (context) => {
+    const { machine, at, visit } = await newFolders(context);
+    await visit("a", false);
+    assert.deepEqual([await visit("a"), await visit("b")], [found, found]);
+    await rename(at("a/.data"), at("moved"));
+    const node = await startNode(machine, ["--config=etc/node.conf"]);
+    assert.equal(await node.ended, 1);
+    assert.match(node.output(), /is a link to \S+a\/\.data\/n1, which does not exist/);
+    assert.deepEqual(await visit("a"), fresh);
+  });
+
+  test("keeps to the working directory and warns if there are two stores", async (context) => {
+    const { at, visit } = await newFolders(context);
+    await visit("a", false);
+    await mkdir(at("etc/.data/n1"), { recursive: true });
+    assert.deepEqual(await visit("a"), { isNew: false, warns: true });
+  });
+
+  test("works in a folder that the node may not change, and warns", async (context) => {
+    const { at, visit } = await newFolders(context);
+    const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : null;
+    await (user ? chown(at("a"), user.uid, user.gid) : chmod(at("etc"), 0o555));
+    const result = await visit("a", true, { ...user, env: { TMPDIR: at("a") } });
+    await chmod(at("etc"), 0o755);
+    assert.deepEqual(result, { isNew: true, warns: true });
+  });
+});
