@@ -13,6 +13,7 @@ import { parseTarget } from "../storage/backup/open-target.ts";
 import { removalMarkOf } from "../storage/directory/process-directories.ts";
 import { budgetsOf, memoryWarning } from "./base/config/budgets.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";
+import { linkDefaultData } from "./base/config/default-data.ts";
 import { deprecationWarnings } from "./base/config/deprecated.ts";
 import { processNumbers } from "./base/config/processes.ts";
 import type { SettingsFile } from "./base/config/settings-file.ts";
@@ -159,7 +160,8 @@ class Program {
       () => this.#reload(),
       (signal) => log.info({ signal }, "ignoring a signal"),
     );
-    log.info({ version, data: resolve(settings.data), backups: targetOf(settings) }, "starting");
+    const places = { data: resolve(settings.data), backups: targetOf(settings) };
+    log.info({ version, memoryBudget: settings.memoryBudget, ...places }, "starting");
     [...deprecationWarnings(settings.given), ...warnings].forEach((it) => log.warn({}, it));
     const onUnexpected = (error: unknown) => this.#die(error, "unexpected error: the node stops");
     process.on("uncaughtException", onUnexpected);
@@ -218,6 +220,9 @@ class Program {
       return;
     }
     onSignal = (reason) => this.#exitAfter(this.#stop(node, reason));
+    if (node !== null) {
+      this.#makeFindable(config);
+    }
     void node?.damaged.then(async () => {
       // The check at the start removes the damaged files, and the other nodes restore their data.
       await this.#stop(node, "starting again to repair a damaged file");
@@ -228,6 +233,14 @@ class Program {
     });
     void node?.removed.then(removed.resolve);
     void removed.promise.then(() => this.#leave(node, config));
+  }
+
+  /** Lets the next start find the data directory. */
+  #makeFindable(config: Config): void {
+    const warning = this.#isFurther ? null : linkDefaultData(config);
+    if (warning !== null) {
+      this.#log.warn({}, warning);
+    }
   }
 
   async #leave(node: Node | null, config: Config): Promise<void> {

@@ -34,7 +34,7 @@ describe("a settings file without a data directory", () => {
       [await visit("a"), await visit("b"), await visit("etc")],
       [fresh, found, found],
     );
-    assert.ok(existsSync(at("etc/.data/n1/flotilla.json")));
+    assert.ok(existsSync(at("a/.data/n1/flotilla.json")));
   });
 
   test("finds the store in the working directory, and then from elsewhere", async (context) => {
@@ -46,6 +46,12 @@ describe("a settings file without a data directory", () => {
     assert.equal(await node.ended, 1);
     assert.match(node.output(), /is a link to \S+a\/\.data\/n1, which does not exist/);
     assert.deepEqual(await visit("a"), fresh);
+  });
+
+  test("finds the store beside the file", async (context) => {
+    const { visit } = await newFolders(context);
+    await visit("etc", false);
+    assert.deepEqual(await visit("a"), found);
   });
 
   test("keeps to the working directory and warns if there are two stores", async (context) => {

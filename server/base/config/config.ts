@@ -22,6 +22,7 @@ import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
 import { pathRules } from "./paths.ts";
+import { defaultData } from "./default-data.ts";
 import { processRules, processSettings } from "./processes.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
 import { exportVariables, readSettingsFile, type SettingsFile } from "./settings-file.ts";
@@ -69,7 +70,7 @@ const table = {
   }),
   data: optionalText({
     section: node,
-    help: "Data directory",
+    help: "Data directory. With --config, a link beside that file leads later starts to the default one",
     otherwise: ".data/<node-id>, or .data/port-<peer-port> with --join and without --node-id",
     allowed: "the path of a directory",
     check: (written) => written.length > 0,
@@ -548,7 +549,7 @@ function configOf(reading: SettingValues): Config {
   const { initialCluster, join } = founderOrGuest(values, nodeId);
   // A node that joins without an id must name its data directory before it receives an id.
   const folder = isNamed || join.length === 0 ? nodeId : `port-${values.peerPort}`;
-  const data = values.data ?? `.data/${folder}`;
+  const data = values.data ?? defaultData(`.data/${folder}`, values.config);
   const given = new Set(
     [...reading.texts].filter(([, { source }]) => source !== "default").map(([name]) => name),
   );
