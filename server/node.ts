@@ -268,14 +268,15 @@ export class Node {
     if (await this.#cluster.start()) {
       this.#metrics.instruments.startReplaySeconds.set((clock() - startedMs) / 1000);
       this.#hasEntered = true;
-      const addresses = { http: this.#url(), peer: this.#peerAddress() };
+      const addresses = { http: this.url, peer: this.#peerAddress() };
       this.#log.info(addresses, "node started");
       const { nodeId } = this.#config;
       this.#eventLog.add({ kind: "node_started", detail: `${nodeId} has started`, nodeId });
     }
   }
 
-  #url(): string {
+  /** The address at which the node listens for clients. */
+  get url(): string {
     return `${schemeOf(this.#config)}://${this.#http.address}`;
   }
 
@@ -289,7 +290,7 @@ export class Node {
     }
     const ids = meta.newestMap?.nodes.map(({ id }) => id) ?? [...founders.keys()];
     return memberActivity({
-      url: this.#url(),
+      url: this.url,
       readiness: this.#insight.readiness(),
       health: this.#observation.health(),
       absent: ids.filter((id) => id !== this.#config.nodeId && !multiRaft.isConnected(id)),

@@ -20,6 +20,7 @@ import type { SettingsFile } from "./base/config/settings-file.ts";
 import type { Environment } from "./base/config/variables.ts";
 import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refusal.ts";
 import { enteringActivity } from "./node/process/activity.ts";
+import { withTokenFile, writeContact } from "./node/process/contact.ts";
 import { Outputs } from "./node/process/outputs.ts";
 import { Reloader } from "./node/process/reload.ts";
 import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
@@ -181,7 +182,7 @@ class Program {
     );
     this.#node = starting;
     this.#outputs.configure({ node: config.nodeId });
-    await this.#run(config);
+    await this.#run(withTokenFile(config));
     keepCode();
   }
 
@@ -221,7 +222,7 @@ class Program {
     }
     onSignal = (reason) => this.#exitAfter(this.#stop(node, reason));
     if (node !== null) {
-      this.#makeFindable(config);
+      this.#makeFindable(config, node);
     }
     void node?.damaged.then(async () => {
       // The check at the start removes the damaged files, and the other nodes restore their data.
@@ -235,12 +236,15 @@ class Program {
     void removed.promise.then(() => this.#leave(node, config));
   }
 
-  /** Lets the next start find the data directory. */
-  #makeFindable(config: Config): void {
+  /** Lets the next start find the data directory, and other programs find the node. */
+  #makeFindable(config: Config, { url }: Node): void {
     const warning = this.#isFurther ? null : linkDefaultData(config);
     if (warning !== null) {
       this.#log.warn({}, warning);
     }
+    writeContact(config, url).catch((error: unknown) =>
+      this.#log.warn({ error }, "the address of the node cannot be written to --runtime-dir"),
+    );
   }
 
   async #leave(node: Node | null, config: Config): Promise<void> {

@@ -269,6 +269,18 @@ test("docs/linux.md works as typed, under systemd", { skip }, async (context) =>
     }
   });
 
+  await underLoad("an installation waits while another node is away", async () => {
+    await n2.run("sudo systemctl stop flotilla");
+    const pid = await show(n1, "MainPID");
+    const installed = n1.run("sudo dpkg --install flotilla_*.deb >installation.log");
+    await until(n1, "cat installation.log || true", /until the cluster can spare this machine/);
+    await writer.advances();
+    assert.equal(await show(n1, "MainPID"), pid);
+    await n2.run("sudo systemctl start flotilla");
+    await installed;
+    assert.notEqual(await show(n1, "MainPID"), pid);
+  });
+
   const assertKept = async (options: string): Promise<void> => {
     const found = new Set((await own.run(`flotilla ls written/ ${options}`)).split("\n"));
     assert.deepEqual(

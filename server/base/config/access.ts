@@ -86,6 +86,13 @@ export const accessSettings = {
     allowed: "the path of a file",
     check: (written) => written.length > 0,
   }),
+  runtimeDir: optionalText({
+    section,
+    help: "Existing folder in which each process leaves its address and such a token. The Debian package uses them to ask can-stop",
+    otherwise: "none",
+    allowed: "the path of a directory",
+    check: (written) => written.length > 0,
+  }),
   auditLog: optionalText({
     section,
     help: "File to which denied requests and changes of the cluster are appended, one JSON object per line; - is standard output",

@@ -1,0 +1,29 @@
+import { rename, writeFile } from "node:fs/promises";
+import { join, resolve } from "node:path";
+import type { Config } from "../../base/config/config.ts";
+
+/** The content of ID.json in `--runtime-dir`, with which a program beside a node can ask it. */
+export interface Contact {
+  readonly id: string;
+  readonly url: string;
+  readonly tokenFile: string;
+}
+
+/** Returns the settings with a file for the node's token, if `--runtime-dir` needs one. */
+export function withTokenFile(config: Config): Config {
+  const { runtimeDir, nodeId, nodeTokenFile } = config;
+  return runtimeDir === null || nodeTokenFile !== null
+    ? config
+    : { ...config, nodeTokenFile: join(runtimeDir, `${nodeId}.token`) };
+}
+
+/** Writes the contact of a node that listens at `url`, if it has a `--runtime-dir`. */
+export async function writeContact(config: Config, url: string): Promise<void> {
+  const { runtimeDir, nodeId: id, nodeTokenFile } = config;
+  if (runtimeDir !== null && nodeTokenFile !== null) {
+    const contact: Contact = { id, url, tokenFile: resolve(nodeTokenFile) };
+    const path = join(runtimeDir, `${id}.json`);
+    await writeFile(`${path}.new`, `${JSON.stringify(contact)}\n`);
+    await rename(`${path}.new`, path);
+  }
+}
