@@ -92,7 +92,7 @@ spec:
       labels: { app.kubernetes.io/name: flotilla }
     spec:
       # The longest wait of the guard, and a minute to hand over leaderships and finish requests.
-      terminationGracePeriodSeconds: 86460
+      terminationGracePeriodSeconds: 960
       serviceAccountName: "flotilla"
       # Kubernetes fills in this older field, too. A rollback removes it only if it stands here.
       serviceAccount: "flotilla"
@@ -222,7 +222,7 @@ spec:
                   - -c
                   - |
                     for try in 1 2 3 4 5 6 7 8 9 10; do
-                      node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts stop flotilla 86460 && exit
+                      node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts stop flotilla 960 && exit
                       sleep 2
                     done
                     exit 1

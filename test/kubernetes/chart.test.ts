@@ -502,7 +502,7 @@ test("the hook starts a guard again that fails, but not for ever", { skip }, asy
   const set = (await objectsOf({ readers: { count: 1 } }))["StatefulSet/N-reader"];
   const script: string = Object(set?.spec.template.spec.containers[0]).lifecycle.preStop.exec
     .command[2];
-  assert.match(script, /main\.ts stop N 86460 /);
+  assert.match(script, /main\.ts stop N 960 /);
   const run = (failures: number): unknown => {
     const stand = `n=0; sleep() { :; }; node() { n=$((n+1)); printf x; [ $n -gt ${failures} ]; }`;
     const { status, stdout } = spawnSync("sh", ["-c", `${stand}; ${script}`]);

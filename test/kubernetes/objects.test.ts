@@ -104,7 +104,7 @@ async function upgradeUnguarded(release: Release, folder: string): Promise<void>
     const output = `--output=jsonpath=${fields.map((field) => `{.spec.${field}}`).join(" ")}`;
     return release.kubectl("get", "sts/flotilla", output);
   };
-  assert.equal(await state(), "RollingUpdate flotilla 1000 86460");
+  assert.equal(await state(), "RollingUpdate flotilla 1000 960");
   await release.helm("rollback", "flotilla", "1", "--no-hooks");
   assert.equal(await state(), "OnDelete  1000 60");
 }

@@ -93,8 +93,9 @@ rollout:
   # Kubernetes replaces the pods after a change, and a guard in each pod delays its stop until that
   # is safe. Without this, you replace pods and remove nodes yourself, and pods get no rights.
   enabled: true
-  # Time after which a pod stops although its guard still waits.
-  waitSeconds: 86400
+  # Time after which a pod stops although its guard still waits. Some tools also wait this long
+  # before they free the pod of a dead machine.
+  waitSeconds: 900
   # Time that the start of one pod or the removal of one node may need. No guard gives up earlier.
   stepSeconds: 600
 

@@ -4,7 +4,7 @@
 {{- $isGuarded := $values.rollout.enabled }}
 {{- /* The guard shares the memory limit with the node. */}}
 {{- $guard := "node --max-old-space-size=32 --max-semi-space-size=1 /run/flotilla/guard/main.ts" }}
-{{- $grace := add 60 (ternary (max ($values.rollout.waitSeconds | default 86400) $values.rollout.stepSeconds) 0 $isGuarded) }}
+{{- $grace := add 60 (ternary (max ($values.rollout.waitSeconds | default 900) $values.rollout.stepSeconds) 0 $isGuarded) }}
 {{- $annotations := deepCopy $values.podAnnotations }}
 {{- /* A pod gets the role of its account when it is created, so a change must replace the pods. */}}
 {{- with ($values.serviceAccount).annotations }}
