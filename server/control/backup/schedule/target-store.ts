@@ -17,8 +17,11 @@ import type { BackupStore, StoredBackup } from "./store.ts";
 /** A store, with the target and the key that continuous backup shares. */
 export type TargetStore = BackupStore & { readonly parent: Target; readonly key: BackupKey | null };
 
-/** The wait of a caller for an inventory, the time limit of its work, and the time it is reused. */
-const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000 };
+/**
+ * The wait of a caller for an inventory, the time limit of its work, the pause before the next one,
+ * and the time for which the result of a slow one is kept.
+ */
+const inventoryMs = { wait: 8000, work: 120_000, reuse: 2000, keep: 5 * 60_000 };
 
 /**
  * Returns the store for a directory or an S3 address. Rejects if the address or the key file is
@@ -79,16 +82,33 @@ export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
   };
 }
 
-/** Callers share one reading, so that they cannot pile up calls to a target that hangs. */
+/**
+ * Callers share one reading, so that they cannot pile up calls to a target that hangs. If the last
+ * one took longer than a caller waits, callers get its result while the next one runs.
+ */
 function sharedInventory(parent: Target): BackupStore["inventory"] {
   let reading: Promise<Inventory> | null = null;
   let expiresMs = 0;
+  let slow: { readonly inventory: Inventory; readonly untilMs: number } | null = null;
+  const read = (): Promise<Inventory> => {
+    const startedMs = performance.now();
+    const result = takeInventory(parent, AbortSignal.timeout(inventoryMs.work));
+    const onEnd = (inventory: Inventory | null): void => {
+      const nowMs = performance.now();
+      expiresMs = nowMs + inventoryMs.reuse;
+      const isSlow = nowMs - startedMs >= inventoryMs.wait;
+      slow = isSlow && inventory ? { inventory, untilMs: nowMs + inventoryMs.keep } : null;
+    };
+    expiresMs = Infinity;
+    void result.then(onEnd, () => onEnd(null));
+    return result;
+  };
   return async () => {
     if (reading === null || performance.now() >= expiresMs) {
-      expiresMs = Infinity;
-      reading = takeInventory(parent, AbortSignal.timeout(inventoryMs.work)).finally(() => {
-        expiresMs = performance.now() + inventoryMs.reuse;
-      });
+      reading = read();
+    }
+    if (slow !== null && performance.now() < slow.untilMs) {
+      return { target: parent.name, ...slow.inventory };
     }
     const late = Promise.withResolvers<never>();
     const timer = systemTimers.after(inventoryMs.wait, () =>
