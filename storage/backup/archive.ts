@@ -2,9 +2,9 @@ import { basename } from "node:path";
 import { followsClock, jumpMin } from "../../cluster/jumps.ts";
 import { recoveryJump } from "../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "./catalog.ts";
-import { type Chain, chainIn, clusterCharacters, type ChainHead } from "./chains.ts";
+import { type Chain, chainIn, clusterCharacters, type ChainHead, readSign } from "./chains.ts";
 import { allKeysOf } from "./counts.ts";
-import { ArchiveRefusal, BackupError, hasCode } from "./failure.ts";
+import { ArchiveRefusal, BackupError, hasCode, isArchived, isRefusedFile } from "./failure.ts";
 import { firstBranch, lengthOf, type SegmentPlace } from "./lineage.ts";
 import { formatVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
@@ -88,19 +88,46 @@ export async function surveyArchive(
     .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
     .sort((a, b) => a.number - b.number);
   const surveys = await eachIn(target, wanted, (chain) =>
-    surveyChain(chain, bases, options).catch((error: unknown) => {
-      if (!hasCode(error, "target")) {
-        throw error;
-      }
-      if (onRefused === undefined) {
-        throw cluster === "" ? mayBeNeeded(`the chain ${chain.name}`, error, true) : error;
-      }
-      onRefused(chain, error);
-      return [];
-    }),
+    surveyChain(chain, bases, options).catch((error: unknown) =>
+      hasCode(error, "target") ? { chain, error } : Promise.reject(error),
+    ),
   );
-  const chains = surveys.flat();
+  const read = surveys.filter((it): it is ChainSurvey => !("error" in it));
+  const chains: ChainSurvey[] = [];
+  for (const each of surveys) {
+    if (!("error" in each)) {
+      chains.push(each);
+      continue;
+    }
+    const { chain, error } = each;
+    if (isRefusedFile(error) && (await hasEnded(chain, error, read, options))) {
+      const nothing = { head: null, spans: [], stretches: [], problems: new Map() };
+      chains.push({ ...nothing, chain, refusal: error });
+    } else if (onRefused === undefined) {
+      throw cluster === "" ? mayBeNeeded(`the chain ${chain.name}`, error, true) : error;
+    } else {
+      onRefused(chain, error);
+    }
+  }
   return { target, backups, chains, histories: historiesOf(chains, bases) };
+}
+
+/** Returns whether a later chain with a base has taken the place of one that is refused. */
+async function hasEnded(
+  chain: Chain,
+  refusal: BackupError,
+  others: readonly ChainSurvey[],
+  options: ArchiveOptions,
+): Promise<boolean> {
+  const branches = others
+    .filter((it) => it.chain.cluster === chain.cluster && it.chain.number > chain.number)
+    .filter(({ stretches }) => stretches.some(({ bases }) => bases.length > 0))
+    .flatMap(({ head }) => (head ? branchOf(head) : []));
+  const sign = branches.length > 0 ? await readSign(chain, options) : null;
+  // A chain of another branch may still grow, unless even its sign is old enough to be archived.
+  return sign === null
+    ? branches.some((branch) => branch === chain.number || isArchived(refusal))
+    : branches.includes(branchOf(sign));
 }
 
 /** Works on several items at a time in a bucket. Calls to a dead mount would use up all threads. */
@@ -220,7 +247,12 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
       : revisionOf(later) > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
   const end = headOf(earlier);
   // Without a sign of life, an idle cluster looks like one that has ended.
-  if (!isHeir || end === null || (!end.manifest.lineage && later.clusterId !== earlier.clusterId)) {
+  if (
+    !isHeir ||
+    end === null ||
+    end.isSignRefused === true ||
+    (!end.manifest.lineage && later.clusterId !== earlier.clusterId)
+  ) {
     return false;
   }
   if (headOf(later) === null || changesOf(later) === null) {
@@ -311,16 +343,29 @@ export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterH
 }
 
 /** Throws if the target has refused to show a backup that may be newer than all others. */
-function checkAllRead({ backups }: Archive, { given, ownId, isWhole }: HistoryChoice): void {
+function checkAllRead(archive: Archive, { given, ownId, isWhole }: HistoryChoice): void {
   const id = shortId(given ?? (isWhole ? "" : (ownId ?? "")));
-  const unread = backups.find(({ name, manifest, problem }) => {
+  const unread = archive.backups.find(({ name, manifest, problem }) => {
     const owner = manifest?.cluster_id ?? scheduledName.exec(name)?.[1];
     const mayBeMeant = owner?.startsWith(id) ?? (given === undefined || name.includes(id));
-    return problem?.code === "target" && mayBeMeant;
+    return problem?.code === "target" && mayBeMeant && !isOutdated(archive, name);
   });
   if (unread?.problem) {
     throw mayBeNeeded(`the backup ${unread.name}`, unread.problem, given === undefined);
   }
+}
+
+/** Returns whether a backup that cannot be read is known to have no state that others lack. */
+function isOutdated({ backups, chains }: Archive, folder: string): boolean {
+  const [, owner, number] = scheduledName.exec(folder) ?? [];
+  const isLater = ({ name, problem }: ListedBackup): boolean => {
+    const [, its, step] = scheduledName.exec(name) ?? [];
+    return problem === null && its === owner && Number(step) > Number(number) && name > folder;
+  };
+  const isPassed = ({ head, stretches }: ChainSurvey): boolean =>
+    head?.manifest.lineage?.bases.some((it) => it.folder === folder) === true &&
+    stretches.some(({ last, bases }) => last === head.number && bases.length > 0);
+  return backups.some(isLater) || chains.some(isPassed);
 }
 
 function mayBeNeeded(what: string, problem: BackupError, isOpen: boolean): BackupError {

@@ -1,5 +1,5 @@
 import { createHash } from "node:crypto";
-import { BackupError, damaged, hasCode } from "./failure.ts";
+import { BackupError, damaged, hasCode, isRefusedFile, refusalOf } from "./failure.ts";
 import {
   dataFileName,
   decodeManifest,
@@ -132,18 +132,31 @@ export async function listBackups(
 
 /**
  * Deletes a complete or an incomplete backup, and leaves all other files. The manifest goes first,
- * so an interrupted deletion leaves an incomplete backup. Refuses a foreign or a newer manifest.
+ * so an interrupted deletion leaves an incomplete backup. Refuses a foreign or a newer manifest,
+ * and one that cannot be read, unless `isOwn` says that the folder can have nothing else.
  */
-export async function deleteBackup(target: Target, signal?: AbortSignal): Promise<void> {
+export async function deleteBackup(
+  target: Target,
+  signal?: AbortSignal,
+  { isOwn = false } = {},
+): Promise<void> {
   await readManifest(target, signal).catch((error: unknown) => {
-    if (!hasCode(error, "missing") && !hasCode(error, "damaged")) {
+    if (
+      !hasCode(error, "missing") &&
+      !hasCode(error, "damaged") &&
+      !(isOwn && isRefusedFile(error))
+    ) {
       throw error;
     }
   });
   await target.remove(manifestFile, signal);
+  const refusals: BackupError[] = [];
   for (const name of (await target.list(signal))?.files.filter(isLeftover) ?? []) {
     signal?.throwIfAborted();
-    await target.remove(name, signal);
+    await target.remove(name, signal).catch((error: unknown) => refusals.push(refusalOf(error)));
+  }
+  if (refusals[0] !== undefined) {
+    throw refusals[0];
   }
   await target.prune();
 }

@@ -1,6 +1,6 @@
 import { readManifest } from "./catalog.ts";
 import { type BackupKey, Cipher } from "./encryption.ts";
-import { BackupError, damaged } from "./failure.ts";
+import { BackupError, damaged, isRefusedFile } from "./failure.ts";
 import { authenticate, encodeManifest, keyFor, type Manifest, segmentVersion } from "./manifest.ts";
 import type { Target } from "./target.ts";
 
@@ -22,6 +22,8 @@ export interface ChainHead {
   readonly manifest: Manifest;
   /** The last time at which the cluster is known to have had the state of this segment. */
   readonly untilMs: number;
+  /** Whether the target has refused the sign of life, which may have a later time. */
+  readonly isSignRefused?: boolean;
 }
 
 /** Options of the functions that read a chain. A key that fits proves who wrote a sign of life. */
@@ -35,6 +37,9 @@ export interface ReadChain {
  * dot, the last name in the folder is still that of the last segment.
  */
 export const signFile = ".alive.json";
+
+/** A bucket repeats a failing request for long. Readers can do without the sign instead. */
+const signMs = 5000;
 
 /** Number of characters of a cluster's id that the names of folders have. */
 export const clusterCharacters = 12;
@@ -122,7 +127,8 @@ export async function readHead(
   options: ReadChain,
   hint = 0,
 ): Promise<ChainHead | null> {
-  const sign = await readSign(chain, options);
+  const found = await lookAtSign(chain, options);
+  const sign = found === "refused" ? null : found;
   const after = Math.max(0, Math.max(hint, sign?.number ?? 0) - 10);
   const numbers = await lastPage(chain, after, options.signal);
   let lowest = sign?.number;
@@ -130,9 +136,12 @@ export async function readHead(
     if (number < (lowest ?? 0)) {
       break;
     }
-    const manifest = await segmentManifest(chain, number, options.signal);
+    const manifest = await segmentManifest(chain, number, options.signal).catch((error: unknown) =>
+      number === sign?.number && isRefusedFile(error) ? sign.manifest : Promise.reject(error),
+    );
     if (!(manifest instanceof BackupError)) {
-      return sign && isSameSegment(sign.manifest, manifest) ? sign : headAt(number, manifest);
+      const head = sign && isSameSegment(sign.manifest, manifest) ? sign : headAt(number, manifest);
+      return found === "refused" ? { ...head, isSignRefused: true } : head;
     }
     lowest ??= await firstFilled(chain, numbers[0] ?? number, number, options.signal);
   }
@@ -151,8 +160,16 @@ function headAt(number: number, manifest: Manifest): ChainHead {
 
 /** Returns the head that the sign of life names, or null. A later segment may exist. */
 export async function readSign(chain: Chain, options: ReadChain): Promise<ChainHead | null> {
+  const found = await lookAtSign(chain, options);
+  return found === "refused" ? null : found;
+}
+
+async function lookAtSign(chain: Chain, options: ReadChain): Promise<ChainHead | "refused" | null> {
+  const limit = chain.target.name.startsWith("s3://") ? AbortSignal.timeout(signMs) : undefined;
+  const signal =
+    limit && options.signal ? AbortSignal.any([limit, options.signal]) : (limit ?? options.signal);
   try {
-    const { manifest, content } = await readManifest(chain.target, options.signal, signFile);
+    const { manifest, content } = await readManifest(chain.target, signal, signFile);
     const key = keyFor(manifest, options.keys ?? []);
     if (key !== null) {
       authenticate(signFile, content, manifest, key);
@@ -160,6 +177,9 @@ export async function readSign(chain: Chain, options: ReadChain): Promise<ChainH
     const number = Number(manifest.backup_id.split("/")[1]);
     return headAt(number, checkPlace(chain, number, manifest));
   } catch (error) {
+    if (isRefusedFile(error) || (limit?.aborted === true && error === limit.reason)) {
+      return "refused";
+    }
     if (!(error instanceof BackupError) || error.code === "target") {
       throw error;
     }

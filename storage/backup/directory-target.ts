@@ -17,7 +17,7 @@ import { basename, dirname, join } from "node:path";
 import { measureSpace } from "../directory/disk-space.ts";
 import { syncDirectory } from "../directory/identity-file.ts";
 import { BackupError, causeOf, damaged } from "./failure.ts";
-import { pathOf, type TargetListing, type Target } from "./target.ts";
+import { type FilePart, pathOf, type TargetListing, type Target } from "./target.ts";
 
 const readBytes = 1024 * 1024;
 /**
@@ -69,7 +69,7 @@ export class DirectoryTarget implements Target {
     }
   }
 
-  async *read(file: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  async *read(file: string, signal?: AbortSignal, part?: FilePart): AsyncGenerator<Uint8Array> {
     const path = pathOf(this, file);
     const failed = fail(path, "read");
     // Without O_NONBLOCK, opening a named pipe would wait for a writer.
@@ -78,14 +78,16 @@ export class DirectoryTarget implements Target {
       if (!(await handle.stat().catch(failed)).isFile()) {
         throw damaged(path, "it is not a regular file");
       }
-      for (;;) {
+      for (let offset = part?.start ?? 0; ;) {
         signal?.throwIfAborted();
+        const length = Math.min(readBytes, (part?.end ?? Infinity) - offset);
         const { buffer, bytesRead } = await handle
-          .read(Buffer.allocUnsafe(readBytes))
+          .read(Buffer.allocUnsafe(length), 0, length, offset)
           .catch(failed);
         if (bytesRead === 0) {
           return;
         }
+        offset += bytesRead;
         yield buffer.subarray(0, bytesRead);
       }
     } finally {

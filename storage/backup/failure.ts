@@ -22,6 +22,9 @@ export type BackupErrorCode =
   | "target"
   | "unknown";
 
+/** The errors of S3 with the status 403 that concern all files. */
+const credentialErrors = ["InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed"];
+
 /** A failure of a backup's files. The message names the file and the cause. */
 export class BackupError extends Error {
   override readonly name = "BackupError";
@@ -54,6 +57,40 @@ export function uncertain(why: string, segments: readonly string[]): ArchiveRefu
 /** Returns whether an error is a `BackupError` with this code. */
 export function hasCode(error: unknown, code: BackupErrorCode): error is BackupError {
   return error instanceof BackupError && error.code === code;
+}
+
+/** The properties of an error of the system or of the S3 library that tell its kind. */
+interface Cause {
+  readonly name?: string;
+  readonly code?: string;
+  readonly $metadata?: { readonly httpStatusCode?: number };
+}
+
+/** Returns whether a file cannot be read because of its storage class. */
+export function isArchived(error: unknown): boolean {
+  return hasCode(error, "target") && (error.cause as Cause | null)?.name === "InvalidObjectState";
+}
+
+/**
+ * Returns whether a target has answered, but has refused a file. Unlike in an outage, other files
+ * may work. The file may be intact, so only work that provably does not need it may go on.
+ */
+export function isRefusedFile(error: unknown): error is BackupError {
+  const cause: Cause = (hasCode(error, "target") && error.cause) || {};
+  const { name = "", code = "", $metadata: { httpStatusCode: status = 0 } = {} } = cause;
+  return (
+    ["EACCES", "EPERM", "EIO"].includes(code) ||
+    name.startsWith("KMS.") ||
+    ([403, 500].includes(status) && !credentialErrors.includes(name))
+  );
+}
+
+/** For `catch`: returns an error that `isRefusedFile` accepts, and throws any other. */
+export function refusalOf(error: unknown): BackupError {
+  if (!isRefusedFile(error)) {
+    throw error;
+  }
+  return error;
 }
 
 /** Returns the error for a file whose content is wrong. */

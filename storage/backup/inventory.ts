@@ -42,6 +42,7 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
     ...archive.chains.flatMap((it) => [
       ...lostStartOf(it, archive.backups),
       ...it.problems.values(),
+      ...(it.refusal ? [it.refusal.message] : []),
     ]),
   ];
   const continuous = archive.chains.length + refused.length > 0 && {

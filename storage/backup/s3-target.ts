@@ -15,7 +15,13 @@ import {
 import { inPieces } from "./chunk-queue.ts";
 import { BackupError } from "./failure.ts";
 import { s3CauseOf, type S3Failure } from "./s3-client.ts";
-import { pathOf, type TargetListing, type Target, unfitForChains } from "./target.ts";
+import {
+  type FilePart,
+  pathOf,
+  type TargetListing,
+  type Target,
+  unfitForChains,
+} from "./target.ts";
 
 /** Size of the parts of an upload. One part is sent while the next one is collected. */
 const partBytes = 8 * 1024 * 1024;
@@ -81,11 +87,12 @@ export class S3Target implements Target {
   }
 
   /** Continues a download whose connection breaks, as it does when the reader pauses for long. */
-  async *read(file: string, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  async *read(file: string, signal?: AbortSignal, part?: FilePart): AsyncGenerator<Uint8Array> {
     const failed = fail(pathOf(this, file), "read", signal);
-    let offset = 0;
+    let offset = part?.start ?? 0;
     for (let resumes = 0; ; resumes++) {
-      const range = offset === 0 ? {} : { Range: `bytes=${offset}-` };
+      const range =
+        offset === 0 && !part ? {} : { Range: `bytes=${offset}-${part ? part.end - 1 : ""}` };
       const { Body, ContentLength = Infinity } = await this.#client
         .send(new GetObjectCommand({ ...this.#object(file), ...range }), until(signal))
         .catch(failed);

@@ -6,6 +6,12 @@ export interface TargetListing {
   readonly isCut?: boolean;
 }
 
+/** The bytes of a file from `start` up to `end`, which is not included. It is not empty. */
+export interface FilePart {
+  readonly start: number;
+  readonly end: number;
+}
+
 /**
  * A place for the files of one backup, or for folders with one backup each. Methods throw
  * `BackupError`, or the reason of their signal.
@@ -23,7 +29,7 @@ export interface Target {
    */
   list(signal?: AbortSignal, after?: string): Promise<TargetListing | null>;
   /** Throws the code `missing` if there is no such file. */
-  read(file: string, signal?: AbortSignal): AsyncIterable<Uint8Array>;
+  read(file: string, signal?: AbortSignal, part?: FilePart): AsyncIterable<Uint8Array>;
   /** Returns the size of a file. Throws like `read`. */
   sizeOf(file: string, signal?: AbortSignal): Promise<number>;
   /** Stores a new file durably. An error of `chunks` is passed on as it is. */
@@ -45,6 +51,27 @@ export interface Target {
 /** Returns the path or the address of a file, for messages. */
 export function pathOf(target: Target, file: string): string {
   return `${target.name.replace(/\/$/, "")}/${file}`;
+}
+
+/** Returns the same target, which calls `onRead` for each request that only reads. */
+export function watchReads(target: Target, onRead: () => void): Target {
+  const noted = <T>(result: T): T => {
+    onRead();
+    return result;
+  };
+  return {
+    name: target.name,
+    below: (folder) => watchReads(target.below(folder), onRead),
+    above: () => target.above(),
+    list: (...words) => noted(target.list(...words)),
+    read: (...words) => noted(target.read(...words)),
+    sizeOf: (...words) => noted(target.sizeOf(...words)),
+    write: (...words) => target.write(...words),
+    publish: (...words) => target.publish(...words),
+    replace: (...words) => target.replace(...words),
+    remove: (...words) => target.remove(...words),
+    prune: () => target.prune(),
+  };
 }
 
 /** Returns why a target cannot have chains of segments, as the end of a sentence, or null. */

@@ -9,7 +9,7 @@ import {
   segmentManifest,
   segmentTarget,
 } from "./chains.ts";
-import { BackupError } from "./failure.ts";
+import { BackupError, refusalOf } from "./failure.ts";
 import { joinedSpans, type ClockSpan } from "./lineage.ts";
 import { formatVersion, type Manifest } from "./manifest.ts";
 
@@ -37,6 +37,8 @@ export interface ChainSurvey {
   readonly stretches: readonly Stretch[];
   /** Why segments are missing or unreadable, by their numbers. A hole has only its first. */
   readonly problems: ReadonlyMap<number, string>;
+  /** The target has refused old segments. They may be intact, but no stretch has them. */
+  readonly refusal?: BackupError;
 }
 
 /** The part of a stretch that lies in one span. */
@@ -83,6 +85,7 @@ export async function surveyChain(
   const suspects = head?.manifest.lineage?.lost ?? [];
   const places = [...suspects.map((number) => number - 1), options.listsAfter ?? 0];
   const listed = await listRuns(chain, head?.number ?? 0, places, signal);
+  let refusal: BackupError | undefined;
   const read = async (number: number, check?: "sizes" | "bytes"): Promise<Manifest | null> => {
     const found = await segmentManifest(chain, number, signal);
     const problem =
@@ -98,9 +101,14 @@ export async function surveyChain(
     }
     return problem ? null : (found as Manifest);
   };
+  // The newest point needs the head, so only earlier segments can be passed over.
+  const readOld = (number: number, check?: "sizes" | "bytes") =>
+    read(number, check).catch((error: unknown) =>
+      number < (head?.number ?? 0) ? void (refusal = refusalOf(error)) : Promise.reject(error),
+    );
   for (const number of suspects) {
     await (listed.some(([first, last]) => first <= number && number <= last) &&
-      read(number, "bytes"));
+      readOld(number, "bytes"));
   }
   for (const { number } of damaged.filter((it) => it.chain === chain.name)) {
     problems.set(number, `the segment ${segmentTarget(chain, number).name} is damaged`);
@@ -110,13 +118,13 @@ export async function surveyChain(
     (runs, it) => without(runs, it, it),
     listed,
   )) {
-    await (last < (head?.number ?? 0) && !problems.has(last + 1) && read(last + 1));
+    await (last < (head?.number ?? 0) && !problems.has(last + 1) && readOld(last + 1));
     last = Math.min(last, head?.number ?? last);
-    let [start, end]: (Manifest | null)[] = [null, null];
-    while (first <= last && (start = await read(first)) === null) {
-      first += 1;
+    let [start, end]: (Manifest | null | undefined)[] = [null, null];
+    while (first <= last && !(start = await readOld(first))) {
+      first = start === null ? first + 1 : await firstShown(chain, [first + 1, last], signal);
     }
-    while (start && first <= last && (end = await read(last, "sizes")) === null) {
+    while (start && first <= last && !(end = await readOld(last, "sizes"))) {
       last -= 1;
     }
     if (start && end) {
@@ -126,7 +134,22 @@ export async function surveyChain(
   if (head !== null && stretches.at(-1)?.last !== head.number && problems.size === 0) {
     await read(head.number);
   }
-  return { chain, head, spans: spansOf(head, stretches[0]), stretches, problems };
+  const spans = spansOf(head, stretches[0]);
+  return { chain, head, spans, stretches, problems, ...(refusal && { refusal }) };
+}
+
+/** Returns the segment after those that the target refuses, as a lifecycle rule makes it do. */
+async function firstShown(chain: Chain, [low, high]: Run, signal?: AbortSignal): Promise<number> {
+  // Growing steps keep the search near the refused segments, away from single ones further on.
+  for (let step = 1; low < high; step *= 2) {
+    const number = Math.min(low + step - 1, Math.floor((low + high) / 2));
+    const isShown = await segmentManifest(chain, number, signal).then(
+      () => true,
+      (error: unknown) => !refusalOf(error),
+    );
+    [low, high] = isShown ? [low, number] : [number + 1, high];
+  }
+  return low;
 }
 
 /** Returns the folders from the first filled one to `last`. Unlisted ones count as present. */
@@ -201,11 +224,16 @@ function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
 
 /** Returns why no base reaches a chain, if that is the loss of its oldest segments. */
 export function lostStartOf(
-  { chain, head, stretches }: ChainSurvey,
+  { chain, head, stretches, refusal }: ChainSurvey,
   backups: readonly ListedBackup[],
 ): string[] {
   const [oldest] = stretches;
-  if (oldest === undefined || oldest.first === 1 || stretches.some((it) => it.bases.length > 0)) {
+  if (
+    oldest === undefined ||
+    refusal ||
+    oldest.first === 1 ||
+    stretches.some((it) => it.bases.length > 0)
+  ) {
     return [];
   }
   const complete = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
@@ -270,13 +298,18 @@ export async function searchSegments(
   passes: (manifest: Manifest) => boolean,
   signal?: AbortSignal,
 ): Promise<{ readonly number: number; readonly manifest: Manifest } | null> {
-  let best = null;
+  let [best, refused] = [null as { number: number; manifest: Manifest } | null, 0];
+  // Callers allow for one unreadable segment before the result, but not for several.
+  const read = (number: number): Promise<Manifest | BackupError> =>
+    segmentManifest(chain, number, signal).catch((error: unknown) =>
+      (refused ||= number) === number ? refusalOf(error) : Promise.reject(error),
+    );
   while (low <= high) {
     const middle = Math.floor((low + high) / 2);
-    let [number, manifest] = [middle, await segmentManifest(chain, middle, signal)];
+    let [number, manifest] = [middle, await read(middle)];
     // A damaged segment elsewhere must not hide the one that is sought.
     while (manifest instanceof BackupError && number < high) {
-      manifest = await segmentManifest(chain, ++number, signal);
+      manifest = await read(++number);
     }
     if (manifest instanceof BackupError || passes(manifest)) {
       best = manifest instanceof BackupError ? best : { number, manifest };

@@ -408,7 +408,7 @@ test("a cluster that goes on with backups alone has no successor", async () => {
   await assert.rejects(site.restore("latest"), /several histories/);
 });
 
-test("retention keeps the replacement of a damaged base, and stops at an unread one", async () => {
+test("retention keeps the replacement of a damaged base, and each unread one", async () => {
   const { site, cluster, store, dataOf } = await begin();
   for (const name of ["second", "third"]) {
     await cluster.backUp(name);
@@ -421,7 +421,8 @@ test("retention keeps the replacement of a damaged base, and stops at an unread 
   assert.deepEqual((await expireSegments(archive, terms, work)).needed.slice(1), ["second"]);
   const problem = new BackupError("target", "access denied");
   const backups = archive.backups.map((backup) => ({ ...backup, problem }));
-  await assert.rejects(expireSegments({ ...archive, backups }, terms, work), problem);
+  const { needed } = await expireSegments({ ...archive, backups }, terms, work);
+  assert.ok(backups.every(({ name }) => needed.includes(name)));
 });
 
 test("a promotion needs no --cluster beside a cluster that only shares the target", async () => {
@@ -449,8 +450,9 @@ test("no history is chosen while a backup that may belong to it cannot be read",
   };
   const { id } = cluster.disk;
   const unknown = { name: "theirs", manifest: null };
-  assert.throws(() => choose({}), /access denied.*Nothing was changed/s);
-  assert.throws(() => choose({}, id), /access denied/);
+  const newer = { name: "20260304T000000Z-1ccccccccccc-99" };
+  assert.throws(() => choose(newer), /access denied.*Nothing was changed/s);
+  assert.throws(() => choose(newer, id), /access denied/);
   assert.throws(() => choose(unknown), /access denied.*--cluster/s);
   assert.equal(choose(unknown, id), id);
 });

@@ -10,6 +10,8 @@ import { test, type TestContext } from "node:test";
 import { setDefaultCACertificates } from "node:tls";
 import { TargetArchive } from "../../server/control/backup/continuous/target-archive.ts";
 import { deleteBackup } from "../../storage/backup/catalog.ts";
+import { chainIn, readSign } from "../../storage/backup/chains.ts";
+import { isArchived, isRefusedFile } from "../../storage/backup/failure.ts";
 import { takeInventory } from "../../storage/backup/inventory.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
@@ -122,6 +124,38 @@ test("a bucket is listed, and emptied although it answers 404 to a deletion", as
   objects.set("all/snapshot.db", binaryFiles[0]?.[1] ?? Buffer.of());
   await assert.rejects(verifyBackup(parent.below("snapshot.db")), /is a snapshot of etcd/);
   await assert.rejects(verifyBackup(parent.below("gone")), /does not exist/);
+});
+
+test("a refused object is told from refused credentials", async (context) => {
+  const server = createServer(({ url = "" }, response) => {
+    const [, code] = /all\/(\w+)/.exec(url) ?? [];
+    response.writeHead(403).end(`<Error><Code>${code}</Code><Message>no</Message></Error>`);
+  });
+  const target = await targetOn(context, server);
+  const kindOf = (code: string) =>
+    buffer(target.read(code)).catch((error: unknown) => [isRefusedFile(error), isArchived(error)]);
+  assert.deepEqual(await kindOf("InvalidObjectState"), [true, true]);
+  assert.deepEqual(await kindOf("AccessDenied"), [true, false]);
+  assert.deepEqual(await kindOf("InvalidAccessKeyId"), [false, false]);
+});
+
+test("readers do without a sign of life that keeps failing", async (context) => {
+  const server = createServer((_request, response) => response.writeHead(503).end());
+  const chain = chainIn(await targetOn(context, server), "changes-c-1") ?? assert.fail();
+  const timeout = AbortSignal.timeout.bind(AbortSignal);
+  context.mock.method(AbortSignal, "timeout", () => timeout(50));
+  assert.equal(await readSign(chain, {}), null);
+});
+
+test("a bucket and a directory read a part of a file", async (context) => {
+  const server = createServer(({ headers }, response) =>
+    response.writeHead(206).end(headers.range),
+  );
+  const [bucket, part] = [await targetOn(context, server), { start: 2, end: 5 }];
+  assert.equal(String(await buffer(bucket.read("file", undefined, part))), "bytes=2-4");
+  const directory = await openTarget(await temporaryDirectory(context));
+  await directory.replace("file", Buffer.from("0123456"));
+  assert.equal(String(await buffer(directory.read("file", undefined, part))), "234");
 });
 
 test("each failure of TLS names its cause", async (context) => {

@@ -1,13 +1,7 @@
 import { type Archive, succeeds } from "../archive.ts";
 import { checkFiles, deleteBackup } from "../catalog.ts";
-import {
-  type Chain,
-  clusterCharacters,
-  firstFilled,
-  pageOf,
-  segmentTarget,
-  signFile,
-} from "../chains.ts";
+import { type Chain, firstFilled, pageOf, segmentTarget, signFile } from "../chains.ts";
+import { type BackupError, isArchived, refusalOf } from "../failure.ts";
 import { lengthOf } from "../lineage.ts";
 import {
   type Base,
@@ -31,12 +25,23 @@ export interface KeptBackups {
   readonly needed: readonly string[];
   /** The backups of branches that may still run. */
   readonly foreign: readonly string[];
+  /** Why some expired segments are still there. No backup is kept for them. */
+  readonly refusal?: BackupError;
 }
 
 interface Work {
   readonly signal: AbortSignal;
   readonly onProgress: () => void;
 }
+
+/** One run of retention. */
+interface Expiry extends Work {
+  /** The first deletion that the target has refused, if any. */
+  readonly refusals: BackupError[];
+}
+
+/** After so many refusals in a row, the younger segments of a chain are probably locked, too. */
+const refusalsMax = 100;
 
 /**
  * Deletes the segments of a history, and of the branches that it has succeeded, which only old
@@ -45,21 +50,17 @@ interface Work {
 export async function expireSegments(
   { histories, backups }: Archive,
   terms: ExpiryTerms,
-  work: Work,
+  { signal, onProgress }: Work,
 ): Promise<KeptBackups> {
-  // A base that the target has not shown must not count as one that no segment needs.
-  const unread = backups.find(
-    ({ name, problem }) =>
-      problem?.code === "target" && name.includes(terms.clusterId.slice(0, clusterCharacters)),
-  );
-  if (unread?.problem) {
-    throw unread.problem;
-  }
+  const work: Expiry = { signal, onProgress, refusals: [] };
   const branches = histories.filter(({ clusterId }) => clusterId === terms.clusterId);
   const own = branches.find(({ branch }) => branch === terms.branch);
   const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
   const chains = line.flatMap((it) => it.chains).sort((a, b) => b.chain.number - a.chain.number);
-  const needed: Base[] = [];
+  // A base that the target has not shown must not count as one that no segment needs.
+  const needed = backups.filter(({ problem }) => problem?.code === "target");
+  const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
+  const hidden = foreign.flatMap((it) => it.chains).filter((it) => it.refusal && !it.head);
   let leftMs = terms.keepMs;
   for (const survey of chains) {
     if (leftMs < 0) {
@@ -78,9 +79,18 @@ export async function expireSegments(
       leftMs -= lengthMs;
     }
     needed.push(...(await basesToKeep(survey, oldest, work)));
+    hidden.push(...(survey.refusal && oldest === null ? [survey] : []));
   }
-  const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
+  // Segments that the target has not shown may need any backup before the next ones that it has.
+  for (const { chain } of hidden) {
+    const later = branches
+      .flatMap((it) => it.chains)
+      .filter((it) => it.chain.number >= chain.number);
+    const revision = Math.min(...later.map((it) => it.stretches[0]?.start.revision ?? Infinity));
+    needed.push(...backups.filter(({ manifest }) => manifest && manifest.revision < revision));
+  }
   return {
+    ...(work.refusals[0] && { refusal: work.refusals[0] }),
     needed: needed.map(({ name }) => name),
     foreign: foreign.flatMap(({ chains }) => chains.flatMap(foldersOf)),
   };
@@ -96,7 +106,7 @@ async function expireBefore(
   { chain, stretches }: ChainSurvey,
   [first, last]: readonly [number, number],
   atMs: number,
-  work: Work,
+  work: Expiry,
 ): Promise<Base | null> {
   for (const stretch of stretches.toReversed().filter((it) => it.first <= last)) {
     const range = [Math.max(first, stretch.first), Math.min(last, stretch.last)] as const;
@@ -106,10 +116,7 @@ async function expireBefore(
     for (const base of stretch.bases.filter((it) => it.manifest.revision < revision).reverse()) {
       const needs = await firstSegmentAfter(stretch, base.manifest, work.signal);
       const isSettled = needs <= (stretches[0]?.first ?? 0);
-      if (
-        isSettled ||
-        !(await checkFiles(base.target, base.manifest, "bytes", work.signal, work.onProgress))
-      ) {
+      if (isSettled || (await isIntact(base, work))) {
         await deleteSegments(chain, needs, work);
         return base;
       }
@@ -132,26 +139,40 @@ async function basesToKeep(
     for (const [at, base] of bases.entries()) {
       if (dayOf(base) !== covered) {
         kept.push(base);
-        const problem =
-          dayOf(bases[at + 1]) === dayOf(base) &&
-          (await checkFiles(base.target, base.manifest, "bytes", work.signal, work.onProgress));
-        covered = problem ? undefined : dayOf(base);
+        const isSound = dayOf(bases[at + 1]) !== dayOf(base) || (await isIntact(base, work));
+        covered = isSound ? dayOf(base) : undefined;
       }
     }
   }
   return kept;
 }
 
-/** Deletes the segments below a number, the oldest first. */
-async function deleteSegments(chain: Chain, below: number, work: Work): Promise<void> {
+/** An archived base counts as intact. All older ones are archived, too, so nothing would expire. */
+async function isIntact({ target, manifest }: Base, work: Work): Promise<boolean> {
+  const problem = await checkFiles(target, manifest, "bytes", work.signal, work.onProgress);
+  return problem === null || isArchived(problem);
+}
+
+/** Deletes the segments below a number, the oldest first. It passes over those that are refused. */
+async function deleteSegments(chain: Chain, below: number, work: Expiry): Promise<void> {
+  let inRow = 0;
+  const note = (error: unknown): void => {
+    const refusal = refusalOf(error);
+    work.refusals[0] ??= refusal;
+    inRow += 1;
+  };
   for (let [after, isOver] = [0, false]; !isOver;) {
     const { numbers, isCut } = await pageOf(chain, after, work.signal);
     const old = numbers.filter((each) => each < below);
     const filled = await firstFilled(chain, old[0] ?? 1, old.at(-1) ?? 0, work.signal);
     // In a directory, an interrupted deletion may have left one empty folder.
     for (const number of old.filter((each) => each >= filled - 1)) {
-      await deleteBackup(segmentTarget(chain, number), work.signal);
+      const target = segmentTarget(chain, number);
+      await deleteBackup(target, work.signal, { isOwn: true }).then(() => (inRow = 0), note);
       work.onProgress();
+      if (inRow === refusalsMax) {
+        return;
+      }
     }
     after = numbers.at(-1) ?? Infinity;
     isOver = !isCut || after >= below;
@@ -160,7 +181,7 @@ async function deleteSegments(chain: Chain, below: number, work: Work): Promise<
     const files = (await chain.target.list(work.signal))?.files ?? [];
     // A killed writer may have left a draft.
     for (const file of files.filter((name) => name.startsWith(signFile))) {
-      await chain.target.remove(file, work.signal);
+      await chain.target.remove(file, work.signal).catch(note);
     }
     await chain.target.prune();
   }

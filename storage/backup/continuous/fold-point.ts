@@ -1,5 +1,5 @@
 import type { BackupKey } from "../encryption.ts";
-import { BackupError } from "../failure.ts";
+import { BackupError, isRefusedFile } from "../failure.ts";
 import { type Backup, readBackup } from "../read.ts";
 import { type Base, firstSegmentAfter } from "../timeline.ts";
 import { foldBackup } from "./fold.ts";
@@ -49,14 +49,14 @@ export async function foldPoint<T>(
   throw problems[0] ?? new Error("a point has a base");
 }
 
-/** Opens a base. `onProblem` receives each failure that is its fault, and not the target's. */
+/** Opens a base. `onProblem` receives each failure of its own files, but no outage. */
 async function openBase(
   { target }: Base,
   keys: readonly BackupKey[],
   onProblem: (problem: BackupError) => void,
 ): Promise<Backup> {
   const fail = (error: unknown): never => {
-    if (error instanceof BackupError && error.code !== "target") {
+    if (error instanceof BackupError && (error.code !== "target" || isRefusedFile(error))) {
       onProblem(error);
     }
     throw error;

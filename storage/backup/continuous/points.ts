@@ -406,11 +406,14 @@ function noPoint(
   const place = !before ? "before the oldest" : after ? "in a gap between the" : "after the newest";
   const chains = histories.flatMap((history) => history.chains);
   const others = archive.histories.length > histories.length;
+  const unread = archive.backups.findLast(({ problem }) => problem?.code === "target")?.problem;
   const lines = [
     `${showTime(atMs)} lies ${place} moment${before && after ? "s" : ""} that can be restored. Nothing was changed.`,
     ...(before ? [`The nearest earlier one is ${showTime(beforeMs)}.`] : []),
     ...(after ? [`The nearest later one is ${showTime(afterMs)}.`] : []),
     ...chains.flatMap(({ problems }) => [...problems.values()]),
+    ...chains.flatMap(({ refusal }) => refusal?.message ?? []),
+    ...(unread ? [unread.message] : []),
     ...(chains.length > 0 ? [] : ["The target has no continuous backup; see --backup-continuous."]),
     ...(others ? ["`flotilla backups` lists other histories, which --cluster chooses."] : []),
   ];

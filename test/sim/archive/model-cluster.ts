@@ -167,6 +167,7 @@ export class ModelCluster {
     const env = {
       ...{ nodeId, log, clock: () => time.now - bornMs, random: () => random.next() },
       wallClock: () => this.#now("holder"),
+      timers: { after: (ms: number, run: () => void) => ({ cancel: time.after(ms, run) }) },
       onEvent: ({ detail }: { detail: string }) => this.events.push(detail),
       config: {
         ...{ ...this.settings, nodeId, backupTarget: target.name, backupTimeout: 600_000 },

@@ -1,7 +1,12 @@
 import { syncBuiltinESMExports } from "node:module";
 import zlib from "node:zlib";
 import { BackupError } from "../../../storage/backup/failure.ts";
-import { pathOf, type Target, type TargetListing } from "../../../storage/backup/target.ts";
+import {
+  type FilePart,
+  pathOf,
+  type Target,
+  type TargetListing,
+} from "../../../storage/backup/target.ts";
 
 // The thread pool would end its work at no fixed step of a run.
 for (const [name, run] of [
@@ -98,8 +103,8 @@ export class MemoryTarget implements Target {
     });
   }
 
-  async *read(file: string): AsyncGenerator<Uint8Array> {
-    yield await this.#gate("read", () => this.#file(file));
+  async *read(file: string, _signal?: AbortSignal, part?: FilePart): AsyncGenerator<Uint8Array> {
+    yield await this.#gate("read", () => this.#file(file).subarray(part?.start, part?.end));
   }
 
   sizeOf(file: string): Promise<number> {
