@@ -15,7 +15,7 @@ export type Tier = (typeof tiers)[number];
 const slow = [
   "sim/*/*",
   "fuzz/*",
-  "backup/histories",
+  "backup/{buckets,histories}",
   "client/combining/*",
   "server/{kv,large-values,openapi,terraform,watch-http,watch-random}",
   "storage/{corruption,expiry-clock,kv-determinism,reclaimer,store-damage,workload}",

@@ -22,6 +22,7 @@ import type { Work } from "../schedule/store.ts";
 import { claimOf, type Descent, findDescent } from "./descent.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
 import { SegmentWriter } from "./segment-writer.ts";
+import { Signer } from "./signer.ts";
 import { type ClusterSurvey, copied, gapAfter, isUnchanged, surveyCluster } from "./survey.ts";
 import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
@@ -29,6 +30,11 @@ import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 const changesPerBaseMin = 4_000_000;
 /** An inspection takes some dozen requests, so only one of so many rounds has one. */
 const roundsPerInspection = 3;
+/**
+ * The requests that an idle cluster may spend on checks of its target: at first, and per round.
+ * With the two that each round needs, they are fewer than 20,000 a day at the default interval.
+ */
+const idleReads = { first: 600, perRound: 0.2 };
 /** Number of bases from which a lineage forgets the deleted ones, and at which it forgets any. */
 const namedBases = { tidy: 32, max: 400 };
 const marksMax = 32;
@@ -48,6 +54,7 @@ export class ChainHolder {
   readonly #core: NodeCore;
   readonly #feeds: FeedSource;
   readonly #store: TargetArchive;
+  readonly #signer: Signer;
   /** The highest number of a chain in the target. Null if the target must be read again. */
   #newestChain: number | null = null;
   #descent: Descent | null = null;
@@ -58,9 +65,10 @@ export class ChainHolder {
   /** The base from which an inspection has reached the end of the chain. */
   #confirmed: Base | null = null;
   #lost: readonly number[] | null = null;
-  #rounds = 0;
-  /** While the target refuses to replace the sign of life, each round stores a segment. */
-  #canSign = true;
+  /** The rounds since the last inspection, and those of them that have checked the target. */
+  #rounds = { all: 0, checked: 0 };
+  /** What is left of `idleReads` since the last change. */
+  #credit = idleReads.first;
   /** The monotonic time at which the last span ends. Null if another holder has ended it. */
   #lookedMs: number | null = null;
 
@@ -68,6 +76,7 @@ export class ChainHolder {
     this.#core = core;
     this.#feeds = feeds;
     this.#store = store;
+    this.#signer = new Signer(core.env, store);
   }
 
   /** The last segment of the chain, or null if a new chain must begin. */
@@ -120,11 +129,18 @@ export class ChainHolder {
     if (isRestoring(meta.restore)) {
       throw new Error("a restore is not complete");
     }
+    this.#rounds.all += 1;
+    this.#credit += idleReads.perRound;
     try {
-      await this.#findEnd(work);
-      await this.#findBackups(work);
-      await this.#extend(work);
-      await this.#inspect(work);
+      if (this.#credit > 0 || !(await this.#rest(work))) {
+        const { reads } = this.#store;
+        await this.#findEnd(work);
+        await this.#findBackups(work);
+        const isIdle = await this.#extend(work);
+        await this.#inspect(work);
+        const left = Math.max(-idleReads.first, this.#credit - (this.#store.reads - reads - 1));
+        this.#credit = isIdle ? left : idleReads.first;
+      }
     } catch (error) {
       if (error instanceof Gap) {
         [this.#gap, this.#last, this.#confirmed] = [error, null, null];
@@ -134,6 +150,39 @@ export class ChainHolder {
       }
       throw error;
     }
+  }
+
+  /** Makes a round of two requests, if nothing has happened. Resolves to whether it has. */
+  async #rest(work: Work): Promise<boolean> {
+    const last = this.#last;
+    const isCurrent = this.#confirmed !== null && this.#backups?.subject === this.#subject;
+    if (last === null || !isCurrent || !this.#maySign(last)) {
+      return false;
+    }
+    // A clone may have continued the chain.
+    if (!(await this.#store.isLast(last, work))) {
+      return false;
+    }
+    const survey = await surveyCluster(this.#core, this.#feeds, work.signal);
+    if (gapAfter(last, survey) !== null || !isUnchanged(last, survey)) {
+      return false;
+    }
+    await this.#prolong(last, survey, work);
+    return true;
+  }
+
+  /** Returns whether a round without changes needs no segment. */
+  #maySign({ manifest }: StoredSegment): boolean {
+    return this.#signer.works && (!this.#hasLineages || manifest.lineage !== undefined);
+  }
+
+  /** Notes in the target that the cluster still has the state of its last segment. */
+  async #prolong(last: StoredSegment, survey: ClusterSurvey, work: Work): Promise<void> {
+    const before = this.#hasLineages ? last.manifest.lineage : undefined;
+    const lineage = before && this.#afterLook(before, last.number, survey);
+    this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
+    this.#lookedMs = survey.clockMs;
+    await (lineage && this.#signer.sign(this.#last, work));
   }
 
   /** Finds the segment that the next one must follow. Throws a `Gap` if none can. */
@@ -175,8 +224,9 @@ export class ChainHolder {
     this.#backups = { subject, scheduled: base, manual: isReported ? reported : null };
   }
 
-  async #extend(work: Work): Promise<void> {
-    const [last, store] = [this.#last, this.#store];
+  /** Resolves to whether the cluster is as its last segment has shown it. */
+  async #extend(work: Work): Promise<boolean> {
+    const last = this.#last;
     const survey = await surveyCluster(this.#core, this.#feeds, work.signal);
     const gap = last && gapAfter(last, survey);
     if (gap !== null) {
@@ -188,31 +238,21 @@ export class ChainHolder {
     const isNew = ({ manifest }: Base): boolean =>
       manifest.revision >= (last?.manifest.revision ?? 0) ||
       (before !== null && !before.bases.some(({ id }) => id === manifest.backup_id));
+    const isIdle = last !== null && isUnchanged(last, survey);
     // A segment follows each base, so that the target shows that the chain continues it.
-    const isIdle =
-      last !== null &&
-      (before === null || last.manifest.lineage !== undefined) &&
-      this.#canSign &&
-      !bases.some(isNew) &&
-      isUnchanged(last, survey);
-    const place = isIdle ? last : this.#nextPlace();
+    if (isIdle && this.#maySign(last) && !bases.some(isNew)) {
+      await this.#prolong(last, survey, work);
+      return true;
+    }
+    const place = this.#nextPlace();
     const lineage = before && this.#afterLook(before, place.number, survey);
-    if (isIdle) {
-      this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
-    } else {
-      const next = before && lineage && (await this.#forSegment(before, lineage, bases, work));
-      const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? survey.takenAtMs;
-      await this.#write(place, { ...survey, takenAtMs }, bases, next, work);
-    }
+    const next = before && lineage && (await this.#forSegment(before, lineage, bases, work));
+    const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? survey.takenAtMs;
+    await this.#write(place, { ...survey, takenAtMs }, bases, next, work);
     this.#lookedMs = survey.clockMs;
-    if (lineage !== null && this.#last !== null) {
-      this.#canSign = false;
-      await store.sign(this.#last, work).then(
-        () => (this.#canSign = true),
-        // A new segment says all that the sign would say.
-        (error: unknown) => (isIdle ? Promise.reject(error) : null),
-      );
-    }
+    // A new segment says all that the sign would say.
+    await (lineage && this.#last && this.#signer.sign(this.#last, work).catch(() => {}));
+    return isIdle;
   }
 
   /** A new chain never gets the name of one that has vanished. */
@@ -321,8 +361,10 @@ export class ChainHolder {
       this.#confirmed = null;
       return;
     }
-    if (this.#confirmed === null || ++this.#rounds % roundsPerInspection === 0) {
-      const { problem, lost } = await this.#store.inspect(last, base, work);
+    if (this.#confirmed === null || ++this.#rounds.checked === roundsPerInspection) {
+      const weight = this.#confirmed === null ? 1 : this.#rounds.all / roundsPerInspection;
+      this.#rounds = { all: 0, checked: 0 };
+      const { problem, lost } = await this.#store.inspect(last, base, weight, work);
       [this.damage, this.#confirmed, this.#lost] = [problem, problem === null ? base : null, lost];
     }
   }

@@ -1,3 +1,4 @@
+import { isArchived } from "../../../../storage/backup/failure.ts";
 import { comparePlaces, firstBranch } from "../../../../storage/backup/lineage.ts";
 import type { SegmentClaim, SegmentClaims } from "../../../../storage/commands/backup-ledger.ts";
 import type { Work } from "../schedule/store.ts";
@@ -38,7 +39,16 @@ export async function findDescent(
       found.add(claim);
     }
   }
-  const ends = await store.ends(work);
+  // Only the chains from the claimed one on tell whether another cluster has gone on. If one
+  // is archived, nobody writes it any more, and a new branch is safe whatever it has.
+  let isUnknown = false;
+  const ends = await store.ends(work, (chain, refusal) => {
+    const isNeeded = chain >= Math.max(stored?.chain ?? 0, ...[...found].map((it) => it.chain));
+    if (isNeeded && !isArchived(refusal)) {
+      throw refusal;
+    }
+    isUnknown ||= isNeeded;
+  });
   const isAt = (claim: SegmentClaim | null, end: ChainEnd): boolean =>
     claim !== null && comparePlaces(claim, end) === 0 && claim.stamp === claimOf(end).stamp;
   let ancestor =
@@ -50,11 +60,15 @@ export async function findDescent(
   if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {
     ancestor = ancestor && comparePlaces(ancestor, newest) > 0 ? ancestor : claimOf(newest);
   }
-  const isOvertaken = ends.some(
-    (end) =>
-      ancestor === null ||
-      (end.branch === ancestor.branch && comparePlaces(end, ancestor) >= 0 && !isAt(ancestor, end)),
-  );
+  const isOvertaken =
+    isUnknown ||
+    ends.some(
+      (end) =>
+        ancestor === null ||
+        (end.branch === ancestor.branch &&
+          comparePlaces(end, ancestor) >= 0 &&
+          !isAt(ancestor, end)),
+    );
   const revision = Math.max(0, ...ends.map(({ manifest }) => manifest.revision));
   return { ancestor, end: ends.find((end) => isAt(ancestor, end)) ?? null, isOvertaken, revision };
 }

@@ -21,11 +21,12 @@ import {
 import { openSegment } from "../../../../storage/backup/continuous/open-segment.ts";
 import { batchesOf, outlineOf } from "../../../../storage/backup/continuous/read-segments.ts";
 import type { BackupKey } from "../../../../storage/backup/encryption.ts";
-import { BackupError } from "../../../../storage/backup/failure.ts";
+import { BackupError, isRefusedFile, refusalOf } from "../../../../storage/backup/failure.ts";
+import { GradualCheck } from "../../../../storage/backup/gradual-check.ts";
 import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
 import { keyFor, type Manifest, storedBytesOf } from "../../../../storage/backup/manifest.ts";
 import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
-import type { Target } from "../../../../storage/backup/target.ts";
+import { type Target, watchReads } from "../../../../storage/backup/target.ts";
 import {
   type Base,
   firstSegmentAfter,
@@ -58,21 +59,28 @@ export interface Inspection {
 /** Each inspection reads some files completely: this number, and this many bytes on average. */
 const patrolFiles = 8;
 const patrolBytes = 2 * 1024 * 1024;
-/** Of a larger backup or segment, it compares only the sizes. */
+/** A larger backup or segment is read in parts, of which none exceeds this either. */
 const patrolBytesMax = 64 * 1024 * 1024;
+/** Size of these parts, and the number of them that is not exceeded: half a day by default. */
+const parts = { bytesMin: 4 * 1024 * 1024, countMax: 1440 };
 const lostMax = 16;
 
 /** The part of a target that continuous backup of one cluster uses. */
 export class TargetArchive {
+  /** Number of requests so far that have read from the target. */
+  reads = 0;
   readonly #parent: Target;
   readonly #key: BackupKey | null;
   readonly #keys: readonly BackupKey[];
   readonly #clusterId: string;
   /** The next segment to read, or 0 for the base, and the next one after which to list. */
   #patrol = { subject: "", next: 0, listed: 0, creditBytes: 0 };
+  /** The large segments, and the base as 0, that wait to be read. The first one has its turn. */
+  readonly #large = new Map<number, { readonly check: GradualCheck; readonly bytes: number }>();
 
   constructor(parent: Target, key: BackupKey | null, clusterId: string) {
-    [this.#parent, this.#key, this.#clusterId] = [parent, key, clusterId];
+    this.#parent = watchReads(parent, () => (this.reads += 1));
+    [this.#key, this.#clusterId] = [key, clusterId];
     this.#keys = key === null ? [] : [key];
   }
 
@@ -81,30 +89,43 @@ export class TargetArchive {
     return (await this.#chains(work)).at(-1)?.number ?? 0;
   }
 
-  /** Returns the ends of the cluster's chains, oldest first. */
-  async ends(work: Work): Promise<ChainEnd[]> {
+  /**
+   * Returns the ends of the cluster's chains, oldest first. It leaves out a chain that the target
+   * refuses, unless `onRefused` throws.
+   */
+  async ends(
+    work: Work,
+    onRefused: (chain: number, refusal: BackupError) => void = () => {},
+  ): Promise<ChainEnd[]> {
     const ends = await eachIn(this.#parent, await this.#chains(work), async (chain) => {
-      const head = await readHead(chain, { keys: this.#keys, signal: work.signal });
+      const head = await readHead(chain, { keys: this.#keys, signal: work.signal }).catch(
+        (error: unknown) => onRefused(chain.number, refusalOf(error)),
+      );
       work.onProgress();
       return head ? [{ ...head, chain: chain.number, branch: branchOf(head) }] : [];
     });
     return ends.flat();
   }
 
-  /** Returns the manifest of a segment, or null if it is missing or damaged. */
+  /** Returns the manifest of a segment, or null if it is missing, damaged or refused. */
   async manifestAt({ chain, number }: SegmentPlace, { signal }: Work): Promise<Manifest | null> {
-    const found = await segmentManifest(this.#chainOf(chain), number, signal);
+    const found = await segmentManifest(this.#chainOf(chain), number, signal).catch(refusalOf);
     return found instanceof BackupError ? null : found;
+  }
+
+  /** Returns whether no segment follows this one. It takes one request. */
+  async isLast({ chain, number }: SegmentPlace, { signal }: Work): Promise<boolean> {
+    const next = await segmentManifest(this.#chainOf(chain), number + 1, signal).catch(refusalOf);
+    return next instanceof BackupError && next.code !== "target";
   }
 
   /** Returns whether a segment is still in the target, and the last of its chain. */
   async isEnd(last: StoredSegment, work: Work): Promise<boolean> {
     const found = await this.manifestAt(last, work);
-    const next = await this.manifestAt({ ...last, number: last.number + 1 }, work);
-    return found !== null && isSameSegment(found, last.manifest) && next === null;
+    return found !== null && isSameSegment(found, last.manifest) && this.isLast(last, work);
   }
 
-  /** Reads a segment. Returns null if it is missing, damaged, or has another key. */
+  /** Reads a segment. Returns null if it is missing, damaged or refused, or has another key. */
   async open({ chain, number, manifest }: ChainEnd, work: Work): Promise<StoredSegment | null> {
     try {
       const options = { key: this.#key, signal: work.signal };
@@ -112,7 +133,7 @@ export class TargetArchive {
       const { state } = await outlineOf(segment.manifest, batchesOf(segment), work.onProgress);
       return { chain, number, manifest, state };
     } catch (error) {
-      if (!(error instanceof BackupError) || error.code === "target") {
+      if (!(error instanceof BackupError) || isOutage(error)) {
         throw error;
       }
       return null;
@@ -126,7 +147,7 @@ export class TargetArchive {
     const problem =
       manifest && (await checkFiles(this.#parent.below(folder), manifest, "sizes", signal));
     const failure = problem ?? found?.problem;
-    if (failure?.code === "target") {
+    if (failure && isOutage(failure)) {
       throw failure;
     }
     const isOwn = manifest?.cluster_id === this.#clusterId && problem === null;
@@ -141,15 +162,17 @@ export class TargetArchive {
 
   /** Returns the highest revision of the cluster's backups. */
   async highestBackup({ signal }: Work): Promise<number> {
-    const { backups } = await surveyArchive(this.#parent, { signal, cluster: this.#clusterId });
+    const onRefused = (_: Chain, problem: BackupError): void => void refusalOf(problem);
+    const options = { signal, cluster: this.#clusterId, onRefused };
+    const { backups } = await surveyArchive(this.#parent, options);
     const own = backups.filter(({ manifest }) => manifest?.cluster_id === this.#clusterId);
     return Math.max(0, ...own.map(({ manifest }) => manifest?.revision ?? 0));
   }
 
-  /** Returns the marks of the ends of the histories, except for foreign ones that are refused. */
+  /** Returns the marks of the ends of the histories, except for those that are refused. */
   async marks({ signal }: Work): Promise<string[]> {
     const onRefused = ({ cluster }: Chain, problem: BackupError): void => {
-      if (this.#clusterId.startsWith(cluster)) {
+      if (this.#clusterId.startsWith(cluster) && isOutage(problem)) {
         throw problem;
       }
     };
@@ -169,42 +192,59 @@ export class TargetArchive {
     return { bases, spans: [unwatchedSpan(last)] };
   }
 
-  /** Surveys a chain as a restore does. Successive calls also read all that its end needs. */
-  async inspect(last: StoredSegment, base: Base, work: Work): Promise<Inspection> {
+  /**
+   * Surveys a chain as a restore does. Successive calls also read all that its end needs.
+   *
+   * @param weight the number of inspections for which this one reads
+   */
+  async inspect(last: StoredSegment, base: Base, weight: number, work: Work): Promise<Inspection> {
     const subject = `${last.chain} ${base.manifest.backup_id}`;
     if (this.#patrol.subject !== subject) {
       this.#patrol = { ...this.#patrol, subject, next: 0 };
+      this.#large.clear();
     }
     const patrol = this.#patrol;
     patrol.listed = patrol.listed < last.number ? patrol.listed + 1000 : 1;
-    const { stretches, problems } = await surveyChain(this.#chainOf(last.chain), [base], {
+    const { stretches, problems, refusal } = await surveyChain(this.#chainOf(last.chain), [base], {
       ...{ keys: this.#keys, signal: work.signal, listsAfter: patrol.listed - 1 },
     });
     const stretch = stretches.find((it) => it.last >= last.number && it.bases.length > 0);
     const lost = [...problems.keys()].sort((a, b) => a - b);
+    const cause = problems.get(lost.at(-1) ?? 0) ?? refusal?.message;
     const found = stretch
-      ? await this.#readSome(stretch, base, work)
-      : { problem: problems.get(lost.at(-1) ?? 0) ?? "segments after its base are gone", lost: [] };
+      ? ((await this.#readSome(stretch, base, weight, work)) ??
+        (await this.#readPart(weight, work)))
+      : { problem: cause ?? "segments after its base are gone", lost: [] };
     return { problem: found.problem, lost: [...lost, ...found.lost].slice(-lostMax) };
   }
 
-  async #readSome(stretch: Stretch, base: Base, work: Work): Promise<Inspection> {
+  async #readSome(
+    stretch: Stretch,
+    base: Base,
+    weight: number,
+    work: Work,
+  ): Promise<Inspection | null> {
     const [patrol, { chain }, { signal }] = [this.#patrol, stretch, work];
-    patrol.creditBytes = Math.min(patrolBytes, patrol.creditBytes + patrolBytes);
+    patrol.creditBytes = Math.min(patrolBytes, patrol.creditBytes + weight * patrolBytes);
     for (let left = patrolFiles; left > 0 && patrol.creditBytes > 0; left--) {
       const number = patrol.next;
       const target = number === 0 ? base.target : segmentTarget(chain, number);
-      const found = number === 0 ? base.manifest : await segmentManifest(chain, number, signal);
+      const found =
+        number === 0
+          ? base.manifest
+          : await segmentManifest(chain, number, signal).catch(refusalOf);
       const bytes = found instanceof BackupError ? 0 : storedBytesOf(found);
       const depth = bytes <= patrolBytesMax ? "bytes" : "sizes";
       const problem =
         found instanceof BackupError
           ? found
           : await checkFiles(target, found, depth, signal, work.onProgress);
-      if (problem?.code === "target") {
-        throw problem;
-      } else if (problem !== null) {
-        return { problem: problem.message, lost: number === 0 ? [] : [number] };
+      if (problem !== null) {
+        return inspectionOf(number, problem);
+      }
+      if (depth === "sizes" && !this.#large.has(number)) {
+        const check = new GradualCheck(target, (found as Manifest).files);
+        this.#large.set(number, { check, bytes });
       }
       patrol.creditBytes -= depth === "bytes" ? bytes : 0;
       patrol.next =
@@ -214,7 +254,22 @@ export class TargetArchive {
         break;
       }
     }
-    return { problem: null, lost: [] };
+    return null;
+  }
+
+  /** Reads the next part of a large base or segment. */
+  async #readPart(weight: number, { signal, onProgress }: Work): Promise<Inspection> {
+    const [[number, large] = [0, null]] = this.#large;
+    if (large === null) {
+      return { problem: null, lost: [] };
+    }
+    const share = Math.max(parts.bytesMin, large.bytes / parts.countMax);
+    const bytes = Math.ceil(Math.min(weight * share, patrolBytesMax));
+    const problem = await large.check.advance(bytes, signal, onProgress);
+    if (large.check.isOver) {
+      this.#large.delete(number);
+    }
+    return problem === null ? { problem, lost: [] } : inspectionOf(number, problem);
   }
 
   /** Stores a segment. Rejects if its place is taken, so two nodes cannot fork a chain. */
@@ -242,4 +297,18 @@ export class TargetArchive {
     // The id of a cluster consists of hexadecimal digits.
     return chainIn(this.#parent, chainName(this.#clusterId, number)) as Chain;
   }
+}
+
+/** Returns whether a failure says nothing about its file. */
+function isOutage(error: BackupError): boolean {
+  return error.code === "target" && !isRefusedFile(error);
+}
+
+/** Returns what a problem of a segment, or of the base as 0, means. A refused one is not lost. */
+function inspectionOf(number: number, problem: BackupError): Inspection {
+  if (isOutage(problem)) {
+    throw problem;
+  }
+  const isLost = number > 0 && problem.code !== "target";
+  return { problem: problem.message, lost: isLost ? [number] : [] };
 }
