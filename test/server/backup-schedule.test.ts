@@ -216,10 +216,25 @@ test("nodes with different or broken targets do not take turns for ever", async 
   world.targets.splice(1, 2, "/other", "/broken");
   world.nodes.forEach((_, at) => world.restart(at));
   await world.run(5 * minute);
-  assert.equal(world.ledger.failure?.node, "n3");
+  assert.match(world.details.join(), /failed on n3: write has failed/);
   const { length } = world.written;
   await world.run(45 * minute);
   assert.equal(world.written.length, length);
+});
+
+test("a node reports that its target lacks the backup of another node", async () => {
+  const world = new World();
+  await world.run(5 * minute);
+  assert.equal(world.events.includes("backup_failed"), false);
+  for (const at of [0, 1, 2]) {
+    world.targets[at] = `/own${at}`;
+    world.restart(at);
+  }
+  await world.run(5 * minute);
+  assert.match(world.ledger.failure?.reason ?? "", /lacks \/own.*do not share their target/);
+  const [{ step }, attempts] = [world.ledger, world.written.length];
+  await world.run(30 * minute);
+  assert.deepEqual([world.ledger.step, world.written.length], [step, attempts]);
 });
 
 test("a target that hangs at the start is reported", async () => {

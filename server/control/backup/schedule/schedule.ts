@@ -13,6 +13,7 @@ import type { ContinuousBackup } from "../../../base/api/backups.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";
 import { backupName, backupNumber, expired, numberOf } from "./retention.ts";
+import { SharingCheck } from "./sharing-check.ts";
 import type { Work } from "./store.ts";
 import { Task } from "./task.ts";
 
@@ -63,6 +64,7 @@ const repeatMs = 1000;
 export class Schedule {
   readonly #options: ScheduleOptions;
   readonly #early: EarlyBackups;
+  readonly #sharing: SharingCheck;
   #taking: { readonly attempt: BackupAttempt; readonly task: Task<RecordedBackup> } | null = null;
   #deleting: Task<void> | null = null;
   /**
@@ -77,6 +79,7 @@ export class Schedule {
   constructor(options: ScheduleOptions) {
     this.#options = options;
     this.#early = new EarlyBackups(options, (run) => this.#start(run));
+    this.#sharing = new SharingCheck(options, (run) => this.#start(run));
   }
 
   /** Makes the next step, if one is due. Must be called with each tick. */
@@ -99,6 +102,7 @@ export class Schedule {
     this.#isStopped = true;
     this.#deleting?.cancel("the node was stopped");
     this.#early.stop();
+    this.#sharing.stop();
     this.#taking?.task.cancel("the node was stopped");
     const change = this.#isOwn(ledger.running) ? this.#nextChange(ledger) : null;
     if (change !== null) {
@@ -159,7 +163,13 @@ export class Schedule {
     if (stall !== null) {
       return this.#failed(`the target could not be read: ${stall}`);
     }
-    return this.#isDue(ledger) ? this.#claim(ledger) : null;
+    if (this.#isDue(ledger)) {
+      return this.#claim(ledger);
+    }
+    const { scheduled, failuresInRow } = ledger;
+    const isForeign = scheduled !== null && scheduled.node !== nodeId && failuresInRow === 0;
+    const problem = isForeign && this.#tasks === 0 ? this.#sharing.problemOf(scheduled) : null;
+    return problem === null ? null : this.#failed(problem);
   }
 
   /**
@@ -249,13 +259,13 @@ export class Schedule {
     const { store, keep, continuous, continuousMs: keepMs, log } = this.#options;
     const clusterId = this.#options.clusterId();
     const stored = await store.list((name) => numberOf(name, clusterId) !== null, work);
-    const errors: unknown[] = [];
     const branch = branchIn(ledger) ?? firstBranch;
     const intervalMs = continuous.status()?.intervalMs ?? 0;
-    const { needed, foreign } = await store.expireChains(
+    const { needed, foreign, refusal } = await store.expireChains(
       { clusterId, branch, keepMs, intervalMs },
       work,
     );
+    const errors: unknown[] = refusal ? [refusal] : [];
     const own = stored.filter(({ name }) => !foreign.includes(name));
     const old = expired(own, { clusterId, newest, failedNames: ledger.failedNames, keep });
     for (const name of old.filter((each) => !needed.includes(each))) {
