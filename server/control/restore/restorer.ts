@@ -7,12 +7,9 @@ import {
   hasRecords,
   isPromoted,
   isRestoring,
-  isWhole,
   type RestoredAccess,
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
-import { startsWith, textOf } from "../../../storage/disk/key-ranges.ts";
-import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
   type ContentsPage,
@@ -29,35 +26,31 @@ import {
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import { Writes, type WritingContext } from "../../base/api/writes.ts";
-import type { Limits } from "../../data/keyspace/limits.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { Router } from "../../routing/router.ts";
-import { quoted } from "../../data/keyspace/deletion-log.ts";
-import { Bursts } from "../../base/runtime/bursts.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import { RestoreBatches } from "./batches.ts";
+import { type FinishTerms, finishTerms } from "./finish-terms.ts";
 import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
 import { accessOf, levelOfJump, summaryOf } from "./outline.ts";
+import { PrefixRestore, type PrefixRestoreOptions } from "./prefix-restore.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 import { StandbySteps } from "./standby-steps.ts";
-import { UploadFence } from "./upload-fence.ts";
 
-interface RestorerOptions extends SettlementOptions {
+interface RestorerOptions extends SettlementOptions, PrefixRestoreOptions {
   readonly router: Router;
   readonly jumpLevel: () => FeatureLevel;
-  readonly limits: Limits;
   readonly loads: () => Promise<LoadByNode>;
   /** Memory of a node for the deadlines of keys. */
   readonly keyDeadlineBytesMax: number;
-  readonly audit: AuditLog;
 }
 
 /** Interval at which a running attempt changes the mark. */
@@ -72,11 +65,8 @@ export class Restorer implements Restores<RequestContext> {
   readonly #options: RestorerOptions;
   readonly #marks: Marks;
   readonly #steps: StandbySteps;
-  readonly #uploads: UploadFence;
+  readonly #prefixes: PrefixRestore;
   #beatAtMs = -Infinity;
-  readonly #restored: Bursts;
-  /** The last restore by prefix that the audit log has from this node, and when it wrote. */
-  #reported = { name: "", atMs: -Infinity };
 
   constructor(core: NodeCore, namespaces: Namespaces, admin: NamespaceLoader["admin"]) {
     const { env, meta, router, access, loads, replicas } = core;
@@ -105,7 +95,6 @@ export class Restorer implements Restores<RequestContext> {
       }
     });
     this.#options = options;
-    this.#restored = new Bursts(env.clock);
     this.#marks = new Marks(options);
     this.settlement = new Settlement(options);
     this.#steps = new StandbySteps({
@@ -116,14 +105,14 @@ export class Restorer implements Restores<RequestContext> {
       checkRoom: async (size) =>
         checkRoom(size, router.table, await loads.all(), options.keyDeadlineBytesMax),
     });
-    this.#uploads = new UploadFence(options.clock);
+    this.#prefixes = new PrefixRestore(options, this.#marks);
   }
 
   /** Follows recoveries. Must be called with each tick. */
   tick(): void {
-    this.#restored.tick();
-    if (this.#options.map() !== null) {
-      this.#uploads.follow(this.settlement.era);
+    const hasMap = this.#options.map() !== null;
+    this.#prefixes.tick(hasMap ? this.settlement.era : null);
+    if (hasMap) {
       this.settlement.tick();
     }
   }
@@ -149,7 +138,7 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   loadPrefix(request: PrefixRestoreRequest, context: RequestContext): Promise<RestoreCounts> {
-    return writing(context, (it) => this.#loadPrefix(request, it));
+    return writing(context, (it) => this.#prefixes.load(request, it));
   }
 
   finish(request: RestoreRequest, context: RequestContext): Promise<void> {
@@ -359,7 +348,9 @@ export class Restorer implements Restores<RequestContext> {
       throw new ServiceError("bad_request", "the finish of a restore opens its namespaces");
     } else {
       // A namespace that is created has no attempt yet with which it could refuse a late request.
-      await (step === "begin" && this.#marks.read());
+      if (step === "begin") {
+        await this.#marks.read();
+      }
       const mark = await this.#continue(run, request.records);
       const isFenced = mark.standby && hasFeature(router.table.featureLevel, "standby_steps");
       attempt = isFenced ? mark.attempt : null;
@@ -413,14 +404,12 @@ export class Restorer implements Restores<RequestContext> {
   async #finish(request: RestoreRequest, context: WritingContext): Promise<void> {
     const { access, wallClock } = this.#options;
     const mark = this.#settled(await this.#marks.read());
-    // A standby can be promoted with the users that it keeps.
-    const isKept = request.outline.length === 0 && mark?.standby !== undefined;
-    const backupId = isKept ? mark.backupId : summaryOf(request, wallClock()).backupId;
-    const users = { ...request, outline: isKept ? this.#steps.users : request.outline };
+    const terms = finishTerms(mark, request, () => this.#steps.users, wallClock());
+    const users = { ...request, outline: terms.users };
     if (request.isDryRun) {
       return void accessOf(users, access(), context.principal, wallClock());
     }
-    if (mark?.run !== request.run || mark.backupId !== backupId) {
+    if (mark?.run !== request.run || mark.backupId !== terms.backupId) {
       throw superseded();
     }
     if (mark.phase === "done") {
@@ -430,28 +419,27 @@ export class Restorer implements Restores<RequestContext> {
       throw superseded();
     }
     refuseLateMinimum(mark, request);
-    if (mark.phase === "loading" && mark.standby !== undefined && !isWhole(mark.standby)) {
-      throw new ServiceError("cluster_refuses", "the standby has no whole state");
-    }
-    if (isKept && users.outline.length === 0 && request.administratorHash === null) {
-      const detail =
-        "the standby does not keep the users of its state: add --recover-administrator to open it without them";
-      throw new ServiceError("cluster_refuses", detail);
+    if (terms.refusal !== null) {
+      throw terms.refusal;
     }
     const restored = accessOf(users, access(), context.principal, wallClock());
     const opening =
-      mark.phase === "loading" ? await this.#endLoading(mark, request, context) : mark;
-    await this.#open(opening, isKept ? null : request.outline, restored, context);
+      mark.phase === "loading" ? await this.#endLoading(mark, request, terms, context) : mark;
+    await this.#open(opening, terms, restored, context);
   }
 
   /** Checks that all keys have arrived, and gives the shards their final revision. */
-  async #endLoading(loading: RestoreMark, request: RestoreRequest, context: WritingContext) {
+  async #endLoading(
+    loading: RestoreMark,
+    request: RestoreRequest,
+    terms: FinishTerms,
+    context: WritingContext,
+  ) {
     const { router, wallClock } = this.#options;
     const work = new ShardWork(router, context);
     const keys = await work.stage(loading, "loading");
-    // No record says how many keys a standby should have.
-    if (keys !== loading.keys && loading.standby === undefined) {
-      const detail = `the cluster has ${keys} of the backup's ${loading.keys} keys; run \`flotilla restore\` again`;
+    if (terms.keys !== null && keys !== terms.keys) {
+      const detail = `the cluster has ${keys} of the backup's ${terms.keys} keys; run \`flotilla restore\` again`;
       throw new ServiceError("cluster_refuses", detail);
     }
     await this.#namespaces(context).checkAll(request.outline);
@@ -468,12 +456,12 @@ export class Restorer implements Restores<RequestContext> {
   /** Opens the namespaces and the shards, and then adds the users. */
   async #open(
     mark: RestoreMark,
-    outline: readonly BackupRecord[] | null,
+    terms: FinishTerms,
     access: RestoredAccess,
     context: WritingContext,
   ): Promise<void> {
     const { router, wallClock } = this.#options;
-    const closed = await this.#namespaces(context).openAll(outline, mark, wallClock());
+    const closed = await this.#namespaces(context).openAll(terms.namespaces, mark, wallClock());
     const keys = await new ShardWork(router, context).stage(mark, "open");
     const lineage = lineageOf(mark);
     await this.#change(
@@ -489,9 +477,9 @@ export class Restorer implements Restores<RequestContext> {
       (name) =>
         `the namespace ${name}: delete it if it exists, and bring it back with \`flotilla restore --namespace ${name}\``,
     );
-    if (keys < mark.keys && mark.standby === undefined) {
+    if (terms.keys !== null && keys < terms.keys) {
       losses.unshift(
-        `up to ${mark.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
+        `up to ${terms.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
       );
     }
     if (losses.length > 0) {
@@ -505,57 +493,6 @@ export class Restorer implements Restores<RequestContext> {
     return this.#change((now) => {
       const own = ownOf(now, mark);
       return own.phase === from ? { ...own, phase } : own;
-    });
-  }
-
-  async #loadPrefix(
-    request: PrefixRestoreRequest,
-    context: WritingContext,
-  ): Promise<RestoreCounts> {
-    const { router, limits } = this.#options;
-    const { prefix, records, overwrites } = request;
-    requireFeature(router, "restore", "a restore");
-    if (isRestoring(this.mark) && isRestoring(await this.#marks.read())) {
-      throw restoreIncomplete(this.mark);
-    }
-    const fits = (each: BackupRecord) =>
-      "key" in each ? startsWith(each.key, prefix) : each.type === "group";
-    if (!records.every(fits)) {
-      const detail = "the body may only have TTL groups, and keys with the prefix";
-      throw new ServiceError("bad_request", detail);
-    }
-    const loads = new RestoreBatches(records, router.table, limits, null, (group) =>
-      startsWith(group, prefix),
-    );
-    const work = new ShardWork(router, context);
-    if (request.isDryRun) {
-      return work.compare(loads);
-    }
-    this.#uploads.check(loads);
-    const counts = await work.load(loads, { attempt: null, overwrites });
-    this.#report(request, counts.written, context);
-    return counts;
-  }
-
-  /** Reports a restore by prefix once, although it consists of many requests. */
-  #report(
-    { backupId, prefix }: PrefixRestoreRequest,
-    written: number,
-    context: WritingContext,
-  ): void {
-    const { audit, onEvent, clock } = this.#options;
-    const { principal, client = "", requestId } = context;
-    const name = `${backupId} ${principal.user} ${textOf(prefix)}`;
-    if (name !== this.#reported.name || clock() - this.#reported.atMs > silenceMs) {
-      const targets = [{ type: "prefix", name: prefix } as const];
-      audit.record({ principal, operation: "restore", targets, outcome: "ok", client, requestId });
-    }
-    this.#reported = { name, atMs: clock() };
-    const { user } = principal;
-    this.#restored.add(name, written, (count) => {
-      const counted = `${count} ${count === 1 ? "key" : "keys"} with the prefix ${quoted(prefix)}`;
-      const detail = `${user ?? `a client at ${client}`} has written ${counted} from the backup ${backupId}`;
-      onEvent({ kind: "prefix_restored", detail, keys: { user, prefix, count }, isShared: true });
     });
   }
 }

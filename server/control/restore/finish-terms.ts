@@ -1,0 +1,54 @@
+import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { RestoreRequest } from "../../base/api/restores.ts";
+import { summaryOf } from "./outline.ts";
+
+/** The things in which a promotion differs from the end of a whole restore. */
+export interface FinishTerms {
+  /** The backup that the mark must name. */
+  readonly backupId: string;
+  /** The records with the users and roles. */
+  readonly users: readonly BackupRecord[];
+  /** The records with the namespaces to open. Null opens all that are loading. */
+  readonly namespaces: readonly BackupRecord[] | null;
+  /** The number of keys that the data shards must have. Null if no record says so. */
+  readonly keys: number | null;
+  /** Why the cluster must not open, or null. */
+  readonly refusal: ServiceError | null;
+}
+
+/** Returns the terms on which a request ends a restore. `kept` reads the users of a standby. */
+export function finishTerms(
+  mark: RestoreMark | null,
+  request: RestoreRequest,
+  kept: () => readonly BackupRecord[],
+  nowMs: number,
+): FinishTerms {
+  if (mark?.standby === undefined) {
+    return { ...ofOutline(request, nowMs), keys: mark?.keys ?? 0, refusal: null };
+  }
+  const source =
+    request.outline.length > 0
+      ? ofOutline(request, nowMs)
+      : { backupId: mark.backupId, users: kept(), namespaces: null };
+  const promotion = (reason: string | null): FinishTerms => ({
+    ...source,
+    keys: null,
+    refusal: reason === null ? null : new ServiceError("cluster_refuses", reason),
+  });
+  if (mark.phase === "loading" && !isWhole(mark.standby)) {
+    return promotion("the standby has no whole state");
+  }
+  if (source.users.length === 0 && request.administratorHash === null) {
+    return promotion(
+      "the standby does not keep the users of its state: add --recover-administrator to open it without them",
+    );
+  }
+  return promotion(null);
+}
+
+function ofOutline(request: RestoreRequest, nowMs: number) {
+  const { outline } = request;
+  return { backupId: summaryOf(request, nowMs).backupId, users: outline, namespaces: outline };
+}
