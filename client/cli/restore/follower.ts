@@ -5,6 +5,16 @@ import { NamespaceAdmin } from "../../calls/namespaces.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
 import { counted } from "../output.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import {
+  contentOf,
+  isOwn,
+  nextAction,
+  type Phase,
+  retreatOf,
+  roles,
+  type StandbyState,
+  stateOf,
+} from "./follower-states.ts";
 import { asExit } from "./point.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
 import { lookMs, type Plan, type StandbySource } from "./standby-source.ts";
@@ -43,14 +53,9 @@ export interface Promotion<Result> {
   readonly finish: (run: string, outline: Uint8Array) => Promise<Result>;
 }
 
-/** The beginnings of the names of runs. Any follower takes a standby that is `free`. */
-export const roles = { follower: "follow-", promotion: "promote-", free: "free-" } as const;
-
 /** Pauses after a round, after one that has failed, and after a difference that has failed. */
 const pausesMs = { look: lookMs, failure: 3000, difference: 30_000 };
 const beatMs = 5000;
-/** Time after which a follower takes a silent promotion for dead. */
-const silenceMs = 20_000;
 /** Number of times that a promotion tries to catch a standby between two steps, and its pause. */
 const claims = { count: 50, pauseMs: 100 };
 
@@ -64,10 +69,11 @@ export class Promoted extends Ending {}
 export class Follower {
   readonly #options: FollowerOptions;
   readonly #steps: StandbyClient;
-  #hasHeld = false;
-  #isFailing = false;
-  #isInDifference = false;
-  #hasRival = false;
+  #phase: Phase = "starting";
+  /** The pause if this round fails for a lasting reason. A difference is costly to repeat. */
+  #retryMs = pausesMs.failure;
+  /** The last reason for which a promotion would ask for a choice, or "". */
+  #rivalry = "";
 
   constructor(options: FollowerOptions) {
     this.#options = options;
@@ -82,15 +88,16 @@ export class Follower {
       const obstacle = await this.#round(source).catch(async (error: unknown) => {
         const { code, text } = describeFailure(asExit(error));
         const isEarly = code === exitCodes.notFound && !(error instanceof FlotillaError);
-        if (isEarly && !this.#hasHeld && this.#options.awaitsBackup) {
+        const isStarting = this.#phase === "starting";
+        if (isEarly && isStarting && this.#options.awaitsBackup) {
           pauseMs = pausesMs.failure;
           return `Waiting: ${text}`;
         }
-        if (!this.#hasHeld || isFinal(error) || caller.closing.aborted) {
+        if (isStarting || isFinal(error) || caller.closing.aborted) {
           const advice = hasCode(error, "unauthenticated")
             ? "Perhaps `flotilla promote` has opened the standby, and turned access control on."
             : "";
-          const isPlain = error instanceof Ending || !this.#hasHeld;
+          const isPlain = error instanceof Ending || isStarting;
           throw isPlain ? error : await this.#explained(error, advice);
         }
         // The next round finds out who has taken the standby.
@@ -98,82 +105,81 @@ export class Follower {
           return null;
         }
         const mayPass = code === exitCodes.unavailable || hasFault(error, "target");
-        pauseMs = this.#isInDifference && !mayPass ? pausesMs.difference : pausesMs.failure;
+        pauseMs = mayPass ? pausesMs.failure : this.#retryMs;
         return `Trying again: ${(await this.#explained(error)).message}`;
       });
       if (obstacle !== null && obstacle !== complaint) {
         note(obstacle);
       }
       this.#options.onRound?.(obstacle);
-      [complaint, this.#isInDifference] = [obstacle ?? "", false];
-      this.#isFailing = this.#hasHeld && pauseMs > pausesMs.look;
+      [complaint, this.#retryMs] = [obstacle ?? "", pausesMs.failure];
+      if (this.#phase !== "starting") {
+        this.#phase = pauseMs > pausesMs.look ? "failing" : "following";
+      }
       await sleep(pauseMs);
     }
   }
 
+  #stateOf(standby: Standby): StandbyState {
+    return stateOf(standby, this.#options.name, this.#steps.run);
+  }
+
   #isTaken(): Promise<boolean> {
     const isOthers = (standby: Standby | null) =>
-      standby === null || !this.#steps.hasBegun(standby);
+      standby === null || !isOwn(this.#stateOf(standby));
     return this.#steps.read().then(isOthers, () => false);
   }
 
   /** Brings the standby up to date. Resolves to what it waits for, or to null. */
   async #round(source: StandbySource): Promise<string | null> {
-    const steps = this.#steps;
-    let standby = (await steps.read()) ?? (await this.#begin(source));
-    for (;;) {
-      if (!steps.holds(standby) && this.#yields(standby)) {
-        return "Waiting while `flotilla promote` has the standby.";
-      }
+    let standby = (await this.#steps.read()) ?? (await this.#begin(source));
+    while (!this.#yields(standby)) {
       // A command with a wrong target or key fails here, and so leaves another follower alone.
       const plan = await source.plan(standby);
-      if (plan.type === "blocked" && !plan.isNewest && !this.#hasHeld) {
-        throw new Exit(exitCodes.notFound, `${plan.reason}. Nothing was changed.`);
-      }
-      if (plan.type === "blocked") {
-        return `Waiting: ${plan.reason}.\n${stateText(standby)}`;
-      }
-      if (!steps.holds(standby)) {
-        await (plan.type === "current" && source.outlineAt(standby));
-        standby = await this.#claim((now) => !this.#yields(now));
-        if (steps.holds(standby) && isWhole(standby)) {
-          this.#options.onState(standby);
-        }
-      } else if (plan.type === "current") {
-        await this.#confirm(source, standby, plan.atMs);
-        await this.#warnOfRival(source, standby);
-        return null;
-      } else {
-        standby = await this.#carryOut(source, standby, plan);
+      const action = nextAction(this.#stateOf(standby), this.#phase, plan);
+      switch (action.type) {
+        case "refuse":
+          throw new Exit(exitCodes.notFound, `${action.reason}. Nothing was changed.`);
+        case "wait":
+          return `Waiting: ${action.reason}.\n${stateText(standby)}`;
+        case "confirm":
+          await this.#confirm(source, standby, action.atMs);
+          await this.#warnOfRival(source, standby);
+          return null;
+        case "apply":
+          standby = await this.#carryOut(source, standby, action.plan);
+          break;
+        case "claim":
+          if (plan.type === "current") {
+            await source.outlineAt(standby);
+          }
+          standby = await this.#claim((now) => !this.#yields(now));
+          if (this.#stateOf(standby).holder === "self" && isWhole(standby)) {
+            this.#options.onState(standby);
+          }
       }
     }
+    return "Waiting while `flotilla promote` has the standby.";
   }
 
   async #warnOfRival(source: StandbySource, standby: Standby): Promise<void> {
     const reason = await source.rivalry(standby);
-    if (reason && !this.#hasRival) {
+    if (reason && this.#rivalry === "") {
       const text = reason.replace(" Nothing was changed.", "");
       this.#options.note(
         `Warning: the standby stays in ${standby.chain}, but \`flotilla promote\` would refuse: ${text}`,
       );
     }
-    this.#hasRival = reason === null ? this.#hasRival : reason !== "";
+    this.#rivalry = reason ?? this.#rivalry;
   }
 
   /** Returns whether a promotion has the standby. Throws if this follower must end. */
   #yields(standby: Standby): boolean {
-    const { run = roles.follower, follower_silent_ms: silentMs } = standby;
-    if (run.startsWith(roles.promotion) && silentMs < silenceMs) {
-      return true;
+    const retreat = retreatOf(this.#stateOf(standby), this.#phase);
+    if (retreat?.type === "end") {
+      throw new Ending(retreat.reason);
     }
-    if (!standby.needs_records) {
-      throw new Ending("a promotion has begun: run `flotilla promote` again to complete it");
-    }
-    const isLeft = run === "none" || run.startsWith(roles.promotion) || run.startsWith(roles.free);
-    if (this.#hasHeld && !isLeft && !this.#steps.hasBegun(standby)) {
-      throw new Ending("`flotilla promote` or another follower has taken the standby over");
-    }
-    return false;
+    return retreat !== null;
   }
 
   /** Takes the standby over as soon as it fits. Resolves to it, also if it never does. */
@@ -188,7 +194,7 @@ export class Follower {
       }
       try {
         const own = await this.#steps.claim(standby);
-        this.#hasHeld = true;
+        this.#phase = this.#phase === "starting" ? "following" : this.#phase;
         return own;
       } catch (error) {
         if (!hasCode(error, "cluster_refuses") || --left === 0) {
@@ -201,13 +207,15 @@ export class Follower {
   /** Loads the newest point into an empty cluster. */
   async #begin(source: StandbySource): Promise<Standby> {
     const steps = this.#steps;
-    const point = this.#hasHeld ? gone(steps) : await source.newest(steps.clusterId);
+    const point = this.#phase === "starting" ? await source.newest(steps.clusterId) : gone(steps);
     return this.#options.withPoint(point, async (backup) => {
       const change = await StandbyDifference.find(backup, async function* () {}, []);
       await steps.begin(change);
       const after = await source.placeOf(point);
       const load = () => this.#apply(source, change, { ...after, applied: 0 }, after, false);
-      return this.#beating(load).finally(() => (this.#hasHeld = steps.hasChanged));
+      return this.#beating(load).finally(
+        () => (this.#phase = steps.hasChanged ? "following" : "starting"),
+      );
     });
   }
 
@@ -236,7 +244,7 @@ export class Follower {
         "the standby needs feature level 5 to apply a difference: upgrade all its nodes, or empty it with `flotilla restore --abandon`",
       );
     }
-    this.#isInDifference = true;
+    this.#retryMs = pausesMs.difference;
     point.warnings.forEach((warning) => note(`Warning: ${warning}`));
     let change: StandbyDifference | undefined;
     const apply = async (backup: Backup): Promise<Standby> => {
@@ -251,7 +259,7 @@ export class Follower {
         return isOfFiles && (await source.findsDamage(point)) ? null : Promise.reject(error);
       }),
     );
-    this.#isInDifference = false;
+    this.#retryMs = pausesMs.failure;
     if (done !== null && change !== undefined) {
       const { added, replaced, deleted, untouched } = change.counts;
       const why = isWhole(standby)
@@ -299,7 +307,7 @@ export class Follower {
 
   /** Shows the cluster that long work is under way, unless it keeps failing and needs an alert. */
   async #beating<T>(work: () => Promise<T>): Promise<T> {
-    const state = { isOver: this.#isFailing };
+    const state = { isOver: this.#phase === "failing" };
     const beat = async (): Promise<void> => {
       for (await this.#options.sleep(beatMs); !state.isOver; await this.#options.sleep(beatMs)) {
         await this.#steps.beat().catch(() => {});
@@ -321,11 +329,13 @@ export class Follower {
       );
     }
     try {
-      await (steps.hasSteps && promotion.check());
+      if (steps.hasSteps) {
+        await promotion.check();
+      }
       const source =
         found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
       let standby = await this.#claim((it) => source !== null || isWhole(it), claims.count);
-      if (!steps.holds(standby)) {
+      if (this.#stateOf(standby).holder !== "self") {
         throw new Error(
           "without its target, a standby that is in the middle of a change cannot be completed",
         );
@@ -340,7 +350,7 @@ export class Follower {
       });
     } catch (error) {
       await this.#release().catch(() => {});
-      const isOver = this.#hasHeld && !steps.hasSteps;
+      const isOver = this.#phase !== "starting" && !steps.hasSteps;
       throw await this.#explained(
         error,
         isOver ? "Nothing follows the standby now: run `promote` or `--follow` again." : "",
@@ -363,7 +373,9 @@ export class Follower {
     }
     try {
       const source = await promotion.source(standby);
-      await (standby.needs_records && source.planPromotion(standby, promotion.allowsOlder));
+      if (standby.needs_records) {
+        await source.planPromotion(standby, promotion.allowsOlder);
+      }
       return source;
     } catch (error) {
       const advice = "If the target is gone for good, add --without-target.";
@@ -397,7 +409,7 @@ export class Follower {
   /** Hands a standby that this command has taken back to its follower. */
   async #release(): Promise<void> {
     const standby = this.#steps.hasSteps ? await this.#steps.read() : null;
-    if (standby?.needs_records && this.#steps.hasBegun(standby)) {
+    if (standby?.needs_records && isOwn(this.#stateOf(standby))) {
       await this.#steps.claim(standby, this.#options.name.replace(roles.promotion, roles.free));
     }
   }
@@ -414,20 +426,17 @@ export class Follower {
 }
 
 function stateText(standby: Standby | null): string {
-  if (standby === null || !standby.needs_records) {
-    return standby
-      ? "The standby has begun to open: run `flotilla promote` again."
-      : "The cluster is no standby any more; see `flotilla status`.";
-  }
-  if (isWhole(standby)) {
-    return `The standby is closed, and has the whole state of ${standby.point_at}.`;
+  if (standby === null) {
+    return "The cluster is no standby any more; see `flotilla status`.";
   }
   const { chain, applied, applying } = standby;
-  const part =
-    applied === 0
-      ? `the state at ${chain}/${applying}`
-      : `the segments ${applied + 1} to ${applying} of ${chain}`;
-  return `The standby is closed, and not whole: it has only a part of ${part}.`;
+  const part = "The standby is closed, and not whole: it has only a part of";
+  return {
+    opening: "The standby has begun to open: run `flotilla promote` again.",
+    whole: `The standby is closed, and has the whole state of ${standby.point_at}.`,
+    partial: `${part} the segments ${applied + 1} to ${applying} of ${chain}.`,
+    unknown: `${part} the state at ${chain}/${applying}.`,
+  }[contentOf(standby)];
 }
 
 /** Returns whether a failure needs the operator, so that a follower must not hide it. */

@@ -65,16 +65,6 @@ export class StandbyClient {
     return this.#run;
   }
 
-  /** Returns whether a standby takes the records of this command, and of no earlier step. */
-  holds({ run }: Standby): boolean {
-    return run === this.#run;
-  }
-
-  /** Returns whether this command has begun the present step of a standby. */
-  hasBegun({ run }: Standby): boolean {
-    return run?.startsWith(`${this.#options.name}.`) === true;
-  }
-
   /** Resolves to null if the cluster is no standby. */
   async read(): Promise<Standby | null> {
     const { caller } = this.#options;
@@ -156,7 +146,9 @@ export class StandbyClient {
     this.hasChanged = true;
     const admin = new NamespaceAdmin(caller);
     for (const { name } of this.hasSteps ? [] : await admin.list()) {
-      await (kept.includes(name) || admin.delete(name));
+      if (!kept.includes(name)) {
+        await admin.delete(name);
+      }
     }
     // The requests of one call run at the same time, and a TTL group must lose its keys first.
     await this.#send(change.drops("keys"));

@@ -1,6 +1,7 @@
 import { hash } from "node:crypto";
 import type { ApiRequest, Caller } from "../../../client/caller.ts";
-import { Follower, type Promotion, roles } from "../../../client/cli/restore/follower.ts";
+import { Follower, type Promotion } from "../../../client/cli/restore/follower.ts";
+import { roles } from "../../../client/cli/restore/follower-states.ts";
 import { post } from "../../../client/cli/restore/requests.ts";
 import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
 import type { Standby } from "../../../client/cli/restore/standby-steps.ts";

@@ -1,0 +1,123 @@
+/** The states of a standby and of its follower, and the follower's next action. All is pure. */
+
+import type { Plan } from "./standby-source.ts";
+import { isWhole, type Standby } from "./standby-steps.ts";
+
+/** The beginnings of the names of runs. Any follower takes a standby that is `free`. */
+export const roles = { follower: "follow-", promotion: "promote-", free: "free-" } as const;
+
+/** Time after which a follower takes a silent promotion for dead. */
+const silenceMs = 20_000;
+
+/**
+ * What a standby has.
+ *
+ * - `whole`: exactly one state of its source.
+ * - `partial`: such a state, and a part of the next segments. These make it whole.
+ * - `unknown`: anything. Only a difference makes it whole.
+ * - `opening`: a whole state, which a promotion has begun to open.
+ */
+export type Content = "whole" | "partial" | "unknown" | "opening";
+
+/**
+ * Who has a standby, as one command sees it.
+ *
+ * - `self`: this command, and all shards take its records.
+ * - `unconfirmed`: this command, but its last step may have missed some shards.
+ * - `promotion`: another command that promotes it, and is alive.
+ * - `follower`: another follower.
+ * - `nobody`: its last holder has left it, or was a promotion that is silent.
+ */
+export type Holder = "self" | "unconfirmed" | "promotion" | "follower" | "nobody";
+
+/** The stored record of a standby, decoded. */
+export interface StandbyState {
+  readonly content: Content;
+  readonly holder: Holder;
+}
+
+/**
+ * How far a command has come.
+ *
+ * - `starting`: it has never had the standby. A failure ends it.
+ * - `following`: it has had the standby. It tries again after most failures.
+ * - `failing`: the same, but its last round has failed.
+ */
+export type Phase = "starting" | "following" | "failing";
+
+/** The reasons for which a follower leaves a standby alone. */
+export type Retreat =
+  /** It waits for the end of a promotion. */
+  { readonly type: "yield" } | { readonly type: "end"; readonly reason: string };
+
+/** What a follower does about a plan. */
+export type Action =
+  /** It ends, because its target is probably the wrong one. */
+  | { readonly type: "refuse"; readonly reason: string }
+  | { readonly type: "wait"; readonly reason: string }
+  | { readonly type: "claim" }
+  | { readonly type: "confirm"; readonly atMs: number | null }
+  | { readonly type: "apply"; readonly plan: Extract<Plan, { type: "segments" | "gap" }> };
+
+/** Returns what a standby has. */
+export function contentOf(standby: Standby): Content {
+  if (!standby.needs_records) {
+    return "opening";
+  }
+  return isWhole(standby) ? "whole" : standby.applied > 0 ? "partial" : "unknown";
+}
+
+/** Decodes a standby for the command with this name, whose last complete step had this run. */
+export function stateOf(standby: Standby, name: string, ownRun: string): StandbyState {
+  return { content: contentOf(standby), holder: holderOf(standby, name, ownRun) };
+}
+
+function holderOf(standby: Standby, name: string, ownRun: string): Holder {
+  const { run = roles.follower, follower_silent_ms: silentMs } = standby;
+  if (run === ownRun) {
+    return "self";
+  }
+  if (run.startsWith(`${name}.`)) {
+    return "unconfirmed";
+  }
+  if (run.startsWith(roles.promotion)) {
+    return silentMs < silenceMs ? "promotion" : "nobody";
+  }
+  return run === "none" || run.startsWith(roles.free) ? "nobody" : "follower";
+}
+
+/** Returns whether the command has begun the present step of the standby. */
+export function isOwn({ holder }: StandbyState): boolean {
+  return holder === "self" || holder === "unconfirmed";
+}
+
+/** Returns null if a follower may work on the standby. This needs no look at the target. */
+export function retreatOf({ content, holder }: StandbyState, phase: Phase): Retreat | null {
+  if (holder === "self") {
+    return null;
+  }
+  if (holder === "promotion") {
+    return { type: "yield" };
+  }
+  if (content === "opening") {
+    const reason = "a promotion has begun: run `flotilla promote` again to complete it";
+    return { type: "end", reason };
+  }
+  if (holder === "follower" && phase !== "starting") {
+    const reason = "`flotilla promote` or another follower has taken the standby over";
+    return { type: "end", reason };
+  }
+  return null;
+}
+
+/** Returns the next action of a follower that need not retreat. */
+export function nextAction({ holder }: StandbyState, phase: Phase, plan: Plan): Action {
+  if (plan.type === "blocked") {
+    const mayBeMistaken = phase === "starting" && !plan.isNewest;
+    return { type: mayBeMistaken ? "refuse" : "wait", reason: plan.reason };
+  }
+  if (holder !== "self") {
+    return { type: "claim" };
+  }
+  return plan.type === "current" ? { type: "confirm", atMs: plan.atMs } : { type: "apply", plan };
+}
