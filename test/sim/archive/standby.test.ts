@@ -71,6 +71,20 @@ test("a standby without room for a change keeps its whole state, and says so", a
   await scene.promotes(1, { withoutTarget: true });
 });
 
+test("values that compress well count with their full size in the room of a change", async () => {
+  const { scene } = await Scene.start(start);
+  const sizes: number[] = [];
+  scene.onRequest = ({ path }) => sizes.push(Number(/disk_bytes=(\d+)/.exec(path)?.[1] ?? 0));
+  for (const change of [
+    () => scene.write(numbered(20, "a".repeat(5000))),
+    () => scene.gap(numbered(20, "b".repeat(5000))),
+  ]) {
+    await change();
+    await scene.reaches();
+    assert.ok(Math.max(...sizes.splice(0)) >= 100_000);
+  }
+});
+
 test("a late copy of any request changes nothing", async () => {
   const { scene, cluster } = await Scene.start({ z: "1" });
   const requests: ApiRequest[] = [];
