@@ -5,14 +5,15 @@ import type { Segments } from "../../../storage/backup/continuous/open-segment.t
 import type { SegmentOutline } from "../../../storage/backup/continuous/read-segments.ts";
 import { noRecords } from "../../../storage/backup/counts.ts";
 import { digestOfRecord } from "../../../storage/backup/digests.ts";
-import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { storedBytesOf } from "../../../storage/backup/manifest.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import { takenAtMs } from "../../../storage/backup/timeline.ts";
+import { Room } from "./room.ts";
 import { recordsOf } from "./sender.ts";
-import { isOutline, RestoreNeeds, rowBytes } from "./whole.ts";
+import { isOutline, RestoreNeeds } from "./whole.ts";
 
 /** Records, some at a time. Those of a namespace follow its first record. */
 export type Batches = AsyncIterable<readonly BackupRecord[]>;
@@ -47,7 +48,13 @@ export function outlineAfter({ head, state }: SegmentOutline): BackupRecord[] {
 export async function changeOfSegments(segments: Segments): Promise<Change> {
   const { manifest } = await segments.open(segments.last);
   const terms = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
-  const changes = await LastChanges.find(segments, terms);
+  const storedBytes = new Map<number, number>();
+  const open = async (number: number): Promise<Backup> => {
+    const segment = await segments.open(number);
+    storedBytes.set(number, storedBytesOf(segment.manifest));
+    return segment;
+  };
+  const changes = await LastChanges.find({ ...segments, open }, terms);
   const whole = changes.whole as SegmentOutline;
   const { namespaces } = whole.state;
   const kept = namespaces.filter(({ shard }) => !changes.created.has(shard));
@@ -79,7 +86,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
       yield* changes.recordsOf(each.shard);
     }
   }
-  const [needs, room] = [new RestoreNeeds(), new Room(manifest)];
+  const [needs, room] = [new RestoreNeeds(), new Room()];
   for (const part of ["keys", "namespaces"] as const) {
     for await (const batch of records(part)) {
       batch.forEach((record) => (needs.add(record), room.add(record)));
@@ -90,7 +97,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
     outline: outlineAfter(whole),
     kept: names,
     needs,
-    diskBytes: room.bytes,
+    diskBytes: room.bytes([...storedBytes.values()].reduce((sum, bytes) => sum + bytes, 0)),
     drops,
     records,
   };
@@ -147,14 +154,13 @@ export class StandbyDifference implements Change {
   readonly needs = new RestoreNeeds();
   readonly counts = { added: 0, replaced: 0, deleted: 0, untouched: 0 };
   readonly #backup: Backup;
-  readonly #room: Room;
+  readonly #room = new Room();
   readonly #keys: Present;
   readonly #groups: Present;
   readonly #namespaces = new Map<string, Present>();
 
   private constructor(backup: Backup, keys: Present, groups: Present) {
     [this.#backup, this.#keys, this.#groups] = [backup, keys, groups];
-    this.#room = new Room(backup.manifest);
   }
 
   /** Checks every byte of a backup, and compares it with a standby that has these namespaces. */
@@ -180,7 +186,7 @@ export class StandbyDifference implements Change {
   }
 
   get diskBytes(): number {
-    return this.#room.bytes;
+    return this.#room.bytes(storedBytesOf(this.#backup.manifest));
   }
 
   async #compare(): Promise<void> {
@@ -196,7 +202,9 @@ export class StandbyDifference implements Change {
             present?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
             "added";
           counts[fate] += 1;
-          this.#room.add(fate === "untouched" ? null : record);
+          if (fate !== "untouched") {
+            this.#room.add(record);
+          }
         } else if (record.type === "group") {
           this.#groups.compare(record.name, () => 0);
         } else if (isOutline(record)) {
@@ -234,23 +242,6 @@ export class StandbyDifference implements Change {
         const isWanted = part === "keys" ? !isOfNamespace && !isOutline(record) : isOfNamespace;
         return isWanted && !("key" in record && present?.stays(record.key));
       });
-    }
-  }
-}
-
-/** Estimates the disk space of keys. LevelDB compresses about half as well as their file. */
-class Room {
-  bytes = 0;
-  readonly #share: number;
-
-  constructor(manifest: Manifest) {
-    this.#share = Math.min(1, (2 * storedBytesOf(manifest)) / Math.max(1, manifest.record_bytes));
-  }
-
-  add(record: BackupRecord | null): void {
-    if (record?.type === "key" || record?.type === "namespace_key") {
-      const valueBytes = (record.type === "key" && record.large?.sizeBytes) || record.value.length;
-      this.bytes += rowBytes + this.#share * (record.key.length + valueBytes);
     }
   }
 }

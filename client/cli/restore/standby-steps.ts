@@ -182,7 +182,7 @@ export class StandbyClient {
   }
 
   #sizesOf({ needs, diskBytes }: Change, checksRoom: boolean) {
-    const room = { ...needs.times, disk_bytes: Math.ceil(diskBytes) };
+    const room = { ...needs.times, disk_bytes: diskBytes };
     return { ...needs.largest, ...(checksRoom && !this.#options.skipsSizeCheck && room) };
   }
 

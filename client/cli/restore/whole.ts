@@ -1,5 +1,5 @@
 import { hash, randomBytes } from "node:crypto";
-import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { storedBytesOf } from "../../../storage/backup/manifest.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
@@ -16,6 +16,7 @@ import { NamespaceSender } from "./namespace-sender.ts";
 import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { checkRequestSize, LargestRequest, post } from "./requests.ts";
+import { Room } from "./room.ts";
 import { recordsOf, send } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
@@ -51,15 +52,13 @@ export async function restoreWhole(input: Input, caller: Caller, backup: Backup)
 
 /** Checks a backup and the cluster, and closes the cluster unless this is a dry run. */
 async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<Begun> {
-  const { outline, needs, heads } = await survey(backup);
+  const { outline, needs, heads, diskBytes } = await survey(backup);
   const { largest, times } = needs;
   await checkRequestSize(caller, needs.request.bytes);
   const run = randomName();
   // Only the last request decides about tokens.
   const terms = termsOf(input, run, input.has("recoverAdministrator") ? "" : null);
-  const room = input.has("skipSizeCheck")
-    ? {}
-    : { ...times, disk_bytes: diskBytesOf(backup.manifest) };
+  const room = input.has("skipSizeCheck") ? {} : { ...times, disk_bytes: diskBytes };
   const query = { ...terms, ...largest, ...room, dry_run: input.has("dryRun") };
   const advice = query.dry_run
     ? "Nothing was changed."
@@ -124,17 +123,19 @@ export function termsOf(input: Input, run: string, token: string | null) {
 
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
 async function survey(backup: Backup) {
-  const [outline, needs] = [new Array<BackupRecord>(), new RestoreNeeds()];
+  const [outline, needs, room] = [new Array<BackupRecord>(), new RestoreNeeds(), new Room()];
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
       needs.add(record);
+      room.add(record);
       if (isOutline(record)) {
         outline.push(record);
       }
     }
   }
   const heads = outline.filter((record) => record.type === "namespace");
-  return { needs, outline: bodyOf(outline), heads };
+  const diskBytes = room.bytes(storedBytesOf(backup.manifest));
+  return { needs, outline: bodyOf(outline), heads, diskBytes };
 }
 
 /** Returns whether a record belongs to the outline of a backup, and not to its data. */
@@ -167,17 +168,6 @@ export class RestoreNeeds {
       largest.large_value_bytes = Math.max(largest.large_value_bytes, record.large?.sizeBytes ?? 0);
     }
   }
-}
-
-/** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */
-export const rowBytes = 24;
-
-/** Estimates the disk space of a backup's data. LevelDB compresses about half as well as gzip. */
-function diskBytesOf(manifest: Manifest): number {
-  const { keys, groups, answers, namespace_keys: namespaceKeys } = manifest.counts;
-  const content = Math.min(manifest.record_bytes, 2 * storedBytesOf(manifest));
-  // A key of a namespace has two rows.
-  return content + rowBytes * (keys + groups + answers + 2 * namespaceKeys);
 }
 
 function newToken(): string {
