@@ -1,6 +1,11 @@
 import { rename, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import type { Config } from "../../base/config/config.ts";
+
+interface Settings {
+  readonly nodeId: string;
+  readonly runtimeDir: string | null;
+  readonly nodeTokenFile: string | null;
+}
 
 /** The content of ID.json in `--runtime-dir`, with which a program beside a node can ask it. */
 export interface Contact {
@@ -10,7 +15,7 @@ export interface Contact {
 }
 
 /** Returns the settings with a file for the node's token, if `--runtime-dir` needs one. */
-export function withTokenFile(config: Config): Config {
+export function withTokenFile<All extends Settings>(config: All): All {
   const { runtimeDir, nodeId, nodeTokenFile } = config;
   return runtimeDir === null || nodeTokenFile !== null
     ? config
@@ -18,7 +23,7 @@ export function withTokenFile(config: Config): Config {
 }
 
 /** Writes the contact of a node that listens at `url`, if it has a `--runtime-dir`. */
-export async function writeContact(config: Config, url: string): Promise<void> {
+export async function writeContact(config: Settings, url: string): Promise<void> {
   const { runtimeDir, nodeId: id, nodeTokenFile } = config;
   if (runtimeDir !== null && nodeTokenFile !== null) {
     const contact: Contact = { id, url, tokenFile: resolve(nodeTokenFile) };
