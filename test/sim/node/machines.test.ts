@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isActive } from "../../../cluster/sharding/jobs.ts";
-import { NodeId } from "../../../cluster/types.ts";
+import { metaShard, NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { crowdedMachines } from "../../support/machine-rule.ts";
-import { ask, change, moveMs } from "./moving.ts";
+import { ask, change, moveMs, place } from "./moving.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
 const replaceAfterMs = 3000;
@@ -82,4 +82,24 @@ test("nodes announce their machines after an upgrade, and the voters move apart"
   await cluster.until(() => isSpread(mapOf(cluster)) && isCalm(), 2 * moveMs);
   const answer = await ask(cluster, "n1", (requests) => requests.canStop([NodeId("n2")]));
   assert.deepEqual(answer.objections, []);
+});
+
+test("nodes that know only the first one find each other after a change of all addresses", async () => {
+  const cluster = await start("a", { replaceAfterMs: 300_000 });
+  const joined = ["n2", "n3", "n4"].map((id) => cluster.add(id, "n1", id, { machine: id }));
+  await Promise.all(joined.map((machine) => machine.start()));
+  const isCalm = (): boolean => !cluster.node("n1").meta.jobs.some(isActive);
+  await cluster.until(() => mapOf(cluster).nodes.length === 4, moveMs);
+  await cluster.pass(5000);
+  await cluster.until(isCalm, moveMs);
+  const voters = joined.map(({ id }) => id);
+  await place(cluster, metaShard, voters, [NodeId("n1")]);
+  cluster.machines.forEach((machine) => machine.end("killed"));
+  for (const machine of cluster.machines) {
+    machine.move(new Map([[machine.id, `${machine.id}:9000`]]));
+  }
+  joined.forEach((machine) => machine.configure({ initialCluster: new Map(), join: ["n1:9000"] }));
+  await Promise.all(cluster.machines.map((machine) => machine.start()));
+  const addresses = () => cluster.node("n1").meta.map?.nodes.map((node) => node.peerAddress);
+  await cluster.until(() => addresses()?.every((it) => it.endsWith(":9000")) === true, moveMs);
 });

@@ -111,8 +111,9 @@ export async function place(
   cluster: ScriptedCluster,
   id: ShardId,
   voters: readonly NodeId[],
+  learners: readonly NodeId[] = [],
 ): Promise<void> {
-  await change(cluster, { type: "setReplicas", replicas: [{ id, voters, learners: [] }] });
+  await change(cluster, { type: "setReplicas", replicas: [{ id, voters, learners }] });
   const wanted = [...voters].sort().join();
   await cluster.until(
     () =>
