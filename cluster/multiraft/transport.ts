@@ -194,7 +194,8 @@ export interface HelloResponse {
   readonly record: RecordedInstance | null;
   /**
    * Peer addresses of all nodes in the answering node's cluster map. Empty if that node has no map,
-   * or if it runs an older release, which cannot add nodes.
+   * or if it runs an older release, which cannot add nodes. For that node and its connected peers,
+   * these are the present addresses, which the map may lack.
    */
   readonly members: ReadonlyMap<NodeId, string>;
   /**

@@ -22,6 +22,7 @@ export interface LookoutOptions {
   readonly split: Split;
   readonly oldCopy: OldCopy;
   readonly isConnected: (id: NodeId) => boolean;
+  readonly metaLeader: () => NodeId | null;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
   readonly log: Log;
   readonly clock: () => number;
@@ -129,7 +130,8 @@ export class Lookout {
     const missing = places.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
     const isAlone = places.every(([id]) => further.includes(id) || !isConnected(id));
-    const targets = new Set([...missing.map(([, address]) => address), ...(isAlone ? joins : [])]);
+    const seeds = isAlone || (missing.length > 0 && !this.#reachesMetaLeader(own)) ? joins : [];
+    const targets = new Set([...missing.map(([, address]) => address), ...seeds]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
     let isCopied = false;
     const responses = await Promise.all(
@@ -162,10 +164,8 @@ export class Lookout {
         .filter((response) => response.hello.instanceId !== own.instanceId),
     );
     const members = heard.filter((response) => response.hello.clusterId === own.clusterId);
-    const [newest] = members.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
-    if (newest !== undefined && newest.members.size > 0) {
-      addresses.learn(newest.members);
-    }
+    members.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
+    addresses.learn(addressesIn(members, map()));
     const founderCount = joins.length > 0 ? joins.length : others.size + 1;
     const standing = { own: hello(), map: map(), founderCount, isAlone };
     const reason = whatForbids(standing, heard);
@@ -174,4 +174,27 @@ export class Lookout {
     }
     await oldCopy.consider(members, own);
   }
+
+  /** Without that leader, the map of this node cannot receive new addresses. */
+  #reachesMetaLeader({ nodeId }: Hello): boolean {
+    const leader = this.#options.metaLeader();
+    return leader !== null && (leader === nodeId || this.#options.isConnected(leader));
+  }
+}
+
+/**
+ * Returns the addresses of the nodes in the first answer, which has the newest map. Each answer has
+ * the present addresses of only some nodes, so one that `map` lacks is preferred.
+ */
+function addressesIn(
+  answers: readonly HelloResponse[],
+  map: ClusterMap | null,
+): ReadonlyMap<NodeId, string> {
+  const stored = new Map(map?.nodes.map(({ id, peerAddress }) => [id, peerAddress]));
+  return new Map(
+    Array.from(answers[0]?.members ?? [], ([id, address]) => {
+      const named = answers.flatMap(({ members }) => members.get(id) ?? []);
+      return [id, named.find((each) => each !== stored.get(id)) ?? address];
+    }),
+  );
 }

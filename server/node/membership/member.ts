@@ -2,7 +2,7 @@ import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multir
 import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { encodeMap } from "../../../cluster/sharding/map-json.ts";
-import { type NodeId } from "../../../cluster/types.ts";
+import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import {
   type Census,
   CensusTaker,
@@ -42,6 +42,8 @@ export class Member {
   readonly #joinRequests: JoinRequests;
   readonly #announcer: Announcer;
   readonly #lookout: Lookout;
+  /** The peer address that each node of the map has named in its last accepted handshake. */
+  readonly #advertised = new Map<NodeId, string>();
   #hasReplicas = false;
   #isStopping = false;
   #isForgetting = false;
@@ -84,6 +86,7 @@ export class Member {
       joins: config.join,
       addresses,
       isConnected,
+      metaLeader: () => leaderOf(metaShard),
       isStopped,
       onRefusal: (refusal) => events.onFatal(refusal),
       ...surroundings,
@@ -134,13 +137,22 @@ export class Member {
     const { config, transport, clock } = this.#node;
     return new CensusTaker({
       clock,
-      ask: ({ id, peerAddress }) => {
+      ask: (node) => {
         const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
-        return id === config.nodeId
+        return node.id === config.nodeId
           ? this.answer(request)
-          : transport.hello(peerAddress, request, censusTimeoutMs);
+          : transport.hello(this.#addressOf(node), request, censusTimeoutMs);
       },
     });
+  }
+
+  /** Returns the present peer address of a node, which the map may still lack. */
+  #addressOf({ id, peerAddress }: Pick<NodeRecord, "id" | "peerAddress">): string {
+    if (id === this.#node.config.nodeId) {
+      return this.#node.addresses().peer;
+    }
+    const isConnected = this.#core.replicas.multiRaft.isConnected(id);
+    return (isConnected ? this.#advertised.get(id) : undefined) ?? peerAddress;
   }
 
   #arrived(id: NodeId, isNewNode: boolean): void {
@@ -218,7 +230,7 @@ export class Member {
       accepted: founding.accepted,
       objection: objection ?? this.#joinRequests.objectionTo(instanceId),
       record,
-      members: new Map(nodes.map(({ id, peerAddress }) => [id, peerAddress])),
+      members: new Map(nodes.map((node) => [node.id, this.#addressOf(node)])),
       recordedAs: nodes.find((node) => node.instanceId === instanceId)?.id ?? null,
       completeShards: this.oldCopy.isWaiting
         ? []
@@ -245,7 +257,11 @@ export class Member {
   /** Returns why a peer must be refused, or null. */
   objectionTo(peer: Hello): string | null {
     const map = this.#core.meta.map ?? this.#firstMap();
-    return objectionTo(peer, map) ?? this.oldCopy.objectionTo(peer);
+    const objection = objectionTo(peer, map) ?? this.oldCopy.objectionTo(peer);
+    if (objection === null && map?.nodes.some(({ id }) => id === peer.nodeId) === true) {
+      this.#advertised.set(peer.nodeId, peer.peerAddress);
+    }
+    return objection;
   }
 
   /** Stops the node if a new cluster map does not allow it to run. */

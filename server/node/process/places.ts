@@ -89,9 +89,16 @@ export class ProcessPlaces {
       return { ...place, firstId: isLost ? firstId : null, join };
     }
     const through = isMember ? { number: 1, isReader: false } : sponsor;
-    return through === null || firstId === null
-      ? null
-      : { ...place, firstId, join: [this.#addressOf(through.number)], isReader: through.isReader };
+    if (through === null || firstId === null) {
+      return null;
+    }
+    // After a change of addresses, a member must find the cluster even without process 1.
+    const { initialCluster, join: given } = this.#config;
+    const founders = [...initialCluster].flatMap(([id, address]) =>
+      id === firstId ? [] : address,
+    );
+    const seeds = [this.#addressOf(through.number), ...(isMember ? [...founders, ...given] : [])];
+    return { ...place, firstId, join: seeds, isReader: through.isReader };
   }
 
   /** Resolves to the id of process 1, or to null if the cluster has yet to choose it. */
