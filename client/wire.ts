@@ -78,6 +78,7 @@ export const paths = {
   cluster: "/v1/cluster",
   tokens: "/v1/cluster/tokens",
   nodes: "/v1/nodes",
+  machines: "/v1/machines",
   events: "/v1/events",
   jobs: "/v1/jobs",
   shards: "/v1/shards",
@@ -120,6 +121,11 @@ export function groupPath(name: string, query: Query): string {
 /** Returns the path of a node, or of an action on the node. */
 export function nodePath(id: string, action: "" | "/drain" | "/undrain" = ""): string {
   return `${paths.nodes}/${segmentOf(id)}${action}`;
+}
+
+/** Returns the path of a machine, or of an action on all its nodes. */
+export function machinePath(name: string, action: "" | "/drain" | "/undrain" = ""): string {
+  return `${paths.machines}/${segmentOf(name)}${action}`;
 }
 
 /** Returns the path of a user, or of its tokens. */

@@ -345,21 +345,23 @@ const clusterCommands: readonly CommandDescription[] = [
   },
 ];
 
-const dryRunOption = { "--dry-run": "only show what would move" };
+const machineOption = { "--machine <name>": "all nodes of this machine, instead of one node" };
+const vacateOptions = { ...machineOption, "--dry-run": "only show what would move" };
 
 const changeCommands: readonly CommandDescription[] = [
   {
-    usage: "drain <node>",
+    usage: "drain [node]",
     summary: "move all replicas away from a node; stop it when status shows it as drained",
     group: "Changes of the cluster",
-    options: dryRunOption,
-    examples: ["flotilla drain n2 --dry-run", "flotilla drain n2"],
+    options: vacateOptions,
+    examples: ["flotilla drain --machine n2 --dry-run", "flotilla drain n2"],
     load: async () => (await import("./jobs.ts")).drain,
   },
   {
-    usage: "undrain <node>",
+    usage: "undrain [node]",
     summary: "let a drained node have replicas again",
     group: "Changes of the cluster",
+    options: machineOption,
     examples: ["flotilla undrain n2"],
     load: async () => (await import("./jobs.ts")).undrain,
   },
@@ -379,10 +381,10 @@ const changeCommands: readonly CommandDescription[] = [
     load: async () => (await import("./jobs.ts")).transfer,
   },
   {
-    usage: "remove <node>",
+    usage: "remove [node]",
     summary: "drain a node, then remove it from the cluster",
     group: "Changes of the cluster",
-    options: dryRunOption,
+    options: vacateOptions,
     examples: ["flotilla remove n2"],
     load: async () => (await import("./jobs.ts")).remove,
   },

@@ -1,8 +1,10 @@
 import { canStopSchema } from "../../cluster/documents/operations.ts";
 import { resultOf } from "../../cluster/documents/schema.ts";
+import { isMachineName } from "../../cluster/sharding/machines.ts";
 import { type Caller, callJson } from "../caller.ts";
 import { askCluster } from "../calls/cluster-view.ts";
-import { jobPath, listOf, nodePath, pathWith, paths, shardPath } from "../wire.ts";
+import { FlotillaError, hasCode } from "../errors.ts";
+import { jobPath, listOf, machinePath, nodePath, pathWith, paths, shardPath } from "../wire.ts";
 import { follow, runJobs } from "./changes/follow.ts";
 import { changeText, jobOf, movesText } from "./changes/job-text.ts";
 import { Exit, exitCodes } from "./failure.ts";
@@ -10,21 +12,23 @@ import { type Input, UsageError } from "./input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
-/** Moves all replicas away from a node. */
+/** Moves all replicas away from a node or a machine. */
 export async function drain(input: Input, { caller }: Connection): Promise<void> {
-  await change(input, caller, "POST", nodePath(input.argument(0), "/drain"));
+  await vacate(input, caller, "drain");
 }
 
-/** Removes a node from the cluster, after all of its replicas have moved. */
+/** Removes a node or a machine from the cluster, after all of its replicas have moved. */
 export async function remove(input: Input, { caller }: Connection): Promise<void> {
-  await change(input, caller, "DELETE", nodePath(input.argument(0)));
+  await vacate(input, caller, "remove");
 }
 
-/** Allows the cluster to place replicas on a drained node again. */
+/** Allows the cluster to place replicas on a drained node or machine again. */
 export async function undrain(input: Input, { caller }: Connection): Promise<void> {
-  const node = input.argument(0);
-  const answer = await callJson(caller, "POST", nodePath(node, "/undrain"));
-  report(input, answer, `${node} can have replicas again`);
+  const { name, isMachine } = await subjectOf(input, caller, "undrain");
+  const answer = isMachine
+    ? await callForMachine(caller, "POST", machinePath(name, "/undrain"))
+    : await callJson(caller, "POST", nodePath(name, "/undrain"));
+  report(input, answer, `${isMachine ? "the machine " : ""}${name} can have replicas again`);
 }
 
 /** Says whether nodes can be stopped together without an outage. */
@@ -32,6 +36,9 @@ export async function canStop(input: Input, { caller }: Connection): Promise<voi
   const query = { id: input.rest, machine: input.text("machine") };
   if (query.id.length === 0 && query.machine === undefined) {
     throw new UsageError("name a node, or a machine with --machine");
+  }
+  if (query.id.length > 0) {
+    await nameOthers(caller, "can-stop", query.id, query.machine);
   }
   const answer = await callJson(caller, "GET", pathWith(nodePath("can-stop"), query));
   const { objections, canStopAlone: alone } = resultOf(canStopSchema, answer);
@@ -107,12 +114,68 @@ export async function cancel(input: Input, { caller }: Connection): Promise<void
   await follow(input, caller, jobOf(await callJson(caller, "DELETE", jobPath(id))));
 }
 
-async function change(
-  input: Input,
+async function vacate(input: Input, caller: Caller, command: "drain" | "remove"): Promise<void> {
+  const { name, isMachine } = await subjectOf(input, caller, command);
+  const [method, action] =
+    command === "drain" ? (["POST", "/drain"] as const) : (["DELETE", ""] as const);
+  const path = pathWith((isMachine ? machinePath : nodePath)(name, action), {
+    dry_run: input.has("dryRun"),
+  });
+  const start = async () =>
+    isMachine
+      ? listOf((await callForMachine(caller, method, path))["jobs"]).map(jobOf)
+      : jobOf(await callJson(caller, method, path));
+  await runJobs(input, caller, [start]);
+}
+
+/** Returns the node or the machine that a command is about. For a node, names its neighbours. */
+async function subjectOf(input: Input, caller: Caller, command: string) {
+  const [[node], machine] = [input.args, input.text("machine")];
+  if (node !== undefined && machine === undefined) {
+    await nameOthers(caller, command, [node]);
+    return { name: node, isMachine: false };
+  }
+  if (node !== undefined || machine === undefined) {
+    throw new UsageError("name either a node, or a machine with --machine");
+  }
+  if (!isMachineName(machine)) {
+    throw new UsageError("--machine needs the name of a machine: `flotilla status` shows it");
+  }
+  // The command may be talking to that machine, and must know other nodes before it stops.
+  await caller.endpoints.discover();
+  return { name: machine, isMachine: true };
+}
+
+/** Names the nodes that share a machine with `ids`, except those of the machine `whole`. */
+async function nameOthers(
   caller: Caller,
-  method: "POST" | "DELETE",
-  path: string,
+  command: string,
+  ids: readonly string[],
+  whole?: string,
 ): Promise<void> {
-  const target = pathWith(path, { dry_run: input.has("dryRun") });
-  await runJobs(input, caller, [async () => jobOf(await callJson(caller, method, target))]);
+  const { nodes } = await askCluster(caller).catch((error: unknown) => {
+    // A proxy may pass on the command, but not this question.
+    if (error instanceof FlotillaError && error.status !== undefined) {
+      return { nodes: [] };
+    }
+    throw error;
+  });
+  const places = nodes.map(({ node_id: id, machine = id }) => ({ id, machine }));
+  for (const machine of new Set(places.map((place) => place.machine))) {
+    const own = places.filter((place) => place.machine === machine).map(({ id }) => id);
+    const others = own.filter((id) => !ids.includes(id));
+    if (machine !== whole && others.length > 0 && others.length < own.length) {
+      note(
+        `the machine ${machine} also has ${others.join(", ")}, which this command leaves out. ` +
+          `For the whole machine, run \`flotilla ${command} --machine ${machine}\`.`,
+      );
+    }
+  }
+}
+
+function callForMachine(caller: Caller, method: "POST" | "DELETE", path: string) {
+  return callJson(caller, method, path).catch((error: unknown) => {
+    const text = "the release of this node has no --machine: upgrade all nodes, or name each node";
+    throw hasCode(error, "no_such_route") ? new Exit(exitCodes.error, text) : error;
+  });
 }

@@ -52,10 +52,10 @@ test("The command", async (context) => {
     ["history <key>", /has no continuous backup/],
   ]);
   // Three seconds after `undrain`, replicas return to n2, so `can-stop` and `transfer` come first.
-  const undrain = commands.filter(({ usage }) => usage === "undrain <node>");
+  const undrain = commands.filter(({ usage }) => usage === "undrain [node]");
   const ordered = commands
     .filter((each) => !undrain.includes(each))
-    .flatMap((each) => (each.usage === "remove <node>" ? [...undrain, each] : [each]));
+    .flatMap((each) => (each.usage === "remove [node]" ? [...undrain, each] : [each]));
   assert.equal(ordered.length, commands.length);
   // The exit codes of these commands also report a node that is silent for a moment.
   const verdicts = ["status", "can-stop [node...]"];

@@ -5,7 +5,9 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setDefaultCACertificates } from "node:tls";
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
+import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { LocalCluster } from "../../scripts/lib/local-cluster.ts";
+import { flotillaWith } from "../backup/shell.ts";
 import { newCertificates } from "../support/certificates.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
 import { type Daemon, type Machine, newMachine, startDaemon } from "../support/daemon.ts";
@@ -186,3 +188,62 @@ test(
     assert.equal((await clusterSeenBy(host.url(2))).node_id, "n2.2");
   },
 );
+
+test("a machine leaves with all its processes, and no key with it", options, async (context) => {
+  const machine = await newMachine(context);
+  const [old, rest] = [await newHost(machine, "n1"), await newHost(machine, "n2")];
+  const service = await old.start(["--processes=2", "--replication-factor=1", "--shards=3"]);
+  await old.ready(2);
+  await rest.start(["--node-id=n2", `--join=${old.peer}`]);
+  await rest.ready(1);
+  await until("n1.2 has a shard", rest, ({ shards }) =>
+    shards.some(({ voters }) => voters.join() === "n1.2"),
+  );
+  const keys = Array.from({ length: 20 }, (_, at) => `${rest.url()}/v1/kv/key${at}`);
+  await Promise.all(keys.map((url) => fetch(url, { method: "PUT", body: "kept" })));
+  // The command knows only the machine that leaves.
+  const flotilla = flotillaWith(machine.folder, { FLOTILLA_ENDPOINTS: old.url() });
+  for (const words of ["drain n1 --dry-run", "undrain n1", "can-stop n1", "remove n1 --dry-run"]) {
+    const [command = "", ...others] = words.split(" ");
+    const { stderr } = await flotilla(command, ...others);
+    assert.match(stderr, RegExp(`also has n1\\.2.*flotilla ${command} --machine n1`));
+  }
+  assert.doesNotMatch((await flotilla("can-stop", "n1", "n1.2")).stderr, /also has/);
+  for (const words of [[], ["n1", "--machine=n1"], ["--machine="]]) {
+    assert.equal((await flotilla("remove", ...words)).code, 2);
+  }
+  const removal = await flotilla("remove", "--machine=n1");
+  assert.equal(removal.code, 0, removal.stderr);
+  assert.equal(await service.ended, 0);
+  for (const url of keys) {
+    assert.equal(await (await fetch(url)).text(), "kept");
+  }
+  const again = await flotilla("remove", "--machine=n1", `--endpoints=${rest.url()}`);
+  assert.deepEqual([again.code, again.stderr], [0, removal.stderr.replace(/.*waits.*\n/g, "")]);
+});
+
+test("three machines with two processes get new addresses", options, async (context) => {
+  const machine = await newMachine(context);
+  const { hosts, start, end } = await threeHosts(machine);
+  const [first] = hosts;
+  await Promise.all(hosts.map((host) => start(host, 2).then(() => host.ready(2))));
+  // A drain leaves the votes of shard 0 with further processes, which no flag names.
+  const flotilla = flotillaWith(machine.folder, { FLOTILLA_ENDPOINTS: first.url() });
+  for (const id of ["n1", "n2"]) {
+    assert.equal((await flotilla("drain", id)).code, 0);
+  }
+  assert.equal((await flotilla("put", "key", "kept")).code, 0);
+  await Promise.all(hosts.map((host) => end(host, "SIGTERM")));
+
+  const port = await freePorts(6);
+  const founders = hosts.map(({ id }, at) => `${id}=127.0.0.1:${port + 2 * at}`).join();
+  for (const [at, host] of hosts.entries()) {
+    const own = [`--node-id=${host.id}`, `--peer-port=${port + 2 * at}`, "--processes=2"];
+    await host.start([...own, `--initial-cluster=${founders}`]);
+  }
+  await Promise.all(hosts.map((host) => host.ready(2)));
+  await until("the map has the new addresses", first, ({ nodes }) =>
+    nodes.every((node, at) => node.peer_address === `127.0.0.1:${port + at}`),
+  );
+  assert.equal((await flotilla("get", "key")).stdout.trim(), "kept");
+});

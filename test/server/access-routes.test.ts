@@ -39,7 +39,7 @@ const forMetrics = new Set([
   "get /v1/nodes/targets",
 ]);
 const forAdministrators =
-  /^\w+ \/v1\/(backups|namespaces(?!.*keys)|restores|users|roles|nodes|shards|replication-factor|leader-zones|recovery|compaction|jobs|debug\/hot-keys)\b/;
+  /^\w+ \/v1\/(backups|namespaces(?!.*keys)|restores|users|roles|nodes|machines|shards|replication-factor|leader-zones|recovery|compaction|jobs|debug\/hot-keys)\b/;
 const forEverybody = new Set(["get /livez", "get /readyz"]);
 
 /** Returns the user with the fewest rights that may use a route. */

@@ -58,6 +58,10 @@ test("refusals say what is wrong", async () => {
   for (const [method, url, status, code] of [
     ["POST", "/v1/nodes/n9/drain", 404, "no_such_node"],
     ["DELETE", "/v1/nodes/n9", 404, "no_such_node"],
+    ["POST", "/v1/machines/m9/drain", 404, "no_such_node"],
+    ["POST", "/v1/machines/m9/undrain", 404, "no_such_node"],
+    ["DELETE", "/v1/machines/m9", 404, "no_such_node"],
+    ["DELETE", `/v1/machines/${"m".repeat(253)}?dry_run=1`, 404, "no_such_node"],
     ["GET", "/v1/nodes/can-stop?id=n9", 404, "no_such_node"],
     ["GET", "/v1/nodes/can-stop?machine=m9", 404, "no_such_node"],
     ["GET", "/v1/nodes/can-stop?machine=a%20b", 400, "bad_request"],

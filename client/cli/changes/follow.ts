@@ -16,18 +16,18 @@ const endSignals = ["SIGINT", "SIGTERM"] as const;
 export async function runJobs(
   input: Input,
   caller: Caller,
-  starts: readonly (() => Promise<Job>)[],
+  starts: readonly (() => Promise<Job | readonly Job[]>)[],
 ): Promise<void> {
   if (input.has("dryRun")) {
     for (const start of starts) {
-      printPlan(input, await start());
+      [await start()].flat().forEach((job) => printPlan(input, job));
     }
     return;
   }
   const open = new Set<Job>();
   await withAdvice(open, async () => {
     for (const start of starts) {
-      open.add(await start());
+      [await start()].flat().forEach((job) => open.add(job));
     }
     let isDone = true;
     for (const job of open) {

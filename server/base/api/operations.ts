@@ -42,6 +42,15 @@ export interface ClusterOperations {
   vacate(node: NodeId, isRemoval: boolean, deadlineMs: number): Promise<Job>;
   /** Returns the job that `vacate` would start now, without an id. Changes nothing. */
   preview(node: NodeId, isRemoval: boolean): Job;
+  /**
+   * Like `vacate`, for all nodes of a machine. No job starts while one of them can take replicas.
+   * If all were removed lately and have the name of the machine, resolves to those jobs.
+   */
+  vacateMachine(name: string, isRemoval: boolean, deadlineMs: number): Promise<readonly Job[]>;
+  /** Returns the jobs that `vacateMachine` would start now, without ids. Changes nothing. */
+  previewMachine(name: string, isRemoval: boolean): readonly Job[];
+  /** Like `undrain`, for all nodes of a machine. Resolves to the cancelled jobs. */
+  undrainMachine(name: string, deadlineMs: number): Promise<readonly Job[]>;
   /** Starts a job for a change. Rejects if the change is impossible. */
   reshape(change: ShardChange, deadlineMs: number): Promise<Job>;
   /** Resolves to the job that `reshape` would start now, with its plan. Changes nothing. */

@@ -7,8 +7,9 @@ import {
   type JobKind,
   newJob,
 } from "../../../cluster/sharding/jobs.ts";
+import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
-import { planLeaving } from "../../../cluster/sharding/replacement.ts";
+import { afterMove, planLeaving } from "../../../cluster/sharding/replacement.ts";
 import { isInUse, isPublished } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../storage/commands/meta-commands.ts";
@@ -58,6 +59,11 @@ interface Decision<T> {
   readonly result: T;
   readonly command: MapCommand | null;
 }
+
+/** Decides about one node of a machine. */
+type NodeStep = (node: NodeRecord, map: ClusterMap, jobs: readonly Job[]) => Decision<Job | null>;
+
+const nothing: Decision<null> = { result: null, command: null };
 
 /**
  * Time after which a request whose command was `stale` reads the state again, unless the jobs
@@ -109,24 +115,76 @@ export class JobRequests implements ClusterOperations {
   }
 
   vacate(id: NodeId, isRemoval: boolean, deadlineMs: number): Promise<Job> {
-    return this.#decide(deadlineMs, (map, jobs) => {
-      const node = nodeOf(map, id);
-      const own = leavingJob(jobs, id);
-      const kind: JobKind = isRemoval ? "remove" : "drain";
-      if (own !== undefined && (own.kind === "remove" || !isRemoval)) {
-        return store(own, null, map);
+    return this.#decide(deadlineMs, (map, jobs) => vacating(nodeOf(map, id), map, jobs, isRemoval));
+  }
+
+  async vacateMachine(
+    name: string,
+    isRemoval: boolean,
+    deadlineMs: number,
+  ): Promise<readonly Job[]> {
+    await this.#options.catchUp();
+    const removals = isRemoval ? endedRemovals(this.#map(), this.jobs(), name) : [];
+    if (removals.length > 0) {
+      return removals;
+    }
+    return this.#forMachine(name, deadlineMs, [
+      closing,
+      (node, map, jobs) => vacating(node, map, jobs, isRemoval),
+    ]);
+  }
+
+  async undrainMachine(name: string, deadlineMs: number): Promise<readonly Job[]> {
+    await this.#options.catchUp();
+    return this.#forMachine(name, deadlineMs, [undraining]);
+  }
+
+  /** Makes each step for all nodes of a machine before the next one. Resolves to their jobs. */
+  #forMachine(name: string, deadlineMs: number, steps: readonly NodeStep[]): Promise<Job[]> {
+    const ids = nodesOn(this.#map(), name).map(({ id }) => id);
+    return Writes.during(async (writes) => {
+      const results: (Job | null)[] = [];
+      for (const step of steps) {
+        for (const id of ids) {
+          const decided = this.#decide(deadlineMs, (map, jobs) => {
+            // The job of an earlier request may have removed the node meanwhile.
+            const node = map.nodes.find((each) => each.id === id);
+            return node === undefined ? nothing : step(node, map, jobs);
+          });
+          results.push(await writes.of(decided));
+          await this.#options.catchUp();
+        }
       }
-      const job = own === undefined ? newJob(nextId(jobs), kind, id, []) : { ...own, kind };
-      // A reader loses its learners only while it is draining.
-      const staysDead = isRemoval && node.state === "dead" && !isReader(node);
-      const change = withState(node, staysDead ? "dead" : "draining");
-      return store(job, change, map);
+      return results.filter((job) => job !== null);
     });
   }
 
   preview(id: NodeId, isRemoval: boolean): Job {
     const map = this.#map();
     nodeOf(map, id);
+    return this.#preview(map, id, isRemoval);
+  }
+
+  previewMachine(name: string, isRemoval: boolean): readonly Job[] {
+    const present = this.#map();
+    const own = nodesOn(present, name);
+    const nodes = present.nodes.map((node) =>
+      own.includes(node) ? withState(node, "draining").node : node,
+    );
+    let map: ClusterMap = { ...present, nodes };
+    return own.map(({ id }) => {
+      const job = this.#preview(map, id, isRemoval);
+      const moves = new Map(job.moves.map((move) => [move.shard, move]));
+      const shards = map.shards.map((shard) => {
+        const move = moves.get(shard.id);
+        return move === undefined ? shard : { ...shard, ...afterMove(present, shard, move) };
+      });
+      map = { ...map, shards };
+      return job;
+    });
+  }
+
+  #preview(map: ClusterMap, id: NodeId, isRemoval: boolean): Job {
     const begun = this.jobs()
       .filter(isActive)
       .flatMap(({ moves }) => moves)
@@ -191,15 +249,7 @@ export class JobRequests implements ClusterOperations {
   }
 
   undrain(id: NodeId, deadlineMs: number): Promise<Job | null> {
-    return this.#decide<Job | null>(deadlineMs, (map, jobs) => {
-      const node = nodeOf(map, id);
-      const change = withState(node, "active");
-      const own = leavingJob(jobs, id);
-      if (own !== undefined) {
-        return store({ ...own, state: "cancelling" }, change, map);
-      }
-      return { result: null, command: { type: "change", change, ifEpoch: map.epoch } };
-    });
+    return this.#decide(deadlineMs, (map, jobs) => undraining(nodeOf(map, id), map, jobs));
   }
 
   async cancel(id: number, deadlineMs: number): Promise<Job> {
@@ -325,6 +375,50 @@ export class JobRequests implements ClusterOperations {
   }
 }
 
+/** Keeps new replicas off a node, and starts no job. */
+function closing(node: NodeRecord, { epoch }: ClusterMap): Decision<null> {
+  const change = withState(node, "draining");
+  return node.state === "active"
+    ? { result: null, command: { type: "change", change, ifEpoch: epoch } }
+    : nothing;
+}
+
+function vacating(
+  node: NodeRecord,
+  map: ClusterMap,
+  jobs: readonly Job[],
+  isRemoval: boolean,
+): Decision<Job> {
+  const own = leavingJob(jobs, node.id);
+  const kind: JobKind = isRemoval ? "remove" : "drain";
+  if (own !== undefined && (own.kind === "remove" || !isRemoval)) {
+    return store(own, null, map);
+  }
+  const job = own === undefined ? newJob(nextId(jobs), kind, node.id, []) : { ...own, kind };
+  // A reader loses its learners only while it is draining.
+  const staysDead = isRemoval && node.state === "dead" && !isReader(node);
+  return store(job, withState(node, staysDead ? "dead" : "draining"), map);
+}
+
+function undraining(node: NodeRecord, map: ClusterMap, jobs: readonly Job[]): Decision<Job | null> {
+  const change = withState(node, "active");
+  const own = leavingJob(jobs, node.id);
+  return own === undefined
+    ? { result: null, command: { type: "change", change, ifEpoch: map.epoch } }
+    : store({ ...own, state: "cancelling" }, change, map);
+}
+
+/**
+ * Returns the jobs that have removed a machine, or none if a node of it is left. Jobs record no
+ * machine, so only the ids `NAME` and `NAME.k` can be recognized.
+ */
+function endedRemovals({ nodes }: ClusterMap, jobs: readonly Job[], name: string): readonly Job[] {
+  const isOwn = (id: string | null): boolean => id === name || id?.replace(/\.\d+$/, "") === name;
+  return nodes.some((node) => machineOf(node) === name || isOwn(node.id))
+    ? []
+    : jobs.filter(({ kind, state, node }) => kind === "remove" && state === "done" && isOwn(node));
+}
+
 /**
  * Returns the shards that would stop serving if these nodes were stopped together. A shard needs a
  * majority of its voters. Only voters that receive entries from its leader count: a voter that
@@ -417,4 +511,12 @@ function nodeOf(map: ClusterMap, id: NodeId): NodeRecord {
     throw new ServiceError("no_such_node", `there is no node ${id} in the cluster`);
   }
   return node;
+}
+
+function nodesOn({ nodes }: ClusterMap, name: string): readonly NodeRecord[] {
+  const own = nodes.filter((node) => machineOf(node) === name);
+  if (own.length === 0) {
+    throw new ServiceError("no_such_node", `no node of the cluster is on the machine ${name}`);
+  }
+  return own;
 }

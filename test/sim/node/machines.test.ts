@@ -5,7 +5,7 @@ import { isActive } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { crowdedMachines } from "../../support/machine-rule.ts";
-import { ask, change, moveMs, place } from "./moving.ts";
+import { ask, change, ended, fill, moveMs, place } from "./moving.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 
 const replaceAfterMs = 3000;
@@ -102,4 +102,84 @@ test("nodes that know only the first one find each other after a change of all a
   await Promise.all(cluster.machines.map((machine) => machine.start()));
   const addresses = () => cluster.node("n1").meta.map?.nodes.map((node) => node.peerAddress);
   await cluster.until(() => addresses()?.every((it) => it.endsWith(":9000")) === true, moveMs);
+});
+
+/** Returns a check that fails if a node of the machine has gained a vote since its last call. */
+function noGainsOn(cluster: ScriptedCluster, name: string): () => void {
+  const votes = (): readonly string[] => {
+    const { nodes, shards } = mapOf(cluster);
+    const own = nodes.filter(({ machine }) => machine === name).map(({ id }) => id);
+    return shards.flatMap(({ id, voters }) =>
+      voters.filter((voter) => own.includes(voter)).map((voter) => `${id} ${voter}`),
+    );
+  };
+  let before = votes();
+  return () => {
+    const now = votes();
+    assert.deepEqual(
+      now.filter((vote) => !before.includes(vote)),
+      [],
+    );
+    before = now;
+  };
+}
+
+for (const [machines, replicationFactor] of [
+  ["azzz", 1],
+  ["aazz", 1],
+  ["abczz", 3],
+] as const) {
+  test(`no replica moves within the machine z of ${machines} while it is removed`, async () => {
+    const cluster = await start(machines, { replicationFactor, replaceAfterMs: 300_000 });
+    const leaving = cluster.machines.slice(machines.indexOf("z"));
+    const remove = () => ask(cluster, "n1", (it, endMs) => it.vacateMachine("z", true, endMs));
+    await fill(cluster, 20);
+    const plans = cluster.node("n1").jobs.requests.previewMachine("z", true);
+    const targets = plans.flatMap(({ moves }) => moves.flatMap(({ to }) => to));
+    assert.ok(targets.length > 0 && !leaving.some(({ id }) => targets.includes(id)));
+    assert.ok(plans.every(({ waiting }) => waiting === null));
+
+    const check = noGainsOn(cluster, "z");
+    let activeAtFirstJob: number | null = null;
+    const watch = (): void => {
+      if (cluster.node("n1").meta.jobs.some(({ kind }) => kind === "remove")) {
+        activeAtFirstJob = mapOf(cluster).nodes.filter(({ state }) => state === "active").length;
+      } else {
+        cluster.time.after(0.1, watch);
+      }
+    };
+    watch();
+    const jobs = await remove();
+    assert.equal(activeAtFirstJob, machines.indexOf("z"));
+    assert.deepEqual(
+      (await remove()).map(({ id }) => id),
+      jobs.map(({ id }) => id),
+    );
+    const isEmpty = (): boolean =>
+      cluster.node("n1").meta.jobs.every((job) => !isActive(job) || job.waiting?.includes("stops"));
+    await cluster.until(() => (check(), isEmpty()), 3 * moveMs);
+    leaving.forEach((machine) => machine.end("killed"));
+    for (const { id } of jobs) {
+      assert.equal((await ended(cluster, id)).state, "done");
+    }
+    await cluster.until(() => mapOf(cluster).nodes.length === machines.indexOf("z"), moveMs);
+  });
+}
+
+test("a drain of a machine that was cut off can be repeated, and undone", async () => {
+  const cluster = await start("azz", { replicationFactor: 1, replaceAfterMs: 300_000 });
+  const states = (): string => `${mapOf(cluster).nodes.map(({ state }) => state)}`;
+  const node = mapOf(cluster).nodes[1] ?? assert.fail();
+  await change(cluster, { type: "putNode", node: { ...node, state: "draining" } });
+  const jobs = await ask(cluster, "n1", (it, endMs) => it.vacateMachine("z", false, endMs));
+  assert.deepEqual(
+    jobs.map((job) => job.node),
+    ["n2", "n3"],
+  );
+  for (const { id } of jobs) {
+    await ended(cluster, id);
+  }
+  assert.ok(mapOf(cluster).shards.every(({ voters }) => voters.join() === "n1"));
+  await ask(cluster, "n1", (it, endMs) => it.undrainMachine("z", endMs));
+  assert.equal(states(), "active,active,active");
 });

@@ -105,6 +105,34 @@ export function shardDocs({ vacate: query }: ReturnType<typeof jobForms>) {
   };
 }
 
+/** Describes the routes about whole machines for OpenAPI. */
+export function machineDocs(forms: ReturnType<typeof jobForms>) {
+  const example = { name: "n1" };
+  const jobs = (text: string) => json(text, Type.Object({ jobs: Type.Array(jobSchema) }));
+  const vacate = {
+    description:
+      "No replica moves between the nodes of the machine. After a failure, repeat the request.",
+    query: forms.vacate,
+    responses: {
+      ...problems,
+      200: jobs("The plans of a dry run."),
+      202: jobs("One job for each node. They go on by themselves: see /v1/jobs."),
+    },
+  };
+  return {
+    drain: route("drainMachine", "Drain all nodes of a machine", { ...vacate, example }),
+    remove: route("removeMachine", "Remove all nodes of a machine", {
+      ...vacate,
+      example: { ...example, dry_run: true },
+    }),
+    undrain: route("undrainMachine", "Undrain all nodes of a machine", {
+      example,
+      query: forms.plain,
+      responses: { ...problems, 200: jobs("The drains and removals that are being cancelled.") },
+    }),
+  };
+}
+
 /** Describes the routes about jobs for OpenAPI. */
 export function jobDocs(forms: ReturnType<typeof jobForms>) {
   const [node, job] = [{ id: "n1" }, { id: 1 }];

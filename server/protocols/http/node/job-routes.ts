@@ -8,6 +8,7 @@ import {
   progressOf,
   type RingWork,
 } from "../../../../cluster/sharding/jobs.ts";
+import { isMachineName } from "../../../../cluster/sharding/machines.ts";
 import { circle } from "../../../../cluster/sharding/tokens.ts";
 import { isNodeId, NodeId, ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -29,6 +30,7 @@ import {
   factorBody,
   jobDocs,
   jobForms,
+  machineDocs,
   shardDocs,
   zonesBody,
   zonesDocs,
@@ -38,28 +40,26 @@ const metrics = (docs: RouteDocs) => ({ config: { access: "metrics", docs } }) a
 const admin = (docs: RouteDocs) => ({ config: { access: "admin", docs } }) as const;
 
 type Named = { readonly Params: { readonly id: string } };
+type Machine = { readonly Params: { readonly name: string } };
+type OfMachine = FastifyRequest<Machine>;
 
 /**
- * Adds the routes that drain, remove and undrain nodes, hand over leaderships, change shards and
- * the replication factor, and show and cancel jobs. A job continues when the client disconnects.
+ * Adds the routes that drain, remove and undrain nodes and machines, hand over leaderships, change
+ * shards and the replication factor, and show and cancel jobs. A job continues when the client
+ * disconnects.
  */
 export const jobRoutes: Routes = (app, kit) => {
   const forms = jobForms(kit.config);
   const docs = jobDocs(forms);
   shardRoutes(app, kit);
   leaderRoutes(app, kit);
-  /** Checks the client again, and returns the deadline of its change. */
-  const begin = async (request: FastifyRequest, timeout: number | null): Promise<number> => {
-    const { deadlineMs } = callOf(request, timeout).context();
-    await kit.gate.confirmAdministrator(request);
-    return deadlineMs;
-  };
+  machineRoutes(app, kit);
   const vacate = (isRemoval: boolean) => async (request: FastifyRequest<Named>, reply: Reply) => {
     const { timeout, dry_run: isDryRun } = forms.vacate.parseUrl(request);
     const id = nodeIdOf(request.params.id);
     const job = isDryRun
       ? kit.service.operations.preview(id, isRemoval)
-      : await kit.service.operations.vacate(id, isRemoval, await begin(request, timeout));
+      : await kit.service.operations.vacate(id, isRemoval, await begin(kit, request, timeout));
     sendJson(reply, request.exchange, isDryRun ? 200 : 202, jsonJob(job));
   };
   const nodes = "/v1/nodes/:id";
@@ -68,7 +68,7 @@ export const jobRoutes: Routes = (app, kit) => {
   app.post<Named>(`${nodes}/undrain`, admin(docs.undrain), async (request, reply) => {
     const { timeout } = forms.plain.parseUrl(request);
     const id = nodeIdOf(request.params.id);
-    const job = await kit.service.operations.undrain(id, await begin(request, timeout));
+    const job = await kit.service.operations.undrain(id, await begin(kit, request, timeout));
     const answer = job === null ? { node_id: id } : jsonJob(job);
     sendJson(reply, request.exchange, job === null ? 200 : 202, answer);
   });
@@ -78,7 +78,7 @@ export const jobRoutes: Routes = (app, kit) => {
       throw new ServiceError("bad_request", "name the new leader: ?to=n2");
     }
     const shard = ShardId(numberOf(request.params.id, "shard"));
-    await kit.service.operations.prefer(shard, to, await begin(request, timeout));
+    await kit.service.operations.prefer(shard, to, await begin(kit, request, timeout));
     sendJson(reply, request.exchange, 202, { shard, leader: to });
   });
   app.get("/v1/jobs", metrics(docs.list), (request) => {
@@ -98,8 +98,41 @@ export const jobRoutes: Routes = (app, kit) => {
   app.delete<Named>("/v1/jobs/:id", admin(docs.cancel), async (request, reply) => {
     const { timeout } = forms.plain.parseUrl(request);
     const id = numberOf(request.params.id, "job");
-    const job = await kit.service.operations.cancel(id, await begin(request, timeout));
+    const job = await kit.service.operations.cancel(id, await begin(kit, request, timeout));
     sendJson(reply, request.exchange, 202, jsonJob(job));
+  });
+};
+
+/** Checks the client again, and returns the deadline of its change. */
+async function begin(kit: RouteKit, request: FastifyRequest, timeout: number | null) {
+  const { deadlineMs } = callOf(request, timeout).context();
+  await kit.gate.confirmAdministrator(request);
+  return deadlineMs;
+}
+
+const machineRoutes: Routes = (app, kit) => {
+  const forms = jobForms(kit.config);
+  const docs = machineDocs(forms);
+  const vacate = (isRemoval: boolean) => async (request: OfMachine, reply: Reply) => {
+    const { operations } = kit.service;
+    const { timeout, dry_run: isDryRun } = forms.vacate.parseUrl(request);
+    const name = machineNameOf(request);
+    const jobs = isDryRun
+      ? operations.previewMachine(name, isRemoval)
+      : await operations.vacateMachine(name, isRemoval, await begin(kit, request, timeout));
+    sendJson(reply, request.exchange, isDryRun ? 200 : 202, { jobs: jobs.map(jsonJob) });
+  };
+  const machines = "/v1/machines/:name";
+  app.post<Machine>(`${machines}/drain`, admin(docs.drain), vacate(false));
+  app.delete<Machine>(machines, admin(docs.remove), vacate(true));
+  app.post<Machine>(`${machines}/undrain`, admin(docs.undrain), async (request, reply) => {
+    const { timeout } = forms.plain.parseUrl(request);
+    const name = machineNameOf(request);
+    const jobs = await kit.service.operations.undrainMachine(
+      name,
+      await begin(kit, request, timeout),
+    );
+    sendJson(reply, request.exchange, 200, { jobs: jobs.map(jsonJob) });
   });
 };
 
@@ -196,6 +229,13 @@ function nodeIdOf(text: string): NodeId {
     throw new ServiceError("no_such_node", "the path does not have the id of a node");
   }
   return NodeId(text);
+}
+
+function machineNameOf({ params: { name } }: OfMachine): string {
+  if (!isMachineName(name)) {
+    throw new ServiceError("no_such_node", "the path does not have the name of a machine");
+  }
+  return name;
 }
 
 function numberOf(text: string, what: "job" | "shard"): number {
