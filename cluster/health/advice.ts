@@ -61,7 +61,7 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
   const { state, gone, waiting } = situation;
   const remove = `\`flotilla remove ${id}\``;
   const start = `Start or resume ${id}, or repair its network.`;
-  const keep = state.nodes.some((other) => other.id.startsWith(`${id}.`))
+  const keep = state.nodes.some((other) => other.id.startsWith(`${id}.`) && !other.isBanned)
     ? " Leave its folder processes in place, which holds other nodes."
     : "";
   if (node.isBanned) {
@@ -92,6 +92,24 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
   return supports(state, "jobs") && !lacksNodes(situation)
     ? [detail, `${start} ${empty} If it is gone for good, run ${remove}.`]
     : [detail, `${start} ${empty} Then run ${wait}.`];
+}
+
+/** Describes a running node that takes no replicas, and that no job is about. */
+export function drained(node: ReportedNode, { state }: Pick<Situation, "state">): Words {
+  const { id, machine = id } = node;
+  const next = `Run \`flotilla undrain ${id}\`, or \`flotilla remove ${id}\` if it is no longer needed.`;
+  if (!isDrained(node, state)) {
+    return [`${id} takes no new replicas, and no job moves those that it has.`, next];
+  }
+  const used = state.nodes
+    .filter((other) => (other.machine ?? other.id) === machine && !isDrained(other, state))
+    .map((other) => other.id);
+  return used.length === 0
+    ? [`${id} is drained and may be stopped.`, next]
+    : [
+        `${id} is drained, but its machine also has ${used.join(", ")}.`,
+        `${next} To empty the machine, run \`flotilla drain --machine ${machine}\`.`,
+      ];
 }
 
 function usableNodes({ voting }: Situation): number {

@@ -1,6 +1,7 @@
 import { newestFeatureLevel } from "../feature-level.ts";
 import {
   addNodes,
+  drained,
   join,
   lacksNodes,
   makeRoom,
@@ -22,7 +23,6 @@ import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
 import { slowRules } from "./slow-findings.ts";
 import {
   copiesOf,
-  isDrained,
   type NamespaceUsage,
   type NodeFacts,
   type ShardState,
@@ -376,14 +376,7 @@ export const rules = {
     find: ({ state, jobs }) =>
       state.nodes
         .filter(({ id, isUp }) => isUp && !jobs.some(({ nodeId }) => nodeId === id))
-        .flatMap((node) =>
-          when(node.state === "draining", [
-            isDrained(node, state)
-              ? `${node.id} is drained and may be stopped.`
-              : `${node.id} takes no new replicas, and no job moves those that it has.`,
-            `Run \`flotilla undrain ${node.id}\`, or \`flotilla remove ${node.id}\` if it is no longer needed.`,
-          ]),
-        ),
+        .flatMap((node) => when(node.state === "draining", drained(node, { state }))),
   },
   namespace_filling: {
     level: "risk",

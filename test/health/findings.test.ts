@@ -207,6 +207,15 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /Move its files aside.*Leave its folder processes in place/,
     /that directory aside/,
   ],
+  "a banned machine": [
+    {
+      ...{ ...recovered, ids: ["n1", "n2", "n2.2"], down: ["n2", "n2.2"] },
+      nodes: { n2: banned, "n2.2": { ...banned, machine: "n2" } },
+    },
+    "warning node_unreachable node_unreachable replicas_missing",
+    /Move its files aside/,
+    /in place/,
+  ],
   "a banned reader": [
     { ...readerN4, down: ["n4"], nodes: { n4: { ...banned, role: "reader" } } },
     "warning node_unreachable",
@@ -279,6 +288,12 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     { ...drainedN4, ...factor(4), ...voters(...four), jobs: [{ ...job, waiting: "no node" }] },
     "good job_waiting",
     /waits: no node\. Add a node.*replicas set 3.*cancel 7/,
+  ],
+  "a drained node beside one with replicas": [
+    { ...drainedN4, nodes: { n4: { state: "draining", machine: "n3" } } },
+    "healthy node_drained",
+    /also has n3.*`flotilla drain --machine n3`/s,
+    /may be stopped/,
   ],
   "a drained node": [drainedN4, "healthy node_drained", /may be stopped/],
   "a drained node that is stopped": [

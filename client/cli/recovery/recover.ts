@@ -93,7 +93,7 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
     banned === ""
       ? "The cluster now copies these shards to its other nodes. Follow it with: flotilla status --wait healthy"
       : `Replicas are missing. To get them back, start ${banned} with empty data directories, and keep their old files aside. ` +
-          "With --processes, leave the folder processes in place, which holds other nodes. " +
+          "With --processes, leave the folder processes in place if it holds nodes that are not banned. " +
           "Each needs its old --node-id, and a reader --role reader. " +
           "Give them --join if no node of their --initial-cluster is left. " +
           "A node that already waits with an empty directory is admitted now. " +
