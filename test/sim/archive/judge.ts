@@ -1,5 +1,5 @@
 import { type Archive, branchName, surveyArchive } from "../../../storage/backup/archive.ts";
-import { type Chain, segmentManifest } from "../../../storage/backup/chains.ts";
+import { type Chain, chainName, segmentManifest } from "../../../storage/backup/chains.ts";
 import { nextStep, type ChainPosition } from "../../../storage/backup/continuous/next-step.ts";
 import type { Point, WantedPoint } from "../../../storage/backup/continuous/points.ts";
 import { BackupError, ArchiveRefusal } from "../../../storage/backup/failure.ts";
@@ -61,7 +61,9 @@ export class Judge {
   }
 
   add(cluster: ModelCluster, origin: Known["origin"]): ModelCluster {
-    this.#clusters.set(cluster, { origin, dataMs: -Infinity, position: null });
+    // The follower of a cluster meets its old copies.
+    const [, kin] = [...this.#clusters].findLast(([it]) => it.disk.id === cluster.disk.id) ?? [];
+    this.#clusters.set(cluster, { origin, dataMs: -Infinity, position: kin?.position ?? null });
     return cluster;
   }
 
@@ -252,11 +254,11 @@ export class Judge {
     check(content === expected, "a command has the state that it names", what);
   }
 
-  /** A follower finds a gap only if there is one, and each gap leads to a true state. */
+  /** A follower finds a gap only if there is one, and each gap leads to a true, later state. */
   async #checkFollower(cluster: ModelCluster): Promise<void> {
     const known = this.#clusters.get(cluster) as Known;
     const { target, keys } = this.#site;
-    const position = known.position ?? {
+    const position: ChainPosition = known.position ?? {
       chain: `changes-${branchName(cluster.disk.id, 1)}`,
       applied: 0,
     };
@@ -265,18 +267,38 @@ export class Judge {
     );
     this.#note(`follower: ${step?.type ?? "failed"}`);
     const isLossy = this.#hasGaps || cluster.settings.backupContinuousDays < 1;
-    const isBroken = step?.type === "gap" || step?.type === "blocked";
+    const isBroken = step !== null && "reason" in step;
     check(
       !isBroken || isLossy || position.applied === 0,
       "gaps are real",
       () => `${isBroken && step.reason}`,
     );
     if (step?.type === "segments") {
-      known.position = { chain: step.chain.name, applied: step.last };
+      known.position = await positionAt(step.chain, step.last);
     } else if (step?.type === "gap") {
       const { content } = (await this.#site.fold(step.point).catch(() => null)) ?? {};
       await (content !== undefined && this.#checkEnd(step.point, content));
-      known.position = { chain: (step.point.chain as Chain).name, applied: step.point.last };
+      known.position = await positionAt(step.point.chain as Chain, step.point.last);
+    } else if (step?.type === "diverged") {
+      // The operator changes to the cluster that runs.
+      const number = cluster.disk.ledger.segments?.stored?.chain ?? 1;
+      known.position = { chain: chainName(cluster.disk.id, number), applied: 0 };
+    }
+    this.#checkDescent(position.stamp, known.position?.stamp);
+  }
+
+  /** The writer of a follower's new segment must have had the state of its old one. */
+  #checkDescent(before = "", after = ""): void {
+    const all = [...this.#clusters.keys()];
+    const [from, to] = [before, after].map((stamp) => all.find((it) => it.claimed.has(stamp)));
+    const claim = from?.claimed.get(before);
+    // Without the segments, nothing tells an old copy from a gap.
+    if (from && to && claim && this.#damagedMs === -Infinity) {
+      const state = from.disk.past.findLast(
+        ({ atMs, content }) => atMs <= claim.atMs && content === claim.content,
+      );
+      const isKept = to.disk.past.some((it) => it === state);
+      check(isKept, "a follower gives up no change", () => `it has left ${claim.content}`);
     }
   }
 
@@ -295,4 +317,10 @@ export class Judge {
       }
     }
   }
+}
+
+async function positionAt(chain: Chain, applied: number): Promise<ChainPosition> {
+  const end = await segmentManifest(chain, applied);
+  const known = end instanceof BackupError ? null : end;
+  return { chain: chain.name, applied, revision: known?.revision, stamp: known?.lineage?.stamp };
 }

@@ -38,6 +38,7 @@ export interface World {
 export type PromoteOptions = Partial<
   Record<"withoutTarget" | "allowsOlder" | "keepsTokens" | "recoversAdministrator", boolean> & {
     cluster: string;
+    discard: string;
   }
 >;
 
@@ -78,16 +79,18 @@ export class StandbyCommand {
     const path = `/v1/restores/finish?keep_tokens=${keepsTokens}${administrator}`;
     const promotion: Promotion<unknown> = {
       ...{ allowsOlder, recoversAdministrator },
-      source: options.withoutTarget ? null : () => Promise.resolve(this.#source(options.cluster)),
+      source: options.withoutTarget
+        ? null
+        : () => Promise.resolve(this.#source(options.cluster, options.discard)),
       check: () => post(this.#caller, `${path}&run=check&dry_run=true`, new Uint8Array(0)),
       finish: (run, outline) => post(this.#caller, `${path}&run=${run}`, outline),
     };
     return (await this.#follower(roles.promotion).promote(promotion)).standby;
   }
 
-  #source(cluster: string | undefined): StandbySource {
+  #source(cluster?: string, discard?: string): StandbySource {
     const { target, keys } = this.#world;
-    return new StandbySource(target, target.name, keys, cluster);
+    return new StandbySource(target, target.name, keys, cluster, discard);
   }
 
   #follower(role: string): Follower {

@@ -446,7 +446,7 @@ test("a follower does not take a standby back from a backup to the segments", as
   await scene.promotes(2);
 });
 
-test("a standby joins no segments of another past, unless --cluster chooses that", async () => {
+test("a standby joins no segments of another past, unless --discard names its state", async () => {
   const { scene, follower, cluster } = await Scene.start(start);
   follower.kill();
   for (const revisions of [
@@ -454,12 +454,16 @@ test("a standby joins no segments of another past, unless --cluster chooses that
     [1, 5, 6],
   ]) {
     const { target } = await originOf("5bac58ad5c76", revisions);
-    assert.match(await scene.refusal({}, scene.command(null, target)), /another past/);
-    assert.match(String(await scene.ended(scene.command(null, target).follow())), /another past/);
+    for (const options of [{}, { cluster: "5bac" }, { discard: `${chain}/2` }]) {
+      assert.match(await scene.refusal(options, scene.command(null, target)), /another past/);
+    }
+    const stray = scene.command(null, target.below("copy"));
+    await originOf("5bac58ad5c76", revisions, target.below("copy"));
+    assert.match(String(await scene.ended(stray.follow())), /another past/);
   }
+  assert.equal(scene.place?.hasDiverged, undefined, "the standby's own target is not in doubt");
   const { target } = await originOf("5bac58ad5c76", [1, 5, 6]);
-  const chosen = scene.command(null, target);
-  await scene.ended(chosen.promote({ cluster: "5bac" }));
+  await scene.ended(scene.command(null, target).promote({ discard: `${chain}/1` }));
   await cluster.pass(100);
   await scene.has(0);
 });
@@ -491,6 +495,52 @@ const lineage: Lineage = {
   ...{ stamp: "s", branch: 1, fork: null, after: [], interval_ms: 10_000, since_ms: 0 },
   ...{ changes: 1, bases: [], spans: [], lost: [] },
 };
+
+/** Returns a target with segments of these stamps. Their revisions are those of a scene. */
+async function pastOf(...stamps: readonly string[]): Promise<MemoryTarget> {
+  const access = { type: "access", isOn: false, epoch: 0 } as const;
+  const origin = new Origin([beginOf(1), access]);
+  await origin.backUp();
+  const bases = [{ folder: "base-0", id: "base-0", segment: 1, at_ms: 0 }];
+  for (const [at, stamp] of stamps.entries()) {
+    origin.lineage = { ...lineage, stamp, bases };
+    await origin.change([beginOf(at + 2), access, segmentOf(at + 1, at + 2)]);
+    await origin.store();
+  }
+  return origin.target;
+}
+
+test("a standby tells another past by its stamp, and reports that until it is gone", async () => {
+  const { scene, follower: first, origin, cluster } = await Scene.start(start);
+  origin.lineage = lineage;
+  await scene.write(changes);
+  await scene.reaches();
+  first.kill();
+  const target = await pastOf("a", "b", "c");
+  const follower = scene.command(null, target);
+  void follower.follow("5bac");
+  await cluster.pass(1000);
+  assert.deepEqual([scene.place?.applying, scene.place?.hasDiverged], [2, true]);
+  assert.match(follower.notes.join(), /another past.*--discard \S+-1\/2.*whole state/s);
+  follower.kill();
+  assert.match(await scene.refusal({}, scene.command(null, target)), /another past/);
+  scene.follow();
+  await cluster.until(() => scene.place?.hasDiverged === undefined, 1000);
+  await scene.promotes();
+});
+
+test("a standby completes no segment with that of another past", async () => {
+  const { scene, follower, origin } = await Scene.start(start);
+  origin.lineage = lineage;
+  scene.onRequest = ({ path }) => path.includes("step=load") && follower.kill();
+  await scene.write(changes);
+  await scene.ended(follower.killed);
+  const target = await pastOf("a", "b");
+  assert.match(await scene.refusal({}, scene.command(null, target)), /another past.*not whole/s);
+  const discard = `${chain}/1`;
+  await scene.ended(scene.command(null, target).promote({ discard }));
+  await scene.has(0);
+});
 
 test("a follower warns once of a history for which a promotion would refuse", async () => {
   const { scene, follower: first, origin, cluster } = await Scene.start(start);
