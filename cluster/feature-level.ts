@@ -126,6 +126,8 @@ export const featureLevels = {
   noted_loads: 6,
   /** One of two voters goes on alone when the other is quarantined, and then restores it. */
   pair_repair: 6,
+  /** A standby keeps the stamp of its last segment, and notes that its source has lost changes. */
+  standby_descent: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -15,6 +15,9 @@ const standbySchema = Type.Object(
     point_at: Type.String("The moment that the last whole segment shows."),
     lag_ms: Type.Integer("Its age."),
     follower_silent_ms: Type.Integer("Time since `restore --follow` reported."),
+    has_diverged: Type.Optional(
+      Type.Boolean("Present while its source may lack changes that it has."),
+    ),
   },
   "Present while the cluster is a standby.",
 );

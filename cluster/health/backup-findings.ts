@@ -91,6 +91,17 @@ export const backupRules = {
       ]);
     },
   },
+  standby_diverged: {
+    level: "problem",
+    meaning: "The source of a standby may have lost changes, so the standby keeps its state",
+    // The follower reports nothing more while it waits.
+    alert: "FlotillaStandbyStalled",
+    find: ({ state: { standby } }) =>
+      when(standby?.has_diverged === true, [
+        `The source may lack changes that this standby has, so it stays at the state of ${standby?.point_at}.`,
+        `To keep them, stop the source and run \`flotilla promote --without-target\`. To give them up, run \`flotilla restore TARGET --follow --discard ${standby?.chain}/${standby?.applied}\`.`,
+      ]),
+  },
   standby_stalled: {
     level: "problem",
     meaning: "Nothing has kept a standby up to date for a minute",

@@ -246,6 +246,10 @@ export interface StandbyPlace {
   readonly applying: number;
   /** The revision of the source in the state `applied`. It is kept from feature level 5 on. */
   readonly revision?: number;
+  /** The stamp of the segment `applying`. Needs the feature `standby_descent`. */
+  readonly stamp?: string;
+  /** Present while the source lacks changes that the standby has. Needs the same feature. */
+  readonly hasDiverged?: true;
   /** The moment of the segment `applied`, and the time of the follower's last request. */
   readonly pointMs: number;
   readonly seenMs: number;
@@ -435,22 +439,31 @@ const plainMark: field.Field<RestoreMark> = struct<Omit<RestoreMark, "standby">>
   lineage: text,
 });
 
-const standbyField = struct<Omit<StandbyPlace, "revision">>({
+const standbyField = struct<Omit<StandbyPlace, "revision" | "stamp" | "hasDiverged">>({
   ...{ target: text, chain: text, applied: uint, applying: uint },
   ...{ pointMs: uint, seenMs: uint },
 });
 
+const descentField = struct({ stamp: text, hasDiverged: bool });
+
 /**
  * The binary form of a mark. That of a standby begins with 0, which is the step of no mark. A
- * second 0, which is the length of no target, precedes the revision of its source.
+ * second 0, which is the length of no target, precedes the revision of its source. A third one
+ * precedes the stamp and `hasDiverged`.
  */
 export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
   (writer, mark) => {
     if (mark.standby !== undefined) {
       writer.u8(0);
-      if (mark.standby.revision !== undefined) {
+      const { revision: reached, stamp = "", hasDiverged = false } = mark.standby;
+      const hasDescent = stamp !== "" || hasDiverged;
+      if (reached !== undefined || hasDescent) {
         writer.u8(0);
-        uint.write(writer, mark.standby.revision);
+        uint.write(writer, reached ?? 0);
+      }
+      if (hasDescent) {
+        writer.u8(0);
+        descentField.write(writer, { stamp, hasDiverged });
       }
       standbyField.write(writer, mark.standby);
     }
@@ -459,7 +472,14 @@ export const markField: field.Field<RestoreMark> = new field.Field<RestoreMark>(
   (reader) => {
     const isStandby = reader.skipsZero();
     const source = isStandby && reader.skipsZero() && { revision: uint.read(reader) };
-    const standby = isStandby && { standby: { ...standbyField.read(reader), ...source } };
+    const { stamp, hasDiverged } =
+      source && reader.skipsZero() ? descentField.read(reader) : { stamp: "", hasDiverged: false };
+    const later = {
+      ...source,
+      ...(stamp !== "" && { stamp }),
+      ...(hasDiverged && { hasDiverged }),
+    };
+    const standby = isStandby && { standby: { ...standbyField.read(reader), ...later } };
     return { ...plainMark.read(reader), ...standby };
   },
 );

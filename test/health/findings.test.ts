@@ -441,6 +441,11 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   ],
   "a standby": [standby(1000), "healthy standby", /standby of \/b.*flotilla promote/],
   "a standby without a follower": [standby(61_000), "warning standby_stalled standby", /--follow/],
+  "a standby whose source has lost changes": [
+    standby(1000, 1, 3, true),
+    "warning standby_diverged standby",
+    /--without-target.*--discard c\/3/,
+  ],
   "a standby that is nine minutes behind": [standby(1000, 540_000), "healthy standby"],
   "a standby whose follower runs without progress": [
     standby(1000, 660_000),
@@ -460,9 +465,9 @@ function archive(ageMs: number) {
   return { backups: { ...scheduled, lastVerified: { ageMs: 1500 }, continuous } };
 }
 
-function standby(silentMs: number, lagMs = 1, applying = 3) {
+function standby(silentMs: number, lagMs = 1, applying = 3, hasDiverged = false) {
   const place = { target: "/b", chain: "c", applied: 3, applying, point_at: "noon" };
-  const body = { ...place, lag_ms: lagMs, follower_silent_ms: silentMs };
+  const body = { ...place, lag_ms: lagMs, follower_silent_ms: silentMs, has_diverged: hasDiverged };
   return { cluster: () => ({ restoring_backup_id: "b", standby: body }) };
 }
 

@@ -8,6 +8,9 @@ const clusterOption = {
   "--cluster <id>":
     "the history to use: the beginning of the id of a cluster, or the name of a branch",
 };
+const discardOption = {
+  "--discard <segment>": "give up the standby's state at this segment, if its source has lost it",
+};
 const revisionOption = {
   "--min-revision <number>": "continue the revisions and fencing tokens above this one",
 };
@@ -54,6 +57,7 @@ export const backupCommands = [
       "--exact": "with --prefix: overwrite changed keys, and delete those that did not exist then",
       "--follow": "keep the cluster closed and up to date, as a standby; see promote",
       "--after-promotion": "with --follow: close an empty cluster although it has been promoted",
+      ...discardOption,
       ...clusterOption,
       "--namespace <name>": "restore only this namespace, while clients use the others",
       "--as <name>": "give that namespace another name",
@@ -78,6 +82,7 @@ export const backupCommands = [
       ...revisionOption,
       "--allow-older": "open it although the target has a newer state after a gap",
       "--without-target": "open it with the state that it has, and read no target",
+      ...discardOption,
       ...clusterOption,
       "--skip-size-check": "apply the rest although a node seems to lack disk space or memory",
       ...keyFileOption,

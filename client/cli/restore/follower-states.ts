@@ -55,6 +55,8 @@ export type Action =
   /** It ends, because its target is probably the wrong one. */
   | { readonly type: "refuse"; readonly reason: string }
   | { readonly type: "wait"; readonly reason: string }
+  /** It keeps the state of the standby, and tells the cluster that an operator must choose. */
+  | { readonly type: "hold"; readonly reason: string }
   | { readonly type: "claim" }
   | { readonly type: "confirm"; readonly atMs: number | null }
   | { readonly type: "apply"; readonly plan: Extract<Plan, { type: "segments" | "gap" }> };
@@ -110,14 +112,25 @@ export function retreatOf({ content, holder }: StandbyState, phase: Phase): Retr
   return null;
 }
 
-/** Returns the next action of a follower that need not retreat. */
-export function nextAction({ holder }: StandbyState, phase: Phase, plan: Plan): Action {
+/** Returns the next action of a follower that stays. `isMoved`: the standby had another target. */
+export function nextAction(
+  { holder }: StandbyState,
+  phase: Phase,
+  plan: Plan,
+  isMoved = false,
+): Action {
   if (plan.type === "blocked") {
     const mayBeMistaken = phase === "starting" && !plan.isNewest;
     return { type: mayBeMistaken ? "refuse" : "wait", reason: plan.reason };
   }
+  if (plan.type === "diverged" && phase === "starting" && isMoved) {
+    return { type: "refuse", reason: plan.reason };
+  }
   if (holder !== "self") {
     return { type: "claim" };
+  }
+  if (plan.type === "diverged") {
+    return { type: "hold", reason: plan.reason };
   }
   return plan.type === "current" ? { type: "confirm", atMs: plan.atMs } : { type: "apply", plan };
 }

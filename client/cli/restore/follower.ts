@@ -136,11 +136,15 @@ export class Follower {
     while (!this.#yields(standby)) {
       // A command with a wrong target or key fails here, and so leaves another follower alone.
       const plan = await source.plan(standby);
-      const action = nextAction(this.#stateOf(standby), this.#phase, plan);
+      const isMoved = standby.target !== source.name;
+      const action = nextAction(this.#stateOf(standby), this.#phase, plan, isMoved);
       switch (action.type) {
         case "refuse":
           throw new Exit(exitCodes.notFound, `${action.reason}. Nothing was changed.`);
         case "wait":
+          return `Waiting: ${action.reason}.\n${stateText(standby)}`;
+        case "hold":
+          await this.#steps.reportDivergence(standby);
           return `Waiting: ${action.reason}.\n${stateText(standby)}`;
         case "confirm":
           await this.#confirm(source, standby, action.atMs);
@@ -226,7 +230,8 @@ export class Follower {
   ): Promise<Standby> {
     const [{ note, withPoint, caller }, steps] = [this.#options, this.#steps];
     if (plan.type === "segments") {
-      const [{ last, revision, change }, during] = [plan, { ...standby, applying: plan.last }];
+      const { last, revision, stamp, change } = plan;
+      const during = { ...standby, applying: last, stamp };
       return this.#beating(() =>
         this.#apply(
           source,

@@ -38,7 +38,7 @@ const otherOptions = [...singleOptions, "keyFile", "cluster", "follow"];
 /** Restores a backup into an empty cluster, or some keys or a namespace into any cluster. */
 export async function restore(input: Input, connection: Connection): Promise<void> {
   const { caller } = connection;
-  input.refuse(input.has("follow") ? [] : ["afterPromotion"], "needs --follow");
+  input.refuse(input.has("follow") ? [] : ["afterPromotion", "discard"], "needs --follow");
   if (input.has("abandon")) {
     const isAlone =
       input.args[0] === undefined && !otherOptions.some((name) => input.isTyped(name));

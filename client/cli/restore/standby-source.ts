@@ -44,6 +44,7 @@ export type Plan =
       readonly type: "segments";
       readonly last: number;
       readonly revision: number;
+      readonly stamp: string | undefined;
       readonly change: Change;
     };
 
@@ -59,7 +60,7 @@ const searchLooks = { gap: 30, rival: 300 };
 /** A standby for which the last search has found nothing to do. */
 interface Idle {
   readonly place: string;
-  plan: Extract<Plan, { type: "current" | "blocked" }>;
+  plan: Extract<Plan, { type: "current" | "blocked" | "diverged" }>;
   /** The looks since the source was last heard of, and the one that searches again. */
   looks: number;
   due: number;
@@ -73,6 +74,7 @@ export class StandbySource {
   readonly #options: { readonly keys: readonly BackupKey[] };
   readonly #damaged: { readonly chain: string; readonly number: number }[] = [];
   readonly #given: string | undefined;
+  readonly #discard: string | undefined;
   /** The chain that is known to be in the history that the command means. */
   #settled = "";
   /** The outline of the state at a place. */
@@ -82,9 +84,19 @@ export class StandbySource {
   /** The highest revision of a backup, if a survey has found only the standby's history. */
   #backupRevision = Infinity;
 
-  /** `given` is the text of `--cluster`. */
-  constructor(target: Target, name: string, keys: readonly BackupKey[], given?: string) {
-    [this.#target, this.name, this.#options, this.#given] = [target, name, { keys }, given];
+  /**
+   * `given` is the text of `--cluster`, and `discard` that of `--discard`. The latter names one
+   * state, so it has no effect on any later one.
+   */
+  constructor(
+    target: Target,
+    name: string,
+    keys: readonly BackupKey[],
+    given?: string,
+    discard?: string,
+  ) {
+    [this.#target, this.name, this.#options] = [target, name, { keys }];
+    [this.#given, this.#discard] = [given, discard];
   }
 
   /** Resolves to the newest point with segments of the history that an empty cluster wants. */
@@ -119,7 +131,7 @@ export class StandbySource {
     }
     this.#idle = null;
     const plan = await this.#search(standby);
-    if (plan.type === "current" || plan.type === "blocked") {
+    if (plan.type !== "segments" && plan.type !== "gap") {
       const looks = idle?.looks ?? 0;
       const chain = idle === null && plan.type === "current" ? this.#chainOf(standby) : null;
       const end = chain && (await segmentManifest(chain, standby.applied));
@@ -138,7 +150,8 @@ export class StandbySource {
     const sign = await readSign(chain, this.#options);
     const isOwn =
       sign?.number === standby.applied &&
-      [0, sign.manifest.revision].includes(standby.revision ?? 0);
+      [0, sign.manifest.revision].includes(standby.revision ?? 0) &&
+      [undefined, sign.manifest.lineage?.stamp].includes(standby.stamp);
     if (isOwn && sign.untilMs !== idle.plan.atMs) {
       idle.plan = { type: "current", atMs: sign.untilMs };
       [idle.looks, idle.due] = [0, quietLooks(sign.manifest)];
@@ -180,7 +193,7 @@ export class StandbySource {
     standby: Standby,
     isPromotion: boolean,
     allowsOlder: boolean,
-  ): Promise<Plan | null> {
+  ): Promise<Extract<Plan, { type: "gap" }> | null> {
     const [given, wantsLatest] = [this.#given, isPromotion && !allowsOlder];
     if (this.#settled === standby.chain || (given === undefined && !wantsLatest)) {
       return null;
@@ -198,11 +211,13 @@ export class StandbySource {
       this.#backupRevision = Math.max(0, ...revisions);
     }
     const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
-    const isOther = !(own ? [own] : kin).some((it) => isNamed(it, given));
+    // Only the name of a branch chooses it, because a service may always name its cluster.
+    const mayBeOwn = (it: ClusterHistory) =>
+      it.branch <= (chain?.number ?? 0) || it.clusterId.startsWith(given ?? "");
+    const isOther = !(own ? [own] : kin.filter(mayBeOwn)).some((it) => isNamed(it, given));
     if (histories.length > 0 && (isOther || wantsLatest)) {
       const history = chooseHistory({ ...archive, histories }, { given, isWhole: true });
-      const follows = isKin(history) && (!own || own === history || succeeds(history, own));
-      if (given === undefined && !follows) {
+      if (!isOther && !isKin(history)) {
         const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
         throw refuseSeveral(why, histories);
       }
@@ -214,7 +229,7 @@ export class StandbySource {
         ];
         throw new ArchiveRefusal("ambiguous", lines.join("\n"));
       }
-      if (isOther || !follows) {
+      if (isOther) {
         const point = this.#newestOf(history, !isPromotion);
         return { type: "gap", point, reason: `--cluster names the history ${history.name}` };
       }
@@ -229,28 +244,20 @@ export class StandbySource {
     const isAtSegment = isWhole(standby) && !standby.chain.startsWith(backupChain);
     const isAbove = isAtSegment && (standby.revision || -1) >= this.#backupRevision;
     let plan = await this.#plan(standby, isPromotion && !isAbove);
-    if (plan.type === "blocked" && !plan.isNewest && this.#given !== undefined) {
-      const history = chooseHistory(await this.#survey(), { given: this.#given, isWhole: true });
-      if (plan.isOtherPast) {
-        return {
-          type: "gap",
-          point: this.#newestOf(history, !isPromotion),
-          reason: "the target has another past",
-        };
-      }
-      const point = newestPoint(history, { needsChain: true });
-      plan =
-        point && point.chain?.name !== standby.chain
-          ? { type: "gap", point, reason: plan.reason }
-          : plan;
+    if (plan.type === "gap" && !allowsOlder && !(await this.#isLater(plan.point, standby))) {
+      const reason = isWhole(standby)
+        ? "nothing shows that the newest point of the target is later than the state of the standby"
+        : "the segments that the standby has begun are lost, and the newest point of the target is older than its state. `flotilla promote --allow-older` goes back to that point";
+      plan = { type: "blocked", reason, isNewest: false };
     }
-    if (plan.type !== "gap" || allowsOlder || (await this.#isLater(plan.point, standby))) {
-      return plan;
+    const isStuck = plan.type === "diverged" || (plan.type === "blocked" && !plan.isNewest);
+    if (isStuck && this.#discard === nameOf(standby)) {
+      const given = this.#given ?? this.#chainOf(standby)?.cluster;
+      const history = chooseHistory(await this.#survey(), { given, isWhole: true });
+      const point = this.#newestOf(history, !isPromotion);
+      return { type: "gap", point, reason: "--discard gives up the state of the standby" };
     }
-    const reason = isWhole(standby)
-      ? "nothing shows that the newest point of the target is later than the state of the standby"
-      : "the segments that the standby has begun are lost, and the newest point of the target is older than its state. `flotilla promote --allow-older` goes back to that point";
-    return { type: "blocked", reason, isNewest: false };
+    return plan.type === "diverged" ? { ...plan, reason: plan.reason + choicesOf(standby) } : plan;
   }
 
   /** Returns whether a point is certain not to precede the last whole state of a standby. */
@@ -286,11 +293,14 @@ export class StandbySource {
     if (end instanceof BackupError) {
       throw end;
     }
-    return { chain: chain.name, applied: last, applying: last, revision: end.revision };
+    return { chain: chain.name, applied: last, applying: last, ...endOf(end) };
   }
 
   /** Finds the next step of a promotion. Throws if none leads on, but the standby must not open. */
-  async planPromotion(standby: Standby, allowsOlder: boolean): Promise<Plan> {
+  async planPromotion(
+    standby: Standby,
+    allowsOlder: boolean,
+  ): Promise<Exclude<Plan, { type: "diverged" }>> {
     const chosen = await this.#choose(standby, true, allowsOlder);
     if (chosen !== null) {
       return chosen;
@@ -304,6 +314,12 @@ export class StandbySource {
         throw error;
       },
     );
+    if (plan.type === "diverged" && mayStay) {
+      return { type: "blocked", reason: "it may lack changes of the standby", isNewest: false };
+    }
+    if (plan.type === "diverged") {
+      throw new ArchiveRefusal("ambiguous", `${plan.reason}.`);
+    }
     if (plan.type === "gap" && mayStay) {
       return {
         type: "blocked",
@@ -333,7 +349,8 @@ export class StandbySource {
         unreadable: fault?.number,
         damaged: this.#damaged,
       };
-      const position = { chain, applied, revision: standby.revision || undefined };
+      const { applying, stamp, revision } = standby;
+      const position = { chain, applied, applying, stamp, revision: revision || undefined };
       const step = await nextStep(this.#target, position, options);
       if (step.type === "segments" && step.last >= standby.applying) {
         const read = await this.#read(step.chain, applied, step.last);
@@ -341,7 +358,7 @@ export class StandbySource {
           return { type: "segments", last: step.last, ...read.found };
         }
         fault = read;
-      } else if (step.type === "gap" || applied === 0 || "isOtherPast" in step) {
+      } else if (step.type === "gap" || step.type === "diverged" || applied === 0) {
         return step as Plan;
       } else if (fault?.error.code === "key") {
         throw fault.error;
@@ -397,7 +414,7 @@ export class StandbySource {
         )
         .catch(blame(applied + 1));
       const change = await changeOfSegments({ first: applied + 1, last, open });
-      return { found: { change, revision: (await open(last)).manifest.revision } };
+      return { found: { change, ...endOf((await open(last)).manifest) } };
     } catch (error) {
       const number = Math.min(...faults.keys());
       return { number, error: faults.get(number) ?? blame(number)(error) };
@@ -451,6 +468,22 @@ export class StandbySource {
 function quietLooks(end: Manifest | BackupError | null): number {
   const intervalMs = end instanceof BackupError ? 0 : (end?.lineage?.interval_ms ?? 0);
   return Math.max(1, (2 * intervalMs) / lookMs);
+}
+
+/** Returns the things by which a standby recognises a segment. */
+function endOf({
+  revision,
+  lineage,
+}: Manifest): Readonly<{ revision: number; stamp: string | undefined }> {
+  return { revision, stamp: lineage?.stamp || undefined };
+}
+
+/** Returns the ways out for a standby whose source has diverged. */
+function choicesOf(standby: Standby): string {
+  const keep = isWhole(standby)
+    ? "To keep them, stop the source and run `flotilla promote --without-target`. "
+    : "";
+  return `.\nThe source may lack changes that the standby has. ${keep}To give them up, add --discard ${nameOf(standby)}`;
 }
 
 function isDamage(error: unknown): boolean {

@@ -15,10 +15,16 @@ import { bodyOf, noteKept } from "./whole.ts";
 
 /** A standby as its nodes describe it. Below feature level 5, its run is unknown. */
 export type Standby = StandbyBody &
-  Readonly<{ run?: string; revision?: number; needs_records: boolean; has_users: boolean }>;
+  Readonly<{
+    run?: string;
+    revision?: number;
+    stamp?: string | undefined;
+    needs_records: boolean;
+    has_users: boolean;
+  }>;
 
 /** The segments that a standby has; see `StandbyPlace`. The revision 0 is unknown. */
-export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision">;
+export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision" | "stamp">;
 
 /** Returns whether a standby has exactly one state of its source. */
 export function isWhole({ applied, applying }: Place): boolean {
@@ -46,6 +52,8 @@ export class StandbyClient {
   clusterId = "";
   /** Whether the cluster has feature level 5. */
   hasSteps = false;
+  /** Whether it has feature level 6. */
+  #keepsDescent = false;
   /** Whether this command has begun to change keys. */
   hasChanged = false;
   /** Whether the last `read` has found a promoted cluster. Needs feature level 5. */
@@ -68,9 +76,10 @@ export class StandbyClient {
   /** Resolves to null if the cluster is no standby. */
   async read(): Promise<Standby | null> {
     const { caller } = this.#options;
-    if (!this.hasSteps) {
+    if (!this.#keepsDescent) {
       const { cluster_id: id, feature_level: level, standby } = await askCluster(caller);
-      [this.clusterId, this.hasSteps] = [id, hasFeature(level, "standby_steps")];
+      [this.clusterId, this.hasSteps] = [id, this.hasSteps || hasFeature(level, "standby_steps")];
+      this.#keepsDescent = hasFeature(level, "standby_descent");
       if (!this.hasSteps) {
         return (
           this.#own ?? (standby ? { ...standby, needs_records: true, has_users: false } : null)
@@ -99,6 +108,13 @@ export class StandbyClient {
     }
   }
 
+  /** Reports once that the source may lack changes of the standby, which raises a finding. */
+  async reportDivergence(standby: Standby): Promise<void> {
+    if (this.#keepsDescent && !standby.has_diverged) {
+      await this.#post({ run: this.#run, previous_run: this.#run, has_diverged: true }, nothing);
+    }
+  }
+
   /** Reports that a whole state is still the newest one. Stores its users if they are unknown. */
   async confirm(
     standby: Standby,
@@ -109,7 +125,8 @@ export class StandbyClient {
       return this.#step(target, standby, outline);
     }
     const [{ chain, applied, applying, revision = 0 }, run] = [standby, this.#run];
-    const query = { run, previous_run: run, target, chain, applied, applying, revision };
+    const place = { target, chain, applied, applying, revision, stamp: standby.stamp };
+    const query = { run, previous_run: run, ...place };
     return { ...standby, ...(await this.#post(query, bodyOf(bare(outline, [])))) };
   }
 
@@ -188,7 +205,7 @@ export class StandbyClient {
 
   async #step(
     target: string,
-    { chain, applied, applying, revision = 0 }: Place,
+    { chain, applied, applying, revision = 0, stamp }: Place,
     outline: readonly BackupRecord[],
     sizes = {},
   ): Promise<Standby> {
@@ -202,7 +219,10 @@ export class StandbyClient {
     const known = { lag_ms: 0, follower_silent_ms: 0, needs_records: true, has_users: false };
     this.#own = { ...known, ...place, revision, point_at: pointAt ?? "", run };
     const step = this.hasSteps && { previous_run: this.#run, revision, ...sizes };
-    const answer = await this.#post({ run, ...place, ...step }, bodyOf(outline));
+    const answer = await this.#post(
+      { run, ...place, ...step, stamp: this.#keepsDescent && stamp },
+      bodyOf(outline),
+    );
     this.#run = run;
     return { ...this.#own, ...answer, revision };
   }

@@ -52,6 +52,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   if (input.has("withoutTarget") && (isNamed || input.text("cluster") !== undefined)) {
     throw new UsageError("--without-target takes no target, and no --cluster");
   }
+  input.refuse(input.has("withoutTarget") ? ["discard"] : [], "does not go with --without-target");
   const keys = input.has("withoutTarget") ? [] : await keysOf(input);
   const open = async ({ target }: Standby) =>
     sourceOf(input, isNamed ? await targetOf(input, "read") : await openTarget(target, note), keys);
@@ -98,7 +99,7 @@ function optionsOf(
 
 function sourceOf(input: Input, target: Target, keys: readonly BackupKey[]): StandbySource {
   const name = parseTarget(target.name) === null ? resolve(target.name) : target.name;
-  return new StandbySource(target, name, keys, input.text("cluster"));
+  return new StandbySource(target, name, keys, input.text("cluster"), input.text("discard"));
 }
 
 function stateLine(input: Input, { point_at: at, applied }: Standby): string {

@@ -40,7 +40,8 @@ export function jsonStandby(standby: StandbyPlace): StandbyBody {
   const { target, chain, applied, applying, pointMs, seenMs } = standby;
   const ageOf = (atMs: number): number => Math.max(0, Date.now() - atMs);
   const ages = { lag_ms: ageOf(pointMs), follower_silent_ms: ageOf(seenMs) };
-  return { target, chain, applied, applying, point_at: new Date(pointMs).toISOString(), ...ages };
+  const place = { target, chain, applied, applying, point_at: new Date(pointMs).toISOString() };
+  return { ...place, ...ages, ...(standby.hasDiverged && { has_diverged: true }) };
 }
 
 /** Returns the answer to GET /v1/nodes. */

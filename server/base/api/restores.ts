@@ -32,6 +32,8 @@ export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline" |
   readonly previousRun: string | null;
   /** Null keeps the place. */
   readonly place: Omit<StandbyPlace, "pointMs" | "seenMs"> | null;
+  /** Whether a request without a place reports that the source lacks changes of the standby. */
+  readonly hasDiverged?: boolean;
 }
 
 /** A standby, with all changes that were made before it was read. */

@@ -50,7 +50,11 @@ export function standbyMark(
   const summary =
     place && (before === null || isWhole(place)) ? summaryOf(request, atMs, level) : null;
   const pointMs = summary?.takenAtMs ?? before?.pointMs ?? 0;
-  const standby = { ...(place ?? (before as StandbyPlace)), pointMs, seenMs: Math.floor(atMs) };
+  const kept = {
+    ...(before as StandbyPlace),
+    ...(request.hasDiverged && { hasDiverged: true as const }),
+  };
+  const standby = { ...(place ?? kept), pointMs, seenMs: Math.floor(atMs) };
   return {
     ...now,
     ...(summary && {

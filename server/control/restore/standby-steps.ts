@@ -55,6 +55,9 @@ export class StandbySteps {
     const { router, read, change, era, wallClock, checkRoom } = this.#options;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
+    if (asked.hasDiverged || asked.place?.stamp !== undefined) {
+      requireFeature(router, "standby_descent", "the stamp or the divergence of a standby");
+    }
     const namespaces = new NamespaceWork(this.#options.namespaces, context);
     const isReport = previousRun === null ? asked.place !== null : previousRun === run;
     const place = isReport || previousRun === null ? null : asked.place;

@@ -23,6 +23,10 @@ export interface ChainPosition {
   readonly applied: number;
   /** The revision of that segment, if the follower knows it. */
   readonly revision?: number | undefined;
+  /** The last segment of which it has at least a part, if that is not `applied`. */
+  readonly applying?: number | undefined;
+  /** The stamp of that last segment, if the follower knows it. */
+  readonly stamp?: string | undefined;
 }
 
 /** Options of `nextStep`. */
@@ -47,18 +51,15 @@ export type Step =
   | { readonly type: "gap"; readonly point: Point; readonly reason: string }
   /**
    * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
-   * newest point that can be restored. `isOtherPast`: the target has another segment there.
+   * newest point that can be restored.
    */
-  | {
-      readonly type: "blocked";
-      readonly reason: string;
-      readonly isNewest: boolean;
-      readonly isOtherPast?: true;
-    };
+  | { readonly type: "blocked"; readonly reason: string; readonly isNewest: boolean }
+  /** The source has gone on from another state, so it may lack changes of the position. */
+  | { readonly type: "diverged"; readonly reason: string };
 
 /**
- * Returns the next step from a position. It leaves a branch only for one that has succeeded it.
- * Throws the code `key` if the newest point needs another key.
+ * Returns the next step from a position. No step leaves its branch: a new one begins exactly when
+ * a cluster may have lost changes. Throws the code `key` if the newest point needs another key.
  */
 export async function nextStep(
   target: Target,
@@ -71,12 +72,10 @@ export async function nextStep(
   if (chain === null) {
     throw new BackupError("foreign", `${JSON.stringify(position.chain)} is no chain`);
   }
-  const { applied, revision } = position;
-  const stored =
-    applied > 0 && revision !== undefined ? await revisionAt(chain, applied, options) : null;
-  if (stored !== null && stored !== revision) {
-    const reason = `the target has another past: its segment ${chain.name}/${applied} ends at the revision ${stored}, and the one that was applied at ${revision}. To change to that past, add --cluster ${chain.cluster}`;
-    return { type: "blocked", reason, isNewest: false, isOtherPast: true };
+  const { applied } = position;
+  const mismatch = applied > 0 ? await mismatchAt(chain, position, options) : null;
+  if (mismatch !== null) {
+    return { type: "diverged", reason: `the target has another past: ${mismatch}` };
   }
   const quick =
     (await segmentsAfter(chain, applied, options)) ??
@@ -92,22 +91,42 @@ export async function nextStep(
   );
 }
 
-/** Returns the revision at which a segment ends, even if it is gone. Null if nothing tells. */
-async function revisionAt(
+/** Says how the target's segments differ from those that a follower has. Null if nothing tells. */
+async function mismatchAt(
+  chain: Chain,
+  { applied, applying = applied, revision, stamp }: ChainPosition,
+  options: StepOptions,
+): Promise<string | null> {
+  if (revision === undefined) {
+    return null;
+  }
+  const end = await endOf(chain, applied, options);
+  if (end !== null && end.revision !== revision) {
+    return `its segment ${chain.name}/${applied} ends at the revision ${end.revision}, and the one that was applied at ${revision}`;
+  }
+  const last = stamp && applying > applied ? await endOf(chain, applying, options) : end;
+  return stamp && (last?.stamp ?? stamp) !== stamp
+    ? `its segment ${chain.name}/${applying} is not the one that was applied`
+    : null;
+}
+
+/** Returns what the target knows of the end of a segment, even if that is gone. */
+async function endOf(
   chain: Chain,
   number: number,
   options: StepOptions,
-): Promise<number | null> {
+): Promise<{ readonly revision: number; readonly stamp?: string } | null> {
+  const known = ({ revision, lineage }: Manifest) => ({ revision, stamp: lineage?.stamp ?? "" });
   const at = await segmentManifest(chain, number, options.signal);
   if (!(at instanceof BackupError)) {
-    return at.revision;
+    return known(at);
   }
   const next = await segmentManifest(chain, number + 1, options.signal);
   if (!(next instanceof BackupError)) {
-    return next.lowest_revision ?? null;
+    return next.lowest_revision === undefined ? null : { revision: next.lowest_revision };
   }
   const sign = await readSign(chain, options);
-  return sign?.number === number ? sign.manifest.revision : null;
+  return sign?.number === number ? known(sign.manifest) : null;
 }
 
 /** Number of segments that one step may have. */
@@ -159,13 +178,31 @@ async function quietEnd(
 async function stepIn(
   archive: Archive,
   chain: Chain,
-  { applied, revision: known }: ChainPosition,
+  position: ChainPosition,
   options: StepOptions,
 ): Promise<Step> {
-  const history = historyAfter(archive, chain);
-  if (typeof history === "string") {
-    return { type: "blocked", reason: history, isNewest: false };
+  const { own, heirs } = historiesAround(archive, chain);
+  // The follower first takes all that its own branch has.
+  const step: Step =
+    typeof own === "string"
+      ? { type: "blocked", reason: own, isNewest: false }
+      : await stepAlong(archive, own, chain, position, options);
+  if (step.type === "gap" || heirs.length === 0) {
+    return step;
   }
+  const names = heirs.map(({ name }) => `--cluster ${name}`).join(" or ");
+  const reason = `the source has been recovered or put back to an older copy, and goes on in another branch (${names})`;
+  return { type: "diverged", reason };
+}
+
+async function stepAlong(
+  archive: Archive,
+  history: ClusterHistory,
+  chain: Chain,
+  position: ChainPosition,
+  options: StepOptions,
+): Promise<Step> {
+  const { applied, revision: known } = position;
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
   // If the segment is gone, a later one keeps an older backup from counting as newer.
@@ -179,7 +216,7 @@ async function stepIn(
       : applied === 0 || (other.number - chain.number || last - applied) > 0;
   const reason =
     own === undefined
-      ? `the source goes on in the branch ${history.name}, or its old segments have expired`
+      ? `the segments of ${chain.name} have expired`
       : ([...own.problems].find(([number]) => number > applied)?.[1] ??
         `the segments after ${chain.name}/${applied} have expired, or the source has had a gap`);
   const passed: string[] = [];
@@ -193,7 +230,13 @@ async function stepIn(
       throw problem;
     }
     if (problem === null) {
-      await (point.chain && openSegment(point.chain, point.last, options));
+      const doubt = applied > 0 ? doubtOfDescent(history, chain, position) : null;
+      if (doubt !== null) {
+        return { type: "diverged", reason: `the source may run from an older copy: ${doubt}` };
+      }
+      if (point.chain !== null) {
+        await openSegment(point.chain, point.last, options);
+      }
       return { type: "gap", point: { ...point, warnings: [...point.warnings, ...passed] }, reason };
     }
     passed.push(`a newer backup is passed over: ${problem.message}`);
@@ -218,15 +261,41 @@ async function stepIn(
       };
 }
 
-/** Returns the history of a chain, or the one that has succeeded it. A text says why none is. */
-function historyAfter({ target, histories: all }: Archive, chain: Chain): ClusterHistory | string {
-  const branches = all.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
-  const own = branches.find((it) => it.chains.some((each) => each.chain.name === chain.name));
-  const histories = branches.filter((it) => it === own || newestPoints(it).length > 0);
-  const heirs = histories.filter((it) => own === undefined || it === own || succeeds(it, own));
-  const [open, other] = heirs.filter((it) => !histories.some((later) => succeeds(later, it)));
-  if (open === undefined) {
-    return own ?? `${target.name} has nothing of the cluster ${chain.cluster}`;
+/** Says why the states after a gap need not descend from a position in their branch, or null. */
+function doubtOfDescent(
+  { chains }: ClusterHistory,
+  chain: Chain,
+  { applied, revision = 0 }: ChainPosition,
+): string | null {
+  // A copy begins a branch only if it finds the segments that it lacks.
+  const head = chains.find((it) => it.chain.name === chain.name)?.head;
+  if (head?.manifest.lineage && head.number < applied) {
+    return `the target knows ${chain.name} only up to the segment ${head.number}, and ${applied} was applied`;
   }
-  return other === undefined ? open : `the source has the branches ${open.name} and ${other.name}`;
+  const [next] = chains.flatMap((it) => (it.chain.number > chain.number ? it.stretches : []));
+  return next !== undefined && next.start.revision < revision
+    ? `${next.chain.name} begins at the revision ${next.start.revision}, and ${revision} was applied`
+    : null;
+}
+
+/** Returns the history of a chain, or why it is unknown, and the branches that have replaced it. */
+function historiesAround(
+  { target, histories }: Archive,
+  chain: Chain,
+): { readonly own: ClusterHistory | string; readonly heirs: readonly ClusterHistory[] } {
+  const branches = histories.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
+  const usable = branches.filter((it) => newestPoints(it).length > 0);
+  const own = branches.find((it) => it.chains.some((each) => each.chain.name === chain.name));
+  if (own !== undefined) {
+    return { own, heirs: usable.filter((it) => succeeds(it, own)) };
+  }
+  // A branch has the number of its first chain, so a chain that is gone was of no higher one.
+  const [only, other] = usable.filter((it) => it.branch <= chain.number);
+  const heirs = usable.filter((it) => it.branch > chain.number && (!only || succeeds(it, only)));
+  if (only === undefined) {
+    return { own: `${target.name} has nothing of the cluster ${chain.cluster}`, heirs };
+  }
+  return other === undefined
+    ? { own: only, heirs }
+    : { own: `the source has the branches ${only.name} and ${other.name}`, heirs };
 }

@@ -104,6 +104,10 @@ export function restoreForms(config: Config) {
       chain: nameParameter("The folder of the chain in that target."),
       applied: segmentParameter("The last segment that the cluster has completely, or 0."),
       applying: segmentParameter("The last segment of which it may have a part."),
+      stamp: nameParameter("The stamp in the lineage of the segment `applying`."),
+      has_diverged: switchParameter(
+        "Without `target`: the source may lack changes of the standby.",
+      ),
       revision: numberParameter({
         description: "The revision of the source in the state `applied`, or 0 if it is unknown.",
         otherwise: 0,
@@ -181,6 +185,8 @@ const standby = Type.Object({
   applied: Type.Integer(),
   applying: Type.Integer(),
   revision: Type.Counter("That of the source in the state `applied`, or 0."),
+  stamp: Type.Optional(Type.String("That of the segment `applying`.")),
+  has_diverged: Type.Optional(Type.Boolean("Present until a request names a place again.")),
   point_at: Type.String(),
   lag_ms: Type.Integer(),
   follower_silent_ms: Type.Integer(),

@@ -95,17 +95,19 @@ const standbyRoutes: Routes = (app, kit) => {
   });
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
     const query = forms.standby.parseUrl(request);
-    const { target, chain, applied, applying, revision } = query;
+    const { target, chain, applied, applying, revision, stamp } = query;
     // Only feature level 5 has steps, and can store a revision.
     const numbers = {
       applied,
       applying,
       ...(query.previous_run !== null && revision > 0 && { revision }),
+      ...(stamp !== null && { stamp }),
     };
     const step = {
       run: given(query.run, "run"),
       previousRun: query.previous_run,
       place: target === null ? null : { target, chain: given(chain, "chain"), ...numbers },
+      hasDiverged: query.has_diverged,
       outline: recordsOf(request),
       size: checkedSize(query, kit),
     };
@@ -123,7 +125,8 @@ const standbyRoutes: Routes = (app, kit) => {
 /** Returns a standby as the answers have it. */
 export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyState) {
   const state = { run, needs_records: needsRecords, has_users: hasUsers };
-  return { ...jsonStandby(place), revision: String(place.revision ?? 0), ...state };
+  const { revision = 0, stamp } = place;
+  return { ...jsonStandby(place), revision: String(revision), ...(stamp && { stamp }), ...state };
 }
 
 /** Returns a page of the contents of a standby as the answer has it. */
