@@ -137,6 +137,7 @@ test("its own processes do not hide from a node that it was once started alone",
     ...{ hello: () => hello(n1), map: () => pair, others: new Map([[n2, "n2:1"]]), joins: [] },
     ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
     ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
+    addresses: { learn: () => {} },
     ...{ oldCopy: { places: [], check: () => {} }, clock: () => 0, timers: systemTimers },
   });
   await assert.rejects(lookout.lookAtStart(), /once started alone.* whole directory/);
