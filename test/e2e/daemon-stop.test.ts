@@ -47,6 +47,7 @@ test("a node whose backup folder is dead at its start serves, and stops", async 
   const machine = await newMachine(context);
   const folder = join(machine.folder, "backups");
   await mkdir(folder);
+  // Only a real mount can hang. A machine that cannot make one skips this test; `.ci/run` fails.
   let device: number;
   try {
     device = openSync("/dev/fuse", "r+");

@@ -10,7 +10,7 @@ export const roles = { follower: "follow-", promotion: "promote-", free: "free-"
 const silenceMs = 20_000;
 
 /**
- * What a standby has.
+ * The contents of a standby.
  *
  * - `whole`: exactly one state of its source.
  * - `partial`: such a state, and a part of the next segments. These make it whole.
@@ -20,7 +20,7 @@ const silenceMs = 20_000;
 export type Content = "whole" | "partial" | "unknown" | "opening";
 
 /**
- * Who has a standby, as one command sees it.
+ * The holder of a standby, as one command sees it.
  *
  * - `self`: this command, and all shards take its records.
  * - `unconfirmed`: this command, but its last step may have missed some shards.
@@ -50,7 +50,7 @@ export type Retreat =
   /** It waits for the end of a promotion. */
   { readonly type: "yield" } | { readonly type: "end"; readonly reason: string };
 
-/** What a follower does about a plan. */
+/** The action that a follower takes for a plan. */
 export type Action =
   /** It ends, because its target is probably the wrong one. */
   | { readonly type: "refuse"; readonly reason: string }

@@ -67,7 +67,7 @@ export class ChainHolder {
   #lost: readonly number[] | null = null;
   /** The rounds since the last inspection, and those of them that have checked the target. */
   #rounds = { all: 0, checked: 0 };
-  /** What is left of `idleReads` since the last change. */
+  /** The part of `idleReads` that is unused since the last change. */
   #credit = idleReads.first;
   /** The monotonic time at which the last span ends. Null if another holder has ended it. */
   #lookedMs: number | null = null;
