@@ -5,7 +5,7 @@ import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Flotilla } from "./index.ts";
-import { afterRealTime } from "./time.ts";
+import { afterRealTime } from "./real-time.ts";
 
 /** Options of `startNode`. */
 export interface StartNodeOptions {
@@ -111,12 +111,12 @@ class TemporaryCommand {
 
   #within<Result>(ms: number, verb: string, work: Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const timer = afterRealTime(ms, () => {
+      const cancel = afterRealTime(ms, () => {
         this.#child.stdin.destroy();
         this.#child.kill();
         reject(new Error(`flotilla temporary did not ${verb} within ${ms} ms`));
       });
-      void work.then(resolve, reject).finally(() => timer.cancel());
+      void work.then(resolve, reject).finally(cancel);
     });
   }
 }
@@ -133,7 +133,7 @@ function commandLine(): readonly [string, ...string[]] {
 function installedCommand(): string | undefined {
   const here = dirname(fileURLToPath(import.meta.url));
   // The command is not compiled, so it lies outside of dist/.
-  const own = join(here, import.meta.url.endsWith(".ts") ? ".." : "../..");
+  const own = dirname(here).replace(/[/\\]dist([/\\]cjs)?$/, "");
   const others = [process.cwd(), here].flatMap(upwards);
   return [own, ...others.map((folder) => join(folder, "node_modules/flotilla"))]
     .map((folder) => join(folder, "client/cli/flotilla.mjs"))

@@ -1,3 +1,5 @@
+import { afterRealTime, hasRealTime, realNow } from "./real-time.ts";
+
 /** A duration: a number of milliseconds, or text such as `500ms`, `30s`, `5m`, `1h` or `7d`. */
 export type Duration = number | `${number}${"ms" | "s" | "m" | "h" | "d"}`;
 
@@ -30,32 +32,50 @@ export interface Timer {
   cancel(): void;
 }
 
-/** Calls `run` after `ms`. Times of more than 24 days are shortened to 24 days. */
+/** Whether the latest timer was not one of Node.js. */
+let areTimersFake = false;
+
+/**
+ * Calls `run` after `ms`. Times of more than 24 days are shortened to 24 days. Under fake timers,
+ * the fake or the real time may pass.
+ */
 export function after(ms: number, run: () => void): Timer {
-  const timer = setTimeout(run, Math.max(0, Math.min(ms, timerMsMax)));
-  return { cancel: () => clearTimeout(timer) };
-}
-
-/** Taken at import, before a test can replace them with fake timers. */
-const { setTimeout: setRealTimeout, clearTimeout: clearRealTimeout } = globalThis;
-const immediate = typeof setImmediate === "function" ? setImmediate : undefined;
-
-/** Calls `run` after `ms`, and keeps the process alive until then, also under fake timers. */
-export function afterRealTime(ms: number, run: () => void): Timer {
-  const timer = setRealTimeout(run, ms);
-  return { cancel: () => clearRealTimeout(timer) };
+  const delayMs = Math.max(0, Math.min(ms, timerMsMax));
+  const clear = clearTimeout;
+  let cancelReal: (() => void) | undefined;
+  const timer = setTimeout(() => {
+    cancelReal?.();
+    run();
+  }, delayMs);
+  areTimersFake = hasRealTime && !("_onTimeout" in Object(timer));
+  if (areTimersFake) {
+    now();
+    cancelReal = afterRealTime(delayMs, () => {
+      clear(timer);
+      run();
+    });
+  }
+  return {
+    cancel: () => {
+      clear(timer);
+      cancelReal?.();
+    },
+  };
 }
 
 /**
  * Calls `run` after the program has handled the input that it already has. Browsers get no timer,
- * because they delay the timers of hidden pages by up to a minute.
+ * because they delay the timers of hidden pages by up to a minute. Nor do tests with fake timers.
  */
 export function soon(run: () => void): void {
-  if (immediate !== undefined) {
-    immediate(run);
-  } else {
-    queueMicrotask(run);
+  if (typeof setImmediate === "function") {
+    const immediate = setImmediate(run);
+    if ("_onImmediate" in Object(immediate)) {
+      return;
+    }
+    clearImmediate(immediate);
   }
+  void Promise.resolve().then(run);
 }
 
 /** Resolves after `ms`, or as soon as `signal` is aborted. */
@@ -97,9 +117,34 @@ function runAbortListeners(this: AbortSignal): void {
   abortListeners.get(this)?.forEach((run) => run());
 }
 
-/** Returns the time in milliseconds on a clock that never goes back. */
+let clock = performance;
+let offsetMs = 0;
+/** The lead of real time over `clock` at the last look. Null unless the timers are fake. */
+let leadMs: number | null = null;
+
+/**
+ * Returns the time in milliseconds on a clock that never goes back. Under fake timers, it advances
+ * with the fake and with the real time.
+ */
 export function now(): number {
-  return performance.now();
+  const shownMs = clock.now();
+  if (areTimersFake || leadMs !== null) {
+    const newLeadMs = realNow() - shownMs;
+    // A smaller difference comes from reading two clocks one after the other.
+    if (leadMs === null || Math.abs(newLeadMs - leadMs) > 1) {
+      offsetMs += Math.max(0, newLeadMs - (leadMs ?? newLeadMs));
+      leadMs = newLeadMs;
+    }
+    leadMs = areTimersFake ? leadMs : null;
+  }
+  const timeMs = shownMs + offsetMs;
+  if (clock !== performance) {
+    // A test has installed or removed a fake clock, which counts from another moment.
+    clock = performance;
+    offsetMs = timeMs - clock.now();
+    leadMs = areTimersFake ? realNow() - clock.now() : null;
+  }
+  return timeMs;
 }
 
 /** A time limit for one attempt. It also ends when one of the caller's signals is aborted. */

@@ -13,6 +13,7 @@ const root = join(import.meta.dirname, "..");
  * Files that may set timers, with the reason. All other code gets the time as ticks or deadlines.
  */
 const timerFiles: Readonly<Record<string, string>> = {
+  "client/real-time.ts": "real time while a test has fake timers",
   "client/time.ts": "deadlines of calls, and renewals of locks",
   "cluster/transport/dial.ts": "a connection attempt that takes too long",
   "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",

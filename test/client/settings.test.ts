@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { test } from "node:test";
 import { firstOpen } from "../../client/cli/settings.ts";
+import { stopRealTime } from "../support/fake-timers.ts";
 
 test("the command finds a node of the local cluster although others are down", async (context) => {
   const [down, up] = [createServer(), createServer()];
@@ -16,6 +17,7 @@ test("the command finds a node of the local cluster although others are down", a
   );
   down.close();
   // A probe has 300 ms, which a busy machine can miss.
+  stopRealTime(context);
   context.mock.timers.enable({ apis: ["setTimeout"] });
   assert.equal(await firstOpen([first, second]), second);
   assert.equal(await firstOpen([first]), null);

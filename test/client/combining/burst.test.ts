@@ -7,6 +7,7 @@ import { FetchTransport } from "../../../client/fetch-transport.ts";
 import { FlotillaClient } from "../../../client/flotilla.ts";
 import type { HttpAnswer, HttpRequest } from "../../../client/transport.ts";
 import { answerHead } from "../../../server/protocols/http/combined/frames.ts";
+import { stopRealTime } from "../../support/fake-timers.ts";
 
 const stored = Buffer.from('{"revision":"1","token":"1"}');
 
@@ -80,6 +81,7 @@ function silentNodes() {
 
 /** Returns a client whose nodes answer, and whose clock advances, only when the test says so. */
 function start({ mock }: TestContext, options: Partial<FlotillaOptions> = {}) {
+  stopRealTime({ mock });
   mock.timers.enable({ apis: ["setTimeout", "Date"] });
   mock.method(performance, "now", () => Date.now());
   const { send, open, all, peak } = silentNodes();

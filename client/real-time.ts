@@ -1,0 +1,67 @@
+/**
+ * Real time for a program whose test has faked the timers of Node.js. Test tools also replace the
+ * functions of `node:timers`, and may do so before the client is loaded.
+ */
+import type { MessagePort } from "node:worker_threads";
+
+/** Whether this runtime has the modules of Node.js, which the functions below need. */
+export const hasRealTime: boolean = typeof globalThis.process?.getBuiltinModule === "function";
+
+/** Returns the time in milliseconds on a clock that test tools leave alone. */
+export function realNow(): number {
+  return process.uptime() * 1000;
+}
+
+let pending = 0;
+/** Keeps the process alive while timers are pending. */
+let port: MessagePort | undefined;
+let stopTicks = (): void => {};
+
+/** Calls `run` after `ms` of real time, and returns a function that cancels this. */
+export function afterRealTime(ms: number, run: () => void): () => void {
+  let isPending = true;
+  const cancel = (): void => {
+    stop();
+    if (isPending && --pending === 0) {
+      port?.close();
+      stopTicks();
+    }
+    isPending = false;
+  };
+  const stop = idleTimer(ms, () => {
+    cancel();
+    run();
+  });
+  if (pending++ === 0) {
+    port = new (process.getBuiltinModule("node:worker_threads").MessageChannel)().port1;
+    port.ref();
+    runTicks();
+  }
+  return cancel;
+}
+
+/** The idle timer of a socket needs no connection, and does not use the public timers. */
+function idleTimer(ms: number, run: () => void): () => void {
+  const socket = new (process.getBuiltinModule("node:net").Socket)();
+  socket.setTimeout(Math.max(1, ms), run);
+  return () => void socket.setTimeout(0);
+}
+
+/** A function that Sinon has faked. */
+interface Faked {
+  readonly clock?: { runMicrotasks(): void };
+}
+
+/**
+ * Runs the callbacks of a `process.nextTick` that Sinon has faked, because all sockets and pipes
+ * of Node.js wait for them. Jest fakes only the copy of `process` in its sandbox.
+ */
+function runTicks(): void {
+  const { nextTick } = process.getBuiltinModule("node:vm").runInThisContext("process") as {
+    readonly nextTick: Faked;
+  };
+  stopTicks = idleTimer(nextTick.clock === undefined ? 100 : 1, () => {
+    runTicks();
+    nextTick.clock?.runMicrotasks();
+  });
+}
