@@ -1,3 +1,5 @@
+import { shareClass } from "./copies.ts";
+
 /** Error codes of the client itself. All other codes come from the server: see docs/errors.md. */
 export type ClientCode =
   | "unreachable"
@@ -27,6 +29,10 @@ export interface Failure {
  * Base class of all errors of a call. It is either a `NotDoneError` or an `OutcomeUnknownError`.
  */
 export abstract class FlotillaError extends Error {
+  static {
+    shareClass(this, "FlotillaError");
+  }
+
   readonly code: Failure["code"];
   readonly status: number | undefined;
   readonly problem: Readonly<Record<string, unknown>>;
@@ -46,6 +52,10 @@ export abstract class FlotillaError extends Error {
 
 /** The call has changed nothing, and it will not change anything later. */
 export class NotDoneError extends FlotillaError {
+  static {
+    shareClass(this, "NotDoneError");
+  }
+
   override readonly name = "NotDoneError";
   readonly applied = "no";
 }
@@ -55,6 +65,10 @@ export class NotDoneError extends FlotillaError {
  * out, or repeat the call with the same `idempotencyKey`, which applies it at most once.
  */
 export class OutcomeUnknownError extends FlotillaError {
+  static {
+    shareClass(this, "OutcomeUnknownError");
+  }
+
   override readonly name = "OutcomeUnknownError";
   readonly applied = "unknown";
   /** The idempotency key with which the call can be repeated. Null if the call had no key. */

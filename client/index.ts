@@ -1,6 +1,7 @@
 /** The client for Node.js. */
 import { Caller, type FlotillaOptions } from "./caller.ts";
 import { checkClientOptions } from "./calls/checks.ts";
+import { shareClass } from "./copies.ts";
 import { FlotillaClient } from "./flotilla.ts";
 import { NodeTransport } from "./node-transport.ts";
 import type { TlsOptions } from "./transport.ts";
@@ -9,6 +10,10 @@ export * from "./exports.ts";
 
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {
+  static {
+    shareClass(this, "Flotilla");
+  }
+
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
     checkClientOptions(options);
     super(new Caller(new NodeTransport(options.tls), options));

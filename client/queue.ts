@@ -1,3 +1,4 @@
+import { shareClass } from "./copies.ts";
 import { randomName } from "./encoding.ts";
 import type { Caller } from "./caller.ts";
 import { checkOperations } from "./calls/checks.ts";
@@ -38,6 +39,10 @@ export interface TakeOptions extends ClaimOptions, LoadOptions {}
  * to another worker at once.
  */
 export class Job extends Lock {
+  static {
+    shareClass(this, "Job");
+  }
+
   /** The key and the value of the job. */
   readonly entry: Entry;
   readonly #caller: Caller;
@@ -53,8 +58,13 @@ export class Job extends Lock {
 
   /** Records that a transaction has deleted a job and ended its claim. */
   static markFinished(job: Job): void {
-    job.#isCommitted = true;
-    job.end();
+    if (#isCommitted in (job as object)) {
+      job.#isCommitted = true;
+      job.end();
+    } else {
+      // The job comes from another copy of the client.
+      (job.constructor as typeof Job).markFinished(job);
+    }
   }
 
   /**

@@ -2,12 +2,12 @@ import { isText, lockKey } from "./calls/key-names.ts";
 import type { Fence, Operation, Ttl } from "./operations.ts";
 import { Entry, keyBytes, prefixedKey, textOf, type Key } from "./values.ts";
 
-/** The entries with whole keys, by the entries that views have made of them. */
-const wholeEntries = new WeakMap<Entry, Entry>();
+/** A hidden member of a view's entry: the entry with the whole key. All copies can read it. */
+const wholeMember = Symbol.for("flotilla.wholeEntry");
 
 /** Returns an entry with its whole key, whether it comes from a client or from a view. */
 export function wholeEntry(entry: Entry): Entry {
-  return wholeEntries.get(entry) ?? entry;
+  return (Reflect.get(entry, wholeMember) as Entry | undefined) ?? entry;
 }
 
 /** The names of a view. Adds its prefix to those that go in, and removes it from the results. */
@@ -78,7 +78,7 @@ export class Scope {
       const group = this.shortKey(whole.ttlGroup);
       Object.assign(entry, { ttlGroup: isText(group) ? textOf(group) : group });
     }
-    wholeEntries.set(entry, whole);
+    Object.defineProperty(entry, wholeMember, { value: whole });
     return entry;
   }
 

@@ -1,3 +1,4 @@
+import { shareClass } from "./copies.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 
 /**
@@ -232,6 +233,10 @@ export interface EntryFields {
 
 /** A key with its value, as it was when a node answered. */
 export class Entry {
+  static {
+    shareClass(this, "Entry");
+  }
+
   /** The key as text. */
   readonly key: string;
   /** The key as bytes, for keys that are not UTF-8. */
@@ -294,7 +299,7 @@ export class Entry {
 /** Gives an entry its large value, or the error that its `value` throws from now on. */
 export function settleValue(entry: Entry, outcome: Uint8Array | FlotillaError): void {
   const plain = { value: outcome, enumerable: true, configurable: true };
-  if (outcome instanceof Uint8Array) {
+  if (ArrayBuffer.isView(outcome)) {
     Reflect.deleteProperty(entry, "valueError");
     Object.defineProperty(entry, "value", plain);
     return;

@@ -1,5 +1,5 @@
 // Writes dist/: the compiled client, the bundles, and the files that they read at run time.
-import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { programs } from "../server/launcher/bundles.mjs";
 import { compile, root } from "./lib/compile.mjs";
@@ -33,15 +33,6 @@ async function copyBrowserLibraries() {
   writeFileSync(join(dist, "libraries", "NOTICE"), notice);
 }
 
-/** Removes the types of the server, which no program can import. */
-function removeServerTypes() {
-  for (const file of readdirSync(join(dist, "server"), { recursive: true })) {
-    if (file.endsWith(".d.ts")) {
-      rmSync(join(dist, "server", file));
-    }
-  }
-}
-
 /** Writes the bundles, the licenses of the packages in them, and the files that start them. */
 async function writeBundles() {
   // The bundler may have been installed only a moment ago.
@@ -64,7 +55,9 @@ async function writeBundles() {
 rmSync(dist, { recursive: true, force: true });
 // `npm run types` checks the types. Checking them again would slow down every installation.
 compile("tsconfig.build.json", "--noCheck");
-removeServerTypes();
+// `compile` may have installed esbuild only a moment ago.
+const { addCommonJs } = await import("./lib/commonjs.mjs");
+await addCommonJs(dist);
 for (const folder of ["client", "cluster", "proto", "server", "storage"]) {
   cpSync(join(root, folder), join(dist, folder), { recursive: true, filter: isAsset });
 }

@@ -14,10 +14,16 @@ process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
 compile("scripts/tsconfig.client.json", "--noCheck", "--outDir", join(folder, "dist"));
 rmSync(join(folder, "dist/client/cli"), { recursive: true });
 rmSync(join(folder, "dist/storage"), { recursive: true, force: true });
-const { version, license, repository, type, exports } = JSON.parse(read("package.json"));
+// `compile` may have installed esbuild only a moment ago.
+const { addCommonJs } = await import("./lib/commonjs.mjs");
+await addCommonJs(join(folder, "dist"));
+const { version, license, repository, type, main, types, typesVersions, exports } = JSON.parse(
+  read("package.json"),
+);
+const entries = { main, types, typesVersions, exports, sideEffects: false };
 const description = "The client for Flotilla, a replicated key-value store.";
 const engines = { node: ">=20" };
-const manifest = { name, version, description, license, repository, type, exports, engines };
+const manifest = { name, version, description, license, repository, type, ...entries, engines };
 writeFileSync(join(folder, "package.json"), `${JSON.stringify(manifest, null, 2)}\n`);
 // The sections from "The command" on describe the sources, which this package does not have.
 const [manual] = read("client/README.md").split("\n## The command\n");
