@@ -22,7 +22,8 @@ provide() {
 }
 
 # The oldest Python that the client supports. Newer linters have new rules, so they are pinned.
-provide python python=3.11 httpx=0.28 ruff=0.16 mypy=2.3 pytest=9 flit-core=4 pip
+provide python python=3.11 httpx=0.28 ruff=0.16 mypy=2.3 pytest=9 flit-core=4 pip \
+  gevent freezegun time-machine
 if [[ ${1:-} == full ]]; then
   applications=(httpx=0.28 pytest=9 flit-core=4 pip gunicorn uvicorn)
   provide python-3.11-apps python=3.11 "${applications[@]}"

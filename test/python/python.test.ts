@@ -20,6 +20,7 @@ process.env["TEST_COMMAND"] = join(root, "client/cli/flotilla.mjs");
 process.env["PATH"] = [programsOf("python"), process.env["PATH"]].join(delimiter);
 
 const modules = ["flit_core", "httpx", "mypy", "pip", "pytest"];
+modules.push("gevent", "freezegun", "time_machine");
 const probe = `import importlib.util as u; assert all(map(u.find_spec, ${JSON.stringify(modules)}))`;
 const withoutPython =
   (spawnSync("python3", ["-c", probe]).status !== 0 || spawnSync("ruff", ["-V"]).status !== 0) &&

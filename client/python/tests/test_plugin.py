@@ -19,7 +19,29 @@ full_run_only = pytest.mark.skipif(
 )
 
 TESTS = """
-import httpx, pytest, flotilla
+import subprocess, sys, httpx, pytest, flotilla
+from unittest import mock
+
+@pytest.mark.parametrize("turn", range(2))
+def test_names(flotilla_client, turn):
+    for _ in range(2):
+        flotilla_client.put("order", "1", idempotency_key="order-1")
+    assert flotilla_client.get("order").version == 1
+    put = "import flotilla; flotilla.Client().put('child', '1', idempotency_key='x' * 255)"
+    subprocess.run([sys.executable, "-c", put], check=True)
+    assert flotilla_client.get("child")
+
+@pytest.mark.parametrize("turn", range(2))
+def test_groups(flotilla_node, flotilla_client, turn):
+    assert flotilla_client.renew_group("empty", 3600)
+    url = f"{flotilla_node.url}/v1/ttl-groups/{{g}}other?ttl=1h"
+    assert httpx.put(url, trust_env=False).json()["created"]
+    flotilla_client.put("{g}member", "1", ttl="group:{g}other")
+
+def test_mocked_httpx(request):
+    # respx replaces this method.
+    with mock.patch("httpcore.ConnectionPool.handle_request", side_effect=AssertionError):
+        assert request.getfixturevalue("flotilla_client").get("order") is None
 
 @pytest.mark.parametrize("turn", range(3))
 def test_empty(flotilla_node, flotilla_client, turn):
@@ -75,7 +97,7 @@ def test_each_test_has_an_empty_store_whatever_the_settings_of_its_user(tmp_path
         timeout=4 * SETTLE_SECONDS,
     )
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "3 passed" in ended.stdout
+    assert "8 passed" in ended.stdout
     assert list(temporary.iterdir()) == []
 
 

@@ -6,8 +6,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
-import uuid
 import weakref
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -15,12 +13,16 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, cast
-from urllib.parse import quote
 
-import httpx
 import pytest
 
 from ._client import Client
+from ._core.calls import TEST_SCOPE, Request, call
+from ._core.errors import NotDoneError
+from ._core.keys import groups_of_tests
+from ._core.surroundings import monotonic, unique_name
+from ._core.values import key64
+from ._io.blocking import run
 
 __all__ = ["TemporaryNode", "start_node"]
 
@@ -126,31 +128,37 @@ def _end(command: subprocess.Popen[bytes], stdin: IO[bytes]) -> None:
 
 
 def _empty(url: str) -> None:
-    """Deletes all keys, and releases all locks."""
-    deadline = time.monotonic() + _EMPTY_SECONDS
-    # Without `verify`, httpx would load the authorities of the system, which is slow.
-    with httpx.Client(base_url=url, timeout=_EMPTY_SECONDS, trust_env=False, verify=False) as http:
+    """Deletes all keys and TTL groups, and releases all locks."""
+    deadline = monotonic() + _EMPTY_SECONDS
+    # Requests of httpx would meet the mocks of the test, such as respx.
+    with Client(url, timeout=_EMPTY_SECONDS) as client:
 
-        def items(path: str) -> Any:
-            return http.get(path).raise_for_status().json()["items"]
+        def send(method: str, path: str, **query: str | bytes) -> Any:
+            return run(client._pool, call(client._cluster, Request(method, path, query))).json()
 
-        while time.monotonic() < deadline:
-            keys, locks = items("/v1/kv?keys_only=true"), items("/v1/locks")
+        while monotonic() < deadline:
+            keys = send("GET", "/v1/kv", keys_only="true")["items"]
+            locks = send("GET", "/v1/locks")["items"]
+            groups_of_tests.update(key64(name) for key in keys if (name := _name(key, "ttl_group")))
+            while groups_of_tests:
+                with suppress(NotDoneError):
+                    send("DELETE", "/v1/ttl-groups", key64=groups_of_tests.pop())
             if not keys and not locks:
                 return
             # A node refuses the empty prefix.
             for first in {_name(key)[:1] for key in keys}:
-                http.delete(f"/v1/kv?prefix={quote(first)}").raise_for_status()
+                send("DELETE", "/v1/kv", prefix=first)
             for lock in locks:
-                key64 = base64.urlsafe_b64encode(_name(lock)).decode().rstrip("=")
                 for party in filter(None, [*lock["waiters"], lock["holder"]]):
                     # This fails if the lock has just expired. The next round shows what is left.
-                    http.delete("/v1/locks", params={"key64": key64, "owner": party["owner"]})
+                    with suppress(NotDoneError):
+                        send("DELETE", "/v1/locks", key64=key64(_name(lock)), owner=party["owner"])
     raise TimeoutError("the store does not become empty: does an earlier test still write to it?")
 
 
-def _name(item: dict[str, str]) -> bytes:
-    return item["key"].encode() if "key" in item else base64.urlsafe_b64decode(item["key64"] + "==")
+def _name(item: dict[str, str], field: str = "key") -> bytes:
+    encoded = item.get(f"{field}64", "")
+    return item.get(field, "").encode() or base64.urlsafe_b64decode(encoded + "==")
 
 
 @contextmanager
@@ -161,45 +169,49 @@ def _variables(node: TemporaryNode) -> Iterator[None]:
             if name.startswith("FLOTILLA_") and name != "FLOTILLA_COMMAND":
                 patch.delenv(name)
         patch.setenv("FLOTILLA_ENDPOINTS", node.url)
-        missing = Path(tempfile.gettempdir(), f"flotilla-{uuid.uuid4()}.json")
+        missing = Path(tempfile.gettempdir(), f"flotilla-{unique_name()}.json")
         patch.setenv("FLOTILLA_CONTEXTS", str(missing))
+        patch.setenv(TEST_SCOPE, unique_name())
         yield
 
 
-_early_node = pytest.StashKey[TemporaryNode]()
+# pytest loads this module in every project. Version 6 has no stash, and lacks the quoted types.
+_early_nodes: "weakref.WeakKeyDictionary[pytest.Config, TemporaryNode]" = (
+    weakref.WeakKeyDictionary()
+)
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: "pytest.Parser") -> None:
     text = "lead all clients without arguments to a temporary node, also those of modules"
     parser.addoption("--flotilla", action="store_true", help=text)
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+def pytest_load_initial_conftests(early_config: "pytest.Config") -> None:
     if early_config.known_args_namespace.flotilla:
         stack = ExitStack()
         early_config.add_cleanup(stack.close)
-        node = early_config.stash[_early_node] = stack.enter_context(start_node())
+        node = _early_nodes[early_config] = stack.enter_context(start_node())
         stack.enter_context(_variables(node))
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
-    if session.config.getoption("flotilla") and _early_node not in session.config.stash:
+    if session.config.getoption("flotilla") and session.config not in _early_nodes:
         raise pytest.UsageError("--flotilla needs its plugin earlier: add -p flotilla.testing")
 
 
 @pytest.fixture(scope="session")
-def flotilla_session_node(pytestconfig: pytest.Config) -> Iterator[TemporaryNode]:
+def flotilla_session_node(pytestconfig: "pytest.Config") -> Iterator[TemporaryNode]:
     """The node that all tests of this process share. Override this fixture to give it flags."""
     with ExitStack() as stack:
-        yield pytestconfig.stash.get(_early_node, None) or stack.enter_context(start_node())
+        yield _early_nodes.get(pytestconfig) or stack.enter_context(start_node())
 
 
 @pytest.fixture
 def flotilla_node(flotilla_session_node: TemporaryNode) -> Iterator[TemporaryNode]:
     """A node without keys and locks. During the test, clients without arguments connect to it."""
-    _empty(flotilla_session_node.url)
     with _variables(flotilla_session_node):
+        _empty(flotilla_session_node.url)
         yield flotilla_session_node
 
 

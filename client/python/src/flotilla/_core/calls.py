@@ -1,18 +1,17 @@
 """Chooses nodes, repeats requests, and knows what is certain after a failure."""
 
+import hashlib
 import json
 import os
-import random
-import secrets
-import uuid
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from time import monotonic
 from urllib.parse import quote
 
 from .errors import Miss
 from .session import Session
 from .steps import Answer, Plan, Send, Sleep, Upload
+from .surroundings import chance, monotonic, unique_name, warn
 from .values import Document, Duration, duration_text, key_bytes, seconds
 
 #: Seconds of silence after which the next node is asked. They double with each round.
@@ -26,6 +25,9 @@ _SENDINGS_MAX = 3
 FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
 # These come from the shard. Another node would not do better.
 _SHARD_CODES = ("no_leader", "key_locked", "key_moving")
+
+#: The fixtures set this variable to another value in each test. Its child processes inherit it.
+TEST_SCOPE = "FLOTILLA_TEST_SCOPE"
 
 _forks: list[None] = []
 if hasattr(os, "register_at_fork"):
@@ -43,7 +45,7 @@ class Cluster:
     def __init__(self, urls: Sequence[str], timeout: Duration):
         self.urls = tuple(urls)
         self.session = Session()
-        self.current = random.randrange(len(urls))
+        self.current = chance.randrange(len(urls))
         self._process = this_process()
         self._timeout = timeout
         self.timeout(None)
@@ -51,7 +53,7 @@ class Cluster:
     def first(self) -> int:
         """Returns the node to ask first. The children of one process spread over the nodes."""
         if self._process != this_process():
-            self._process, self.current = this_process(), secrets.randbelow(len(self.urls))
+            self._process, self.current = this_process(), chance.randrange(len(self.urls))
         return self.current
 
     def timeout(self, given: Duration | None) -> float:
@@ -83,7 +85,9 @@ class Request:
 
     def once(self, idempotency_key: str | None) -> "Request":
         """Returns this request as a write that is applied once, however often it is sent."""
-        name = idempotency_key or str(uuid.uuid4())
+        if idempotency_key == "":
+            warn("an empty idempotency_key is ignored: a repetition of this call is applied again")
+        name = idempotency_key or unique_name()
         return replace(self, idempotency_key=name, changes=True, final=FINAL)
 
 
@@ -142,7 +146,7 @@ class Attempts:
         pause = 0.0
         if self._failures % count == 0:
             growing = min(0.02 * 2 ** min(self._failures // count, 8), _PAUSE_MAX)
-            pause = max(growing * random.uniform(0.5, 1), miss.retry_after * random.uniform(1, 1.2))
+            pause = max(growing * chance.uniform(0.5, 1), miss.retry_after * chance.uniform(1, 1.2))
         if now + pause >= self._last_start:
             return self._best
         if pause > 0:
@@ -250,10 +254,18 @@ def _document(answer: Answer) -> Document | None:
         return None
 
 
+def _in_scope(name: str) -> str:
+    """A node remembers idempotency keys, so the fixtures give those of each test other names."""
+    scope = os.environ.get(TEST_SCOPE)
+    if scope and re.fullmatch("[!-~]{1,255}", name):
+        return hashlib.sha256(f"{scope} {name}".encode()).hexdigest()
+    return name
+
+
 def _encode(request: Request) -> tuple[Mapping[str, str], bytes | Upload | None]:
     headers, body = dict(request.headers), request.body
     if request.idempotency_key is not None:
-        headers["idempotency-key"] = request.idempotency_key
+        headers["idempotency-key"] = _in_scope(request.idempotency_key)
     for name, text in headers.items():
         if not (text.isascii() and text.isprintable() and text == text.strip()):
             raise ValueError(f"{text!r} cannot be sent as {name}")

@@ -2,10 +2,8 @@
 
 import itertools
 import time
-import uuid
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from time import monotonic
 
 from . import keys
 from .calls import Cluster, Request, call, this_process
@@ -13,6 +11,7 @@ from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownEr
 from .operations import Delete, Operation
 from .several import txn
 from .steps import Plan, Sleep
+from .surroundings import monotonic, unique_name, warn
 from .values import (
     Document,
     Duration,
@@ -129,7 +128,9 @@ def acquire(
 
     The end of the block raises `LockLostError` if the lock was lost. `owner` must be unique.
     """
-    owner = owner or f"python-{uuid.uuid4()}"
+    if owner == "":
+        warn("an empty owner is ignored: the lock gets a random one")
+    owner = owner or f"python-{unique_name()}"
     body = {"owner": owner, "ttl": duration_text(ttl), **value_json(value or "")}
 
     def ask(is_last: bool) -> Request:
@@ -155,7 +156,7 @@ def take(cluster: Cluster, prefix: Key, *, ttl: Duration = 10, wait: Duration = 
 
     The end of the block finishes the job. An exception gives it back to the queue.
     """
-    owner = f"python-{uuid.uuid4()}"
+    owner = f"python-{unique_name()}"
     query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner}
     doubt = _Doubt()
     try:
@@ -347,7 +348,7 @@ def enqueue(
 ) -> Plan[str]:
     """Adds a job, and returns its key. The key begins with the time, so it sorts after others."""
     number = next(_job_numbers) % 1_000_000
-    name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{uuid.uuid4().hex[:8]}"
+    name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{unique_name()[:8]}"
     key = key_text(prefix) + name
     try:
         yield from keys.put(cluster, key, value, content_type=content_type, timeout=timeout)

@@ -1,8 +1,9 @@
 """Calls for single keys, for lists, and for times to live."""
 
 import hashlib
+import os
 
-from .calls import Cluster, Request, call
+from .calls import TEST_SCOPE, Cluster, Request, call
 from .errors import FlotillaError, NotDoneError, NotFoundError, OutcomeUnknownError
 from .steps import Emit, Flow, Plan
 from .values import (
@@ -26,6 +27,9 @@ from .values import (
     write_headers,
     written_of,
 )
+
+#: The TTL groups that tests have renewed, in base64. No route lists groups that have no keys.
+groups_of_tests: set[str] = set()
 
 
 def get(
@@ -140,6 +144,8 @@ def renew_group(
 ) -> Plan[bool]:
     """Creates or renews a TTL group. Returns True if it may be new: write its keys again then."""
     query = {"key64": key64(name), "ttl": duration_text(ttl)}
+    if TEST_SCOPE in os.environ:
+        groups_of_tests.add(query["key64"])
     answer = yield from call(
         cluster, Request("PUT", "/v1/ttl-groups", query, changes=True), timeout
     )

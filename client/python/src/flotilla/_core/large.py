@@ -1,11 +1,11 @@
 """Values of any size as streams."""
 
 import hashlib
-from time import monotonic
 
 from .calls import SILENCE_MIN, Attempts, Cluster, Request, call, miss_of, target
 from .errors import Miss, NotDoneError, OutcomeUnknownError
 from .steps import Answer, Emit, Flow, Plan, Read, Send, Upload
+from .surroundings import monotonic
 from .values import (
     Duration,
     Entry,

@@ -1,8 +1,6 @@
 """Calls for several keys: batches and transactions."""
 
-import random
 from collections.abc import Callable, Iterable
-from time import monotonic
 
 from .calls import FINAL, Cluster, Request, call
 from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
@@ -17,6 +15,7 @@ from .operations import (
     result_of,
 )
 from .steps import Plan, Sleep
+from .surroundings import chance, monotonic
 from .values import Document, Duration, Entry, Fence, Key, write_headers
 
 _BATCH_ROUNDS_MAX = 5
@@ -141,7 +140,7 @@ def update(
             return result
         has_conflict = True
         pause = min(pause * 3, 1, max(0, deadline - monotonic()) / 4)
-        yield Sleep(random.uniform(0, pause))
+        yield Sleep(chance.uniform(0, pause))
     if not has_conflict:
         raise Miss("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")

@@ -1,7 +1,6 @@
 """Keys, values, durations and results, and their forms in the HTTP API."""
 
 import base64
-import json
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -9,7 +8,9 @@ from datetime import timedelta
 from typing import Any, Literal, Protocol, TypeAlias, get_args
 from urllib.parse import quote
 
+from . import json_values
 from .errors import NotDoneError
+from .surroundings import warn
 
 #: Bytes that are not UTF-8 appear in a `str` as surrogates, as they do in names of files.
 Key: TypeAlias = str | bytes
@@ -60,9 +61,9 @@ class Entry:
         """The value as UTF-8."""
         return self.value.decode()
 
-    def json(self) -> Any:
-        """Parses the value."""
-        return json.loads(self.value)
+    def json(self, **options: Any) -> Any:
+        """Parses the value, with the options of `json.loads`. Warns if that loses something."""
+        return json_values.parse(self.value, options)
 
 
 @dataclass(frozen=True)
@@ -149,6 +150,8 @@ def value_bytes(value: Value) -> bytes:
 
 def type_of(value: object, content_type: str | None) -> str:
     usual = "text/plain; charset=utf-8" if isinstance(value, str) else "application/octet-stream"
+    if content_type == "":
+        warn(f"an empty content_type is ignored: the value gets {usual}")
     return content_type or usual
 
 

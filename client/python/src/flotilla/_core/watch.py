@@ -3,12 +3,12 @@
 import json
 from collections.abc import Generator, Iterable
 from dataclasses import replace
-from time import monotonic
 from typing import Any
 
 from .calls import SILENCE_MIN, Attempts, Cluster, miss_of, target
 from .errors import Miss
 from .steps import Emit, Flow, Plan, Read, Send, Step
+from .surroundings import monotonic, warn
 from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, seconds
 
 #: Nodes send something at least every 30 seconds.
@@ -63,6 +63,8 @@ def watch(
     query += [("key64", key64(each)) for each in _several(key)]
     if not query and (prefix, key) != (None, None):
         raise ValueError("the list of keys or prefixes is empty; omit it to watch all keys")
+    if initial and after is not None:
+        warn("initial is ignored, because the watch continues at `after`")
     idle_seconds = float("inf") if idle is None else seconds(idle)
     return _Watch(cluster, query, initial, after, idle_seconds, seconds(outage)).run()
 

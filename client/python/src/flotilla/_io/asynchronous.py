@@ -5,12 +5,12 @@ import contextlib
 import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
-from time import monotonic
 from typing import Any, TypeVar
 
 from .._core.calls import this_process
 from .._core.errors import Miss
 from .._core.steps import Emit, Flow, Outcome, Plan, Read, Send, Step
+from .._core.surroundings import monotonic
 from .connections import Pool
 from .exchange import Exchange
 from .waits import SLICE_SECONDS, Pull, StoppedError, Wait
@@ -196,7 +196,11 @@ class Items(AsyncIterator[T]):
                 try:
                     step = self._flow.send(outcome)
                 except StopIteration:
+                    self._exchange.close()
                     raise StopAsyncIteration from None
+                except BaseException:
+                    self._exchange.close()
+                    raise
                 if isinstance(step, Emit):
                     return step.item
                 self._start(step)

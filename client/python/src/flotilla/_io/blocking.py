@@ -3,7 +3,6 @@
 import contextlib
 import queue
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterator
 from typing import TypeVar
@@ -20,7 +19,12 @@ T = TypeVar("T")
 
 
 def run(pool: Pool, plan: Plan[T]) -> T:
-    return _run(Exchange(pool), plan, time.sleep)
+    return _run(Exchange(pool), plan, _sleep)
+
+
+def _sleep(seconds: float) -> None:
+    """The tests of a program may have replaced `time.sleep`."""
+    threading.Event().wait(seconds)
 
 
 def _run(exchange: Exchange, plan: Plan[T], pause: Callable[[float], None]) -> T:
@@ -69,7 +73,7 @@ class Items(Iterator[T]):
         try:
             outcome: Outcome = None
             while not isinstance(step := self._flow.send(outcome), Emit):
-                outcome = _perform(self._exchange, step, time.sleep)
+                outcome = _perform(self._exchange, step, _sleep)
                 if self._closed:
                     raise StopIteration
         except BaseException as error:

@@ -11,12 +11,12 @@ import os
 import socket
 import weakref
 from collections import deque
-from time import monotonic
 from typing import NoReturn
 
 import h11
 
 from .._core.calls import this_process
+from .._core.surroundings import monotonic
 from .settings import Settings
 from .waits import Wait, pass_signal
 
@@ -84,6 +84,7 @@ class Pool:
         self.settings = settings
         self.is_closed = False
         self._idle: dict[str, deque[Connection]] = {}
+        self._streams: set[weakref.ref[Connection]] = set()
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(
@@ -105,8 +106,17 @@ class Pool:
         idle.append(connection)
         self._trim(idle)
 
+    def add_stream(self, connection: Connection) -> None:
+        """`close` hangs up on a stream, even if nobody reads it. Its reader closes the socket."""
+        self._streams.add(weakref.ref(connection, self._streams.discard))
+        if self.is_closed:
+            self.close()
+
     def close(self) -> None:
         self.is_closed = True
+        for reference in list(self._streams):
+            if connection := reference():
+                connection.shut_down(socket.SHUT_RDWR)
         for idle in list(self._idle.values()):
             self._trim(idle)
 

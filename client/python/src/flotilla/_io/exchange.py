@@ -7,7 +7,6 @@ import os
 import socket
 import ssl
 from collections.abc import Callable, Sequence
-from time import monotonic
 from typing import Any, TypeVar
 from urllib.parse import SplitResult, urlsplit
 
@@ -17,6 +16,7 @@ import httpx
 from .._core.calls import this_process
 from .._core.errors import Miss, NotDoneError
 from .._core.steps import Answer, Outcome, Read, Send, Sleep, Step
+from .._core.surroundings import monotonic
 from . import http
 from .connections import Connection, Pool
 from .source import Source, SourceError
@@ -88,7 +88,7 @@ class Exchange:
         except httpx.TimeoutException:
             return None
         except httpx.HTTPError as error:
-            return http.miss_of(step, error)
+            return http.CLOSED if self._must_stop() else http.miss_of(step, error)
         except StoppedError:
             return http.CLOSED
         return bytes(event.data) if isinstance(event, h11.Data) else http.ENDED
@@ -112,6 +112,7 @@ class Exchange:
             answer = http.answer_of(response)
             if step.stream and answer.status < 300:
                 is_kept, self._stream = True, (step, connection)
+                self._pool.add_stream(connection)
                 return answer
             pieces, received = [], 0
             while isinstance(event := (yield from self._hear(connection, step)), h11.Data):
@@ -155,7 +156,10 @@ class Exchange:
         left = memoryview(data)
         while left:
             send = functools.partial(connection.socket.send, left)
-            left = left[(yield from self._attempt(connection, send, httpx.WriteError)) :]
+            sent = yield from self._attempt(connection, send, httpx.WriteError)
+            if sent == 0:  # A full TLS socket of gevent says this, where others raise.
+                yield from self._ready(connection.socket.fileno(), is_write=True)
+            left = left[sent:]
 
     def _hear(self, connection: Connection, step: Send) -> Waiting[object]:
         """Receives a part of an answer. After a stop, it learns whether the node has answered.

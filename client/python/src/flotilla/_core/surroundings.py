@@ -1,0 +1,35 @@
+"""The clock, chance and warnings. The mocks in a program's tests do not reach the first two."""
+
+import functools
+import os
+import random
+import sys
+import time
+import uuid
+import warnings
+from collections.abc import Callable
+
+#: freezegun replaces `time.monotonic` under every name that a module has for it.
+monotonic: Callable[[], float] = (
+    functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    if hasattr(time, "clock_gettime")
+    else functools.partial(time.monotonic)
+)
+#: It neither follows nor advances `random.seed`.
+chance = random.SystemRandom()
+
+
+def unique_name() -> str:
+    """With a mock of `uuid.uuid4`, different writes would pass for repetitions of one."""
+    return str(uuid.UUID(int=chance.getrandbits(128), version=4))
+
+
+def warn(message: str) -> None:
+    """Names the line of the program that has called the client."""
+    own = os.path.dirname(os.path.dirname(__file__)) + os.sep
+    level, frame = 1, sys._getframe()
+    while frame.f_back and (
+        frame.f_code.co_filename.startswith(own) or frame.f_globals["__name__"] == "contextlib"
+    ):
+        level, frame = level + 1, frame.f_back
+    warnings.warn(message, stacklevel=level)

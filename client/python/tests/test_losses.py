@@ -1,0 +1,80 @@
+"""Nothing disappears in silence, and nothing stays behind: digits, arguments and connections."""
+
+import json
+import socket
+from decimal import Decimal
+
+import pytest
+from support import until
+
+import flotilla
+
+
+def parsed(client, key, text, **options):
+    client.put(key, text)
+    return client.get(key).json(**options)
+
+
+def test_json_keeps_numbers(client, key):
+    text = '\ufeff[1234567890123456789, -0, 0.10000000000000001, 1.5000000000000000000, "\\ud800"]'
+    assert (
+        json.dumps(parsed(client, key, text)) == '[1234567890123456789, -0.0, 0.1, 1.5, "\\ud800"]'
+    )
+    assert parsed(client, key, "[1e400, -1e-400, 0e400]") == [
+        Decimal("1e400"),
+        Decimal("-1e-400"),
+        0,
+    ]
+
+
+def test_json_warns_of_what_python_cannot_hold(client, key):
+    long = "0.12345678901234567890123"
+    with pytest.warns(UserWarning, match="parse_float"):
+        assert parsed(client, key, long) == float(long)
+    assert parsed(client, key, long, parse_float=Decimal) == Decimal(long)
+    with pytest.warns(UserWarning, match="object_pairs_hook"):
+        assert parsed(client, key, '{"a": 1, "a": 2}') == {"a": 2}
+    assert parsed(client, key, '{"a": 1}', object_hook=list) == ["a"]
+
+
+def test_an_argument_without_effect_warns(client, key):
+    with pytest.warns(UserWarning, match="idempotency_key") as caught:
+        client.put(key, "1", idempotency_key="")
+    with pytest.warns(UserWarning, match="content_type"):
+        client.put(key, "1", content_type="")
+    with pytest.warns(UserWarning, match="owner"), client.lock(key, owner=""):
+        pass
+    with client.watch(key=key, initial=True) as events:
+        position = next(event.position for event in events if event.kind == "synced")
+    with (
+        pytest.warns(UserWarning, match="initial"),
+        client.watch(key=key, initial=True, after=position),
+    ):
+        pass
+    assert "site-packages/flotilla" not in caught[0].filename
+
+
+def has_hung_up(proxy):
+    """The proxy shuts both sides of a connection down when one has ended."""
+    try:
+        proxy._sockets[1].send(b"", socket.MSG_DONTWAIT)
+    except OSError:
+        return True
+    return False
+
+
+def test_closing_the_client_ends_a_watch_that_nobody_reads(connect, proxy, key):
+    client = connect(proxy.url)
+    with client.watch(key=key) as events:
+        assert not has_hung_up(proxy)
+        client.close()
+        until(lambda: has_hung_up(proxy))
+        with pytest.raises(flotilla.NotDoneError) as caught:
+            next(events)
+    assert caught.value.code == "closed"
+
+
+def test_an_idle_watch_hangs_up_before_the_end_of_its_block(connect, proxy, key):
+    with connect(proxy.url).watch(key=key, idle=0.05) as events:
+        assert list(events) == []
+        until(lambda: has_hung_up(proxy))
