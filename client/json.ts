@@ -4,7 +4,8 @@ import { idOf } from "./calls/key-names.ts";
 import type { UpdateJsonOptions } from "./calls/options.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
-import { jsonOf, jsonType, type Entry, type Key } from "./values.ts";
+import { jsonOf, jsonType } from "./values.ts";
+import type { Entry, Key } from "./values.ts";
 
 /** Computes a value from the current one, which is undefined if there is no such key. */
 export type JsonChange<T> = (current: T | undefined) => T | Promise<T>;
@@ -40,7 +41,8 @@ export class JsonUpdates {
       const wanted = options.ttl ?? "keep";
       // A node refuses `keep` for a new key.
       const ttl = wanted === "keep" && entry === null ? "none" : wanted;
-      tx.put(key, jsonOf(value), { contentType: jsonType, ttl });
+      const contentType = entry?.contentType ?? jsonType;
+      tx.put(key, jsonOf(value, entry?.text()), { contentType, ttl });
       return value;
     };
     const id = idOf(key);

@@ -1,5 +1,7 @@
 import { shareClass } from "./copies.ts";
+import { randomName } from "./encoding.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
+import { hasOrigin, rememberDigits, respell } from "./spelling.ts";
 
 /**
  * A value to store. Text is stored as UTF-8, an ArrayBuffer or a view of one as its bytes, and
@@ -14,6 +16,7 @@ export type Key = string | Uint8Array;
 const encoder = new TextEncoder();
 // By default, a decoder drops U+FEFF from the start of a key or a value.
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new TextDecoder("utf-8", { fatal: true });
 
 /** A value in the form in which requests contain it. */
 export interface EncodedValue {
@@ -30,15 +33,18 @@ export function encodeValue(value: Value): EncodedValue {
   if (bytes !== null) {
     return { bytes: copyOf(bytes), contentType: "application/octet-stream" };
   }
-  return { bytes: encoder.encode(stringify(value, refuseLoss)), contentType: jsonType };
+  return { bytes: encoder.encode(stringify(value, undefined, refuseLoss)), contentType: jsonType };
 }
 
 /** The content type of JSON. */
 export const jsonType = "application/json";
 
-/** Returns any value as JSON. Unlike `encodeValue`, it also refuses bytes and functions. */
-export function jsonOf(value: unknown): string {
-  return stringify(value, function (name, json) {
+/**
+ * Returns any value as JSON. Unlike `encodeValue`, it also refuses bytes and functions. `before` is
+ * the JSON that it replaces, whose unchanged parts stay as they are written.
+ */
+export function jsonOf(value: unknown, before?: string): string {
+  return stringify(value, before, function (name, json) {
     const isCode = typeof json === "function" || typeof json === "symbol";
     const given: unknown = Reflect.get(this as object, name);
     if (isCode || ArrayBuffer.isView(given)) {
@@ -48,12 +54,23 @@ export function jsonOf(value: unknown): string {
   });
 }
 
-function stringify(value: unknown, replacer: typeof refuseLoss): string {
-  const json: unknown = JSON.stringify(value, replacer);
+function stringify(value: unknown, before: string | undefined, check: typeof refuseLoss): string {
+  let hasPast = before !== undefined;
+  let mark = "";
+  const json: unknown = JSON.stringify(value, function (this: unknown, name, each: unknown) {
+    hasPast ||= hasOrigin(each);
+    // JSON has these numbers, but `JSON.stringify` does not write them. A counter has no -0.
+    const isZero = Object.is(each, -0) && (hasPast || name !== "" || check !== refuseLoss);
+    if (isZero || (hasPast && (each === Infinity || each === -Infinity))) {
+      return (mark ||= randomName()) + (isZero ? "-0" : String(each).replace("Infinity", "1e999"));
+    }
+    return check.call(this, name, each);
+  });
   if (typeof json !== "string") {
     throw new TypeError(`${typeof value} cannot be stored: it has no JSON form`);
   }
-  return json;
+  const whole = mark === "" ? json : json.replace(new RegExp(`"${mark}(.*?)"`, "g"), "$1");
+  return hasPast ? respell(whole, value, before) : whole;
 }
 
 /** Small copies share a block, because a buffer of their own would slow down a put. */
@@ -210,6 +227,15 @@ export function textOf(bytes: Uint8Array): string {
   return decoder.decode(bytes);
 }
 
+/** Decodes JSON, without its byte order mark. */
+function jsonTextOf(bytes: Uint8Array): string {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch (cause) {
+    throw new SyntaxError("the value has bytes that are not UTF-8, so it is not JSON", { cause });
+  }
+}
+
 /** The description of a value that the cluster stores in chunks. */
 export interface LargeValue {
   readonly sizeBytes: number;
@@ -291,7 +317,9 @@ export class Entry {
    * library. Without it, the type is only an assumption.
    */
   json<T = unknown>(check?: (value: unknown) => T): T {
-    const value: unknown = JSON.parse(this.text().replace(/^\ufeff/, ""));
+    const text = jsonTextOf(this.value);
+    const value: unknown = JSON.parse(text);
+    rememberDigits(value, text);
     return check === undefined ? (value as T) : check(value);
   }
 }
