@@ -64,6 +64,7 @@ describe("import names the line and the cause of", () => {
       /line 2: .*base64/,
     ],
     "a wrong key64": ['{"key64":"a*b","value":""}', /line 1: "key64" is not base64/],
+    "a field that comes twice": [field('"key":"e"'), /line 2: "key" is given twice/],
     "an unknown encoding": [field('"encoding":"hex"'), /line 2: "encoding" must be/],
     "a ttl without a unit": [field('"ttl":10'), /line 2: "ttl" must be a duration/],
     "a negative time": [field('"expires_in_ms":-1'), /line 2: "expires_in_ms" must be/],

@@ -119,6 +119,10 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await press(page, "Save");
       await see(page, "nothing was written");
       await press(page, "Edit");
+      await page.evaluate(`const area = document.querySelector("textarea");
+        area.value = "\\ud800"; area.dispatchEvent(new Event("input"))`);
+      await press(page, "Save");
+      await see(page, "half of a surrogate pair");
       await page.getByLabel("Value").fill("one\nthree\n");
       await press(page, "Save");
       await see(page, "version 2");

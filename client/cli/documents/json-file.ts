@@ -42,13 +42,12 @@ export function jsonText(node: JsonNode): string {
   }
 }
 
-/** Writes `1.0` as `1`, as the client does. Keeps a number that would lose digits. */
+/** Writes `1.0` as `1`, as the client does. Keeps a number that would lose digits or its sign. */
 function numberText(source: string): string {
   const digits = (text: string): string => text.replace(/e.*|[-.]/gi, "").replace(/^0+|0+$/g, "");
   const short = String(Number(source));
-  return source.length < 100 && /[.e]/i.test(source) && digits(short) === digits(source)
-    ? short
-    : source;
+  const isSame = digits(short) === digits(source) && !Object.is(Number(source), -0);
+  return source.length < 100 && /[.e]/i.test(source) && isSame ? short : source;
 }
 
 class Parser {

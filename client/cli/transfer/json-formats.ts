@@ -1,4 +1,5 @@
 /** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
+import { spellingOf } from "../../spelling.ts";
 import { counted } from "../output.ts";
 import { bytesType, FilePlace, quoted, type Fields, type Item, type Reading } from "./items.ts";
 import { JsonReader } from "./json-reader.ts";
@@ -181,10 +182,21 @@ async function* objectsOf(
 }
 
 async function objectOf(reader: JsonReader, reading: Reading): Promise<[Fields, FilePlace]> {
-  const { value, line } = await reader.value();
+  const { value, text, line } = await reader.value();
   const place = new FilePlace(reading, line);
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     throw place.error(`expected a JSON object, but found ${quoted(value)}`);
+  }
+  // Each name ends with a quote and a colon, so most lines need no closer look.
+  if ((text.match(/(?<![^\\]\\)"\s*:/g)?.length ?? 0) > Object.keys(value).length) {
+    const { members, named } = spellingOf(text);
+    const lost = members.find(([name, each]) => {
+      const last = named.get(name);
+      return each !== last && each.text !== last?.text;
+    });
+    if (lost !== undefined) {
+      throw place.error(`${quoted(lost[0])} is given twice`);
+    }
   }
   return [value as Fields, place];
 }

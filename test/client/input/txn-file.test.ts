@@ -35,6 +35,7 @@ test("both forms of a transaction mean the same", () => {
 test("a value that is not text keeps all of its digits", () => {
   const values = {
     "12345678901234567890": "12345678901234567890",
+    "[-0, -0.0, 1e-400]": "[-0,-0.0,1e-400]",
     '{"a": [0.12345678901234567890123, 1e999, 1.50]}':
       '{"a":[0.12345678901234567890123,1e999,1.5]}',
     '{"__proto__": null, "b": "\\"\\\\"}': '{"__proto__":null,"b":"\\"\\\\"}',

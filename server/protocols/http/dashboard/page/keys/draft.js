@@ -277,6 +277,12 @@ async function save(draft, host) {
     host.redraw();
     return;
   }
+  // The browser would send U+FFFD in its place.
+  if (/\p{Surrogate}/u.test(`${draft.name} ${file === null ? text : ""}`)) {
+    draft.complaint = "Not saved: the text has half of a surrogate pair, which UTF-8 cannot hold.";
+    host.redraw();
+    return;
+  }
   const textType = indentedJson(text) === null ? "text/plain; charset=utf-8" : "application/json";
   const headers = {
     ...onlyOnce(),
