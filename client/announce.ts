@@ -3,13 +3,15 @@ import type { PutOptions } from "./calls/options.ts";
 import { logError } from "./connection.ts";
 import { afterChange, FlotillaError, hasCode } from "./errors.ts";
 import { isStreamed } from "./large/source.ts";
-import { after, milliseconds, now, type Duration, type Timer } from "./time.ts";
+import { after, milliseconds, now, onAbort, type Duration, type Timer } from "./time.ts";
 import { encodeValue, keyBytes, type Value } from "./values.ts";
 import { groupPath, parseDocument, ttlText } from "./wire.ts";
 
 /** How to renew and to end an announcement. */
 interface Upkeep {
   readonly ttlMs: number;
+  /** Aborted when the client is closed. */
+  readonly closing: AbortSignal;
   readonly renew: () => Promise<unknown>;
   readonly remove: () => Promise<unknown>;
 }
@@ -20,6 +22,7 @@ interface Upkeep {
  */
 export class Announcement implements AsyncDisposable {
   readonly #upkeep: Upkeep;
+  readonly #forget: () => void;
   #timer: Timer;
   #renewing: Promise<unknown> = Promise.resolve();
   #isEnded = false;
@@ -33,6 +36,7 @@ export class Announcement implements AsyncDisposable {
     this.#upkeep = upkeep;
     this.#aliveUntilMs = now() + upkeep.ttlMs;
     this.#timer = this.#renewLater();
+    this.#forget = onAbort(upkeep.closing, () => this.#timer.cancel());
   }
 
   /** False after `end`, and while the keys may have expired because no renewal has succeeded. */
@@ -47,6 +51,7 @@ export class Announcement implements AsyncDisposable {
     if (!this.#isEnded) {
       this.#isEnded = true;
       this.#timer.cancel();
+      this.#forget();
       // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
       await this.#renewing;
       await this.#upkeep.remove().catch((error: unknown) => {
@@ -81,7 +86,7 @@ export class Announcement implements AsyncDisposable {
         logError(error);
       }
     }
-    if (!this.#isEnded) {
+    if (!this.#isEnded && !this.#upkeep.closing.aborted) {
       this.#timer = this.#renewLater();
     }
   }
@@ -89,6 +94,7 @@ export class Announcement implements AsyncDisposable {
 
 /** The methods of a client that an announcement needs. */
 export interface AnnouncedKeys {
+  readonly closing: AbortSignal;
   put(key: string, value: Value, options: PutOptions): Promise<unknown>;
   touch(key: string, ttl: Duration, options: { readonly timeout: Duration }): Promise<boolean>;
   delete(key: string): Promise<unknown>;
@@ -109,6 +115,7 @@ export async function announce(
   await store();
   return new Announcement({
     ttlMs,
+    closing: keys.closing,
     // The key may have expired, for example while this machine was asleep.
     renew: async () => (await keys.touch(key, ttlMs, { timeout: ttlMs })) || store(),
     remove: () => keys.delete(key),
@@ -146,7 +153,7 @@ export async function announceAll(
     }
     aliveUntilMs = sentMs + ttlMs;
   };
-  const upkeep = { ttlMs, renew, remove: () => send("DELETE", ttlMs) };
+  const upkeep = { ttlMs, closing: caller.closing, renew, remove: () => send("DELETE", ttlMs) };
   // An earlier run of this program may have left the group behind. Delete its old keys.
   await upkeep.remove();
   await renew().catch((error: unknown) => Promise.reject(afterChange(error)));

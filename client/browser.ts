@@ -2,6 +2,7 @@
 import { FetchTransport } from "./fetch-transport.ts";
 import { Caller, type FlotillaOptions } from "./caller.ts";
 import { checkClientOptions } from "./calls/checks.ts";
+import { withTls } from "./calls/tls-option.ts";
 import { FlotillaClient } from "./flotilla.ts";
 
 export * from "./exports.ts";
@@ -9,7 +10,6 @@ export * from "./exports.ts";
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {
   constructor(options: FlotillaOptions) {
-    checkClientOptions(options);
-    super(new Caller(new FetchTransport(), options));
+    super(new Caller(new FetchTransport(), withTls(checkClientOptions(options), [])));
   }
 }

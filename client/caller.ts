@@ -5,6 +5,7 @@ import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/flight.ts";
 import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "./encoding.ts";
+import { pause } from "./calls/ending.ts";
 import { Endpoints, type Endpoint } from "./endpoints.ts";
 import {
   isFinal,
@@ -13,7 +14,7 @@ import {
   OutcomeUnknownError,
   type Failure,
 } from "./errors.ts";
-import { limit, milliseconds, now, sleep, type Duration } from "./time.ts";
+import { limit, milliseconds, now, unlessAborted, type Duration } from "./time.ts";
 import type { HttpAnswer, Transport } from "./transport.ts";
 import {
   answerNames,
@@ -214,12 +215,12 @@ export class Caller {
    * the most informative of all attempts.
    */
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
-    const timeout = options.timeout ?? this.#timeout;
-    const { deadlineMs, lastStartMs } = timesOf(request.waitMs ?? 0, timeout);
+    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite ? nameOf(request, options) : null;
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
     const signal = options.signal ?? undefined;
+    const signals = signal === undefined ? [closing] : [signal, closing];
     const rounds = new Rounds(this.endpoints);
     const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
     let mayCombine = this.#combines && request.mayCombine === true;
@@ -243,20 +244,16 @@ export class Caller {
         bytes: request.body?.length ?? 0,
         isAlone: !mayCombine,
         lastStartMs,
-        signals: signal === undefined ? [closing] : [signal, closing],
+        signals,
       });
       if (place === null) {
         throwIfEnded();
         throw errorOf(failure ?? unsent);
       }
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
-      const outcome = await this.#attempt(place, request, {
-        signal,
-        closing,
-        mayCombine,
-        idempotencyKey: hasKey ? idempotencyKey : null,
-        deadlineMs: Math.min(deadlineMs, now() + limitMsOf(request, attempt)),
-      });
+      const name = hasKey ? idempotencyKey : null;
+      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
+      const outcome = await this.#attempt(place, request, how);
       if (outcome === null) {
         mayCombine = false;
         continue;
@@ -275,7 +272,7 @@ export class Caller {
         throw errorOf(failure);
       }
       this.onRetry?.(failure);
-      await sleep(pauseMs, signal ?? closing);
+      await pause(pauseMs, signals);
       // In a busy program, the pause can last much longer.
       if (now() >= lastStartMs(0)) {
         throwIfEnded();
@@ -303,8 +300,8 @@ export class Caller {
     signal: AbortSignal,
     method: "GET" | "POST" = "GET",
   ): Promise<HttpAnswer> {
-    const request = { method, url: `${endpoint.url}${path}`, body: null };
-    const identity = await this.identity();
+    const request = { method, url: `${endpoint.url}${path}`, body: null, isPatient: true };
+    const identity = await this.identity([signal]);
     const answer = await this.transport.send(
       { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
       signal,
@@ -345,7 +342,10 @@ export class Caller {
       readonly signal: AbortSignal | undefined;
       readonly closing: AbortSignal;
       readonly idempotencyKey: string | null;
+      /** The end of the whole call. */
       readonly deadlineMs: number;
+      /** Number of earlier attempts. */
+      readonly attempt: number;
       readonly mayCombine: boolean;
     },
   ): Promise<ApiAnswer | Miss | null> {
@@ -355,8 +355,11 @@ export class Caller {
       headers[headerNames.idempotencyKey] = how.idempotencyKey;
     }
     try {
-      const identity = await this.identity();
-      const attempt = { url, identity, gate, deadlineMs: how.deadlineMs, signal: how.signal };
+      const { signal, closing } = how;
+      const identity = await this.identity(signal ? [signal, closing] : [closing], how.deadlineMs);
+      const deadlineMs = Math.min(how.deadlineMs, now() + limitMsOf(request, how.attempt));
+      const isPatient = (request.waitMs ?? 0) > 0;
+      const attempt = { url, identity, gate, deadlineMs, signal, isPatient };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
       const answer = await (how.mayCombine
@@ -414,14 +417,18 @@ export class Caller {
     });
   }
 
-  /** Returns the headers that prove who the client is. */
-  async identity(): Promise<Readonly<Record<string, string>>> {
+  /** Returns the headers that prove who the client is. The arguments limit the wait for a token. */
+  async identity(
+    signals: readonly AbortSignal[] = [],
+    deadlineMs = Infinity,
+  ): Promise<Readonly<Record<string, string>>> {
     if (this.#token === undefined) {
       return {};
     }
     let token: string;
     try {
-      token = (typeof this.#token === "string" ? this.#token : await this.#token()).trim();
+      const given = typeof this.#token === "string" ? this.#token : this.#token();
+      token = (typeof given === "string" ? given : await inTime(given, signals, deadlineMs)).trim();
     } catch (cause) {
       const message = `the function for the token has failed: ${reasonOf(cause)}`;
       throw new NotDoneError({ code: "no_token", message, problem: { retryable: false }, cause });
@@ -433,7 +440,7 @@ export class Caller {
     await this.transport.prepare?.(url, this.closing);
     const time = limit(limitMs, [this.closing]);
     try {
-      const headers = { ...currentNamesOnly, ...(await this.identity()) };
+      const headers = { ...currentNamesOnly, ...(await this.identity([time.signal])) };
       const answer = await this.transport.send(
         { method: "GET", url: `${url}${path}`, headers, body: null },
         time.signal,
@@ -491,12 +498,17 @@ class Session {
 }
 
 /** Returns the end of a call that begins now, and the last start of an attempt. */
-function timesOf(waitMs: number, timeout: Duration) {
+function timesOf({ waitMs = 0 }: ApiRequest, timeout: Duration) {
   const timeoutMs = milliseconds(timeout);
   const deadlineMs = now() + waitMs + timeoutMs;
   const lastStartMs = (answerMs: number): number =>
     deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
   return { deadlineMs, lastStartMs };
+}
+
+async function inTime<T>(work: Promise<T>, signals: readonly AbortSignal[], deadlineMs: number) {
+  const time = limit(deadlineMs - now(), signals);
+  return unlessAborted(Promise.resolve(work), [time.signal]).finally(() => time.end());
 }
 
 function nameOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {

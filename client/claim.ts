@@ -2,9 +2,11 @@ import type { Caller } from "./caller.ts";
 import { lockKey } from "./calls/key-names.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
+import { pause } from "./calls/ending.ts";
 import { afterChange, FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
+import { signalsOf } from "./large/attempts.ts";
 import type { Fence } from "./operations.ts";
-import { milliseconds, now, sleep, type Duration } from "./time.ts";
+import { milliseconds, now, sleep, unlessAborted, type Duration } from "./time.ts";
 import { keyBytes, textOf } from "./values.ts";
 import { jsonBody, keyOf, listOf, lockPath, parseDocument, paths, pathWith, text } from "./wire.ts";
 
@@ -107,7 +109,7 @@ async function waitAndReport<Result extends { readonly claim: Claim }>(
   ask: (how: Ask) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
   // The node that grants the claim may fail at once. Only another node can then renew the claim.
-  await caller.endpoints.discover();
+  await unlessAborted(caller.endpoints.discover(), signalsOf(caller, options));
   const waiting = new AbortController();
   const reporter = new ConnectionReporter(options.onConnection);
   void checkNodes(caller, options.onConnection === undefined ? null : reporter, waiting.signal);
@@ -185,7 +187,7 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
-      await sleep(isTemporary || isEarly ? pauseMsMin : 0, signal);
+      await pause(isTemporary || isEarly ? pauseMsMin : 0, [signal, caller.closing]);
     }
   }
 }

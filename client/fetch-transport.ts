@@ -1,13 +1,39 @@
 import { Sha256 } from "./large/sha256.ts";
 import { hasXhr, uploadWithXhr } from "./large/xhr.ts";
+import { limit, now } from "./time.ts";
 import type { Hash, HttpAnswer, HttpRequest, Transport, UploadBody } from "./transport.ts";
+import { paths } from "./wire.ts";
+
+/** Time in which an idle connection must show that it works. */
+const probeMs = 1000;
+const countMax = 128;
 
 /** Sends requests with `fetch`, for browsers and other runtimes. */
 export class FetchTransport implements Transport {
+  /** For each node, the connections that `fetch` may keep, and the time of the latest answer. */
+  readonly #pools = new Map<string, { count: number; heardMs: number }>();
+  readonly #closing = new AbortController();
+
   async send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
     const { method, url, headers } = request;
     const body = request.body === null ? null : Uint8Array.from(request.body);
-    return answerOf(await fetch(url, { method, headers, body, signal, cache: "no-store" }));
+    const node = url.replace(/\/(v1\/|readyz$|metrics$).*/, "");
+    const pool = this.#pools.get(node) ?? { count: 0, heardMs: 0 };
+    this.#pools.set(node, pool);
+    const mayReuse = pool.count > 0;
+    pool.count -= Number(mayReuse);
+    const startMs = now();
+    try {
+      const response = await fetch(url, { method, headers, body, signal, cache: "no-store" });
+      pool.count = Math.min(pool.count + 1, countMax);
+      pool.heardMs = now();
+      return answerOf(response);
+    } catch (error) {
+      if (mayReuse && (!signal.aborted || Object(signal.reason).name === "TimeoutError")) {
+        this.#probeIdle(startMs);
+      }
+      throw error;
+    }
   }
 
   async upload(
@@ -39,8 +65,29 @@ export class FetchTransport implements Transport {
     return new Sha256();
   }
 
-  /** Does nothing: the browser closes idle connections itself. */
-  close(): void {}
+  /** The browser closes idle connections itself. */
+  close(): void {
+    this.#closing.abort();
+  }
+
+  /**
+   * Gets rid of idle connections that a NAT has forgotten. `fetch` closes a connection only when
+   * its request is aborted, so each one to a node that is silent since `sinceMs` gets a request.
+   */
+  #probeIdle(sinceMs: number): void {
+    const time = limit(probeMs, [this.#closing.signal]);
+    const probes: Promise<unknown>[] = [];
+    for (const [node, pool] of this.#pools) {
+      const count = pool.heardMs <= sinceMs ? pool.count : 0;
+      pool.count -= count;
+      // `fetch` also opens connections while others are about to become free.
+      for (let left = 2 * count; left > 0; left--) {
+        const probe = fetch(`${node}${paths.ready}`, { signal: time.signal, cache: "no-store" });
+        probes.push(probe.then((response) => response.arrayBuffer()));
+      }
+    }
+    void Promise.allSettled(probes).then(() => time.end());
+  }
 }
 
 function answerOf(response: Response): HttpAnswer {

@@ -1,7 +1,13 @@
 import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "./caller.ts";
 import * as backups from "./calls/backups.ts";
 import { runBatch } from "./calls/batch.ts";
-import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
+import {
+  checkFollowed,
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkTransaction,
+} from "./calls/checks.ts";
 import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
 import { PrefixDeletion } from "./calls/delete-prefix.ts";
 import type {
@@ -31,8 +37,10 @@ import { runTransaction } from "./calls/transaction.ts";
 import { ClusterAdmin } from "./calls/cluster-admin.ts";
 import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
+import { stoppable } from "./calls/ending.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { JsonUpdates, parseEntry, type JsonChange } from "./json.ts";
+import { signalsOf } from "./large/attempts.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry, loadAll, loadNewest } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
@@ -56,7 +64,7 @@ import type {
   Ttl,
 } from "./operations.ts";
 import { wholeEntry } from "./scope.ts";
-import type { Duration } from "./time.ts";
+import { milliseconds, now, unlessAborted, type Duration } from "./time.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
 import { Entry, fixedKey, jsonOf, jsonType, keyBytes, type Key, type Value } from "./values.ts";
@@ -169,7 +177,8 @@ export class FlotillaClient implements AsyncDisposable {
 
   /**
    * Replaces a value with the value that `change` computes from the current entry. If another
-   * program changes the key in the meantime, calls `change` again with the new entry.
+   * program changes the key in the meantime, calls `change` again with the new entry, unless
+   * the call has a `timeout` that is over.
    */
   async update(
     key: Key,
@@ -179,12 +188,19 @@ export class FlotillaClient implements AsyncDisposable {
     const options = checkOptions("update", given);
     const { largeBytesMax } = options;
     const fixed = fixedKey(key);
+    const deadlineMs = now() + milliseconds(options.timeout ?? Infinity);
+    const signals = signalsOf(this.#caller, options);
     for (;;) {
       const entry = await this.get(fixed, { ...callOptionsOf(options), largeBytesMax });
-      const result = await this.cas(fixed, entry?.revision ?? null, await change(entry), options);
+      const value = await unlessAborted(Promise.resolve(change(entry)), signals);
+      const result = await this.cas(fixed, entry?.revision ?? null, value, options);
       if (result.swapped) {
         const { swapped: _, ...stored } = result;
         return stored;
+      }
+      if (now() >= deadlineMs) {
+        const message = "others have changed the key until the time was over; nothing was done";
+        throw new NotDoneError({ code: "conflict", message });
       }
     }
   }
@@ -258,8 +274,10 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
-  async *list(given: ListOptions = {}): AsyncGenerator<Entry> {
-    yield* listEntries(this.#caller, checkOptions("list", given));
+  list(given: ListOptions = {}): AsyncGenerator<Entry> {
+    return stoppable(given?.signal ? [given.signal] : [], (signal) =>
+      listEntries(this.#caller, { ...checkOptions("list", given), signal }),
+    );
   }
 
   /**
@@ -267,12 +285,12 @@ export class FlotillaClient implements AsyncDisposable {
    * repeating a change. The first event is `synced`, unless `initial` or `after` is set.
    */
   watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-    return watch(this.#caller, checkOptions("watch", options));
+    return watch(this.#caller, checkFollowed("watch", options));
   }
 
   /** Returns a copy of some keys in memory. The client applies every change to the copy. */
   async mirror(options: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#caller, checkOptions("mirror", options));
+    return Mirror.open(this.#caller, checkFollowed("mirror", options));
   }
 
   /**
@@ -396,6 +414,7 @@ export class FlotillaClient implements AsyncDisposable {
   announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
     const isUrgent = true;
     const keys: AnnouncedKeys = {
+      closing: this.#caller.closing,
       put: (...all) => putValue(this.#caller, ...all, { isUrgent }),
       touch: (...all) => this.#touch(...all, { isUrgent }),
       delete: (name) => this.delete(name),
@@ -447,7 +466,7 @@ export class FlotillaClient implements AsyncDisposable {
    * Reads the whole cluster as it is at one moment, and yields the bytes of its records as they
    * arrive. They are complete only if the loop ends without an error. Needs the permission `admin`.
    */
-  backup(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Uint8Array> {
+  backup(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Uint8Array> & AsyncDisposable {
     checkOptions("backup", options);
     return takeBackup(this.#caller, options.signal);
   }
@@ -545,6 +564,7 @@ async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<
           ? await loadAll(caller, [entry], options).then(() => entry)
           : await loadNewest(caller, entry, options);
       }
+      options.signal?.throwIfAborted();
       if (entry !== null) {
         yield entry;
       }

@@ -2,6 +2,7 @@
 import { Caller, type FlotillaOptions } from "./caller.ts";
 import { checkClientOptions } from "./calls/checks.ts";
 import { shareClass } from "./copies.ts";
+import { nodeTlsNames, withTls } from "./calls/tls-option.ts";
 import { FlotillaClient } from "./flotilla.ts";
 import { NodeTransport } from "./node-transport.ts";
 import type { TlsOptions } from "./transport.ts";
@@ -15,7 +16,7 @@ export class Flotilla extends FlotillaClient {
   }
 
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
-    checkClientOptions(options);
-    super(new Caller(new NodeTransport(options.tls), options));
+    const checked = withTls(checkClientOptions(options), nodeTlsNames);
+    super(new Caller(new NodeTransport(options.tls), checked));
   }
 }

@@ -5,7 +5,7 @@ import { leave, leaveMsMin, pauseMsMin, renew, ttlOf, waitForClaim } from "./cla
 import type { Claim, ClaimOptions } from "./claim.ts";
 import { callSafely } from "./connection.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
-import { after, now, type Timer } from "./time.ts";
+import { after, now, onAbort, type Timer } from "./time.ts";
 import { keyBytes, type Value } from "./values.ts";
 import { jsonBody, lockPath, parseDocument, text } from "./wire.ts";
 
@@ -56,8 +56,10 @@ export class Lock implements Claim, AsyncDisposable {
   /** The error of the last renewal, if it has failed. */
   #failure: unknown;
   #isReleased = false;
-  /** Removes the listener of `stopWith`. */
-  #forget = (): void => {};
+  /** The signals of `stopWith`. */
+  readonly #stops: AbortSignal[] = [];
+  /** Each of these removes a listener from a signal. */
+  readonly #listeners: (() => void)[] = [];
 
   /** Do not call this constructor. `Flotilla.lock` acquires a lock and returns it. */
   constructor(caller: Caller, lock: Claim, ttlMs: number, validUntilMs: number) {
@@ -70,6 +72,7 @@ export class Lock implements Claim, AsyncDisposable {
     this.#validUntilMs = validUntilMs;
     this.#renewal = this.#renewLater();
     this.#expiry = this.#expireLater();
+    this.#listeners.push(onAbort(caller.closing, () => this.#abandon()));
   }
 
   /** Time for which the lock cannot expire, even without a renewal. 0 after its end. */
@@ -100,23 +103,35 @@ export class Lock implements Claim, AsyncDisposable {
    */
   stopWith(stop: AbortSignal): void {
     const abort = (): void => this.#lost.abort(stop.reason);
-    stop.addEventListener("abort", abort);
-    this.#forget = () => stop.removeEventListener("abort", abort);
     if (stop.aborted) {
       abort();
+    } else if (!this.#isReleased) {
+      this.#stops.push(stop);
+      this.#listeners.push(onAbort(stop, abort));
     }
   }
 
   /** Stops renewing the lock, without releasing it. */
   protected end(): void {
     this.#isReleased = true;
-    this.#renewal.cancel();
-    this.#expiry.cancel();
-    this.#forget();
+    this.#free();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.release();
+  }
+
+  #free(): void {
+    this.#renewal.cancel();
+    this.#expiry.cancel();
+    this.#listeners.splice(0).forEach((remove) => remove());
+  }
+
+  /** Reports the loss, because a closed client renews nothing. `release` still works. */
+  #abandon(): void {
+    this.#free();
+    const stop = this.#stops.find(({ aborted }) => aborted);
+    this.#lost.abort(stop?.reason ?? this.#lossOf(this.#caller.closing.reason));
   }
 
   #renewLater(): Timer {
@@ -157,9 +172,13 @@ export class Lock implements Claim, AsyncDisposable {
   #lose(cause: unknown): void {
     if (!this.#isReleased) {
       this.end();
-      const message = `the lock ${this.name} is lost: another program may hold it now`;
-      this.#lost.abort(new NotDoneError({ code: "lock_lost", message, cause }));
+      this.#lost.abort(this.#lossOf(cause));
     }
+  }
+
+  #lossOf(cause: unknown): NotDoneError {
+    const message = `the lock ${this.name} is lost: another program may hold it now`;
+    return new NotDoneError({ code: "lock_lost", message, cause });
   }
 }
 

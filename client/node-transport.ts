@@ -24,6 +24,11 @@ const patienceMs = 50;
 const prepareMsMax = 6000;
 /** Time after which an upload begins without `100 Continue`, which some proxies do not send. */
 const continueMs = 2000;
+/**
+ * Time for which an idle connection is kept. A NAT may forget it without notice, and only a timeout
+ * shows that. So uploads and patient requests have a pool of connections that have just worked.
+ */
+const idleMs = { usual: 4000, patient: 1000 } as const;
 
 /** The names under which the user has given the `TlsOptions`. */
 type TlsSettings = Pick<ConnectionSettings, "caSetting" | "certificateSetting">;
@@ -41,7 +46,9 @@ export class NodeTransport implements Transport {
   readonly #settings: TlsSettings;
   /** Whether the port of each origin speaks only TLS, if that is known or being probed. */
   readonly #probes = new Map<string, Promise<boolean>>();
-  #hasAnswer = false;
+  /** For each connection, the value of `#answers` after its latest answer. */
+  readonly #heard = new WeakMap<Socket, number>();
+  #answers = 0;
 
   constructor(tls: TlsOptions = {}, settings: TlsSettings = optionNames) {
     const { ca, cert, key } = { ...tls };
@@ -66,7 +73,7 @@ export class NodeTransport implements Transport {
   ): Promise<HttpAnswer> {
     const length = body.sizeBytes === null ? {} : { "content-length": `${body.sizeBytes}` };
     const headers = { ...own, ...length, expect: "100-continue" };
-    return this.#exchange({ method: "PUT", url, headers }, signal, (sending) => {
+    return this.#exchange({ method: "PUT", url, headers, isPatient: true }, signal, (sending) => {
       pump(sending, body).catch((error: Error) => sending.destroy(error));
     });
   }
@@ -83,7 +90,9 @@ export class NodeTransport implements Transport {
     signal.throwIfAborted();
     const url = new URL(request.url);
     const { method, headers } = request;
-    const options: RequestOptions = { method, agent: this.#agentOf(url), headers };
+    const agent = this.#agentOf(url, request.isPatient === true ? "patient" : "usual");
+    const options: RequestOptions = { method, agent, headers };
+    const answersBefore = this.#answers;
     /** Whether a server may have got the request, even if it refuses the settings of TLS. */
     let wasAccepted = false;
     return new Promise<HttpAnswer>((resolve, reject) => {
@@ -91,7 +100,7 @@ export class NodeTransport implements Transport {
       let answer: IncomingMessage | null = null;
       const sending = send(url, options, (message) => {
         answer = message;
-        this.#hasAnswer = true;
+        this.#heard.set(message.socket, ++this.#answers);
         resolve(new NodeAnswer(message));
       });
       // The option `signal` of Node.js would also destroy the connection of a complete answer. The
@@ -113,6 +122,9 @@ export class NodeTransport implements Transport {
         }
       });
       sending.on("error", (error) => {
+        if (sending.reusedSocket && answer === null) {
+          this.#closeIdle(answersBefore);
+        }
         // Node.js sends nothing before the connection is complete.
         reject(isConnected ? error : new ConnectError(messageOf(error), { cause: error }));
       });
@@ -131,7 +143,7 @@ export class NodeTransport implements Transport {
     const settings = { ...this.#settings, url: url.href, hasCertificate };
     let fault = connectionFault(error, settings) ?? pemFault(error, this.#settings);
     const isClosed = /^(ECONNRESET|EPIPE)$/.test(String(Reflect.get(Object(error), "code")));
-    if (isClosed && url.protocol === "http:" && !this.#hasAnswer) {
+    if (isClosed && url.protocol === "http:" && this.#answers === 0) {
       const probe = this.#probes.get(url.origin) ?? speaksOnlyTls(url);
       this.#probes.set(url.origin, probe);
       if (await probe) {
@@ -155,18 +167,31 @@ export class NodeTransport implements Transport {
     }
   }
 
-  #agentOf(url: URL): Agent {
-    let agent = this.#agents.get(url.protocol);
+  /**
+   * Closes the idle connections that have been silent since the given answer. If a NAT has
+   * forgotten one connection, it has probably forgotten these, also those to other nodes.
+   */
+  #closeIdle(answers: number): void {
+    [...this.#agents.values()]
+      .flatMap((agent) => Object.values(agent.freeSockets).flatMap((sockets) => sockets ?? []))
+      .filter((socket) => (this.#heard.get(socket) ?? 0) <= answers)
+      .forEach((socket) => socket.destroy());
+  }
+
+  #agentOf(url: URL, pool: keyof typeof idleMs): Agent {
+    const name = url.protocol + pool;
+    let agent = this.#agents.get(name);
     if (agent === undefined) {
       // The given authority is trusted even if it is an intermediate one.
       const trust = { allowPartialTrustChain: this.#tls.ca !== undefined };
       agent = new (moduleOf(url).Agent)({
         keepAlive: true,
+        timeout: idleMs[pool],
         lookup: this.#names.lookup,
         ...trust,
         ...this.#tls,
       });
-      this.#agents.set(url.protocol, agent);
+      this.#agents.set(name, agent);
     }
     return agent;
   }

@@ -190,8 +190,13 @@ export function limit(ms: number, signals: readonly AbortSignal[]): Limit {
 /** Waits for a promise, but rejects as soon as one of the signals is aborted. */
 export function unlessAborted<T>(work: Promise<T>, signals: readonly AbortSignal[]): Promise<T> {
   return new Promise((resolve, reject) => {
-    const listeners = signals.map((signal) => onAbort(signal, () => reject(signal.reason)));
-    void work.then(resolve, reject).finally(() => listeners.forEach((remove) => remove()));
-    signals.forEach((signal) => signal.throwIfAborted());
+    const forget = (): void => listeners.forEach((remove) => remove());
+    const abort = (signal: AbortSignal): void => {
+      forget();
+      reject(signal.reason);
+    };
+    const listeners = signals.map((signal) => onAbort(signal, () => abort(signal)));
+    void work.then(resolve, reject).finally(forget);
+    signals.filter(({ aborted }) => aborted).forEach(abort);
   });
 }

@@ -4,6 +4,8 @@ export interface HttpRequest {
   readonly url: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | null;
+  /** Whether the answer may take long, so that a dead connection would be noticed late. */
+  readonly isPatient?: boolean | undefined;
   /**
    * Receives true while the request waits for a new connection, and false when it is sent. A
    * transport that cannot tell does not call it.
@@ -75,7 +77,7 @@ export class ConnectError extends Error {
 /** The settings of TLS do not fit the server, so every attempt fails. The message has advice. */
 export class TlsError extends ConnectError {}
 
-/** Certificates for encrypted connections, as PEM text. */
+/** Certificates as PEM text. With these options, an address without a scheme gets TLS. */
 export interface TlsOptions {
   /** Authority that has signed the certificates of the nodes. */
   readonly ca?: string | undefined;

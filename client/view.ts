@@ -1,8 +1,16 @@
 import type { Announcement, GroupTtl } from "./announce.ts";
 import type { Caller, CallOptions } from "./caller.ts";
-import { checkName, checkOperations, checkOptions, checkTransaction } from "./calls/checks.ts";
+import {
+  checkFollowed,
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkTransaction,
+} from "./calls/checks.ts";
 import { changedKey } from "./calls/key-names.ts";
 import type * as calls from "./calls/options.ts";
+import { checkSeparator } from "./calls/warnings.ts";
+import { interruptible, stoppable } from "./calls/ending.ts";
 import type { FlotillaError } from "./errors.ts";
 import type { JsonChange } from "./json.ts";
 import type { Download, DownloadOptions } from "./large/download.ts";
@@ -46,6 +54,7 @@ export class PrefixView {
     if (/^[^{]*\{(\}|[^}]*$)/.test(checkName("the prefix of a view", prefix))) {
       throw new TypeError(`the first "{" in the prefix ${prefix} must begin a whole {tag}`);
     }
+    checkSeparator(caller, prefix);
     this.#client = client;
     this.#caller = caller;
     this.#scope = new Scope(prefix);
@@ -149,20 +158,17 @@ export class PrefixView {
     return this.#client.touch(this.#scope.key(key), ttl, this.#options("touch", given));
   }
 
-  async *list(given: calls.ListOptions = {}): AsyncGenerator<Entry> {
-    const options = checkOptions("list", given);
-    const prefix = this.#name(options.prefix ?? "");
-    for await (const entry of this.#client.list({ ...options, prefix })) {
-      yield this.#scope.entry(entry);
-    }
+  list(given: calls.ListOptions = {}): AsyncGenerator<Entry> {
+    return stoppable(given?.signal ? [given.signal] : [], (signal) => this.#entries(given, signal));
   }
 
   watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-    return this.#events(this.#client.watch(this.#followed(checkOptions("watch", given))));
+    const events = this.#client.watch(this.#followed(checkFollowed("watch", given)));
+    return interruptible(this.#events(events), () => void events.return(undefined));
   }
 
   async mirror(given: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#caller, this.#followed(checkOptions("mirror", given)), this.#scope);
+    return Mirror.open(this.#caller, this.#followed(checkFollowed("mirror", given)), this.#scope);
   }
 
   async transaction<Result>(
@@ -277,6 +283,14 @@ export class PrefixView {
     const key = keysOf(options.key).map((each) => this.#scope.key(each));
     const prefix = [options.prefix ?? []].flat().map((each) => this.#name(each));
     return { ...options, key, prefix: key.length + prefix.length > 0 ? prefix : this.#name("") };
+  }
+
+  async *#entries(given: calls.ListOptions, signal: AbortSignal): AsyncGenerator<Entry> {
+    const options = checkOptions("list", given);
+    const prefix = this.#name(options.prefix ?? "");
+    for await (const entry of this.#client.list({ ...options, prefix, signal })) {
+      yield this.#scope.entry(entry);
+    }
   }
 
   async *#events(events: AsyncGenerator<WatchEvent>): AsyncGenerator<WatchEvent> {

@@ -1,11 +1,13 @@
 import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
+import { stoppable } from "./calls/ending.ts";
 import type { Endpoint } from "./endpoints.ts";
 import { FlotillaError, moreInformative, NotDoneError, type Failure } from "./errors.ts";
+import { signalsOf } from "./large/attempts.ts";
 import { loadPatiently } from "./large/load.ts";
 import { parseEvents } from "./server-sent-events.ts";
-import { after, now, sleep } from "./time.ts";
+import { after, now, sleep, unlessAborted } from "./time.ts";
 import { TlsError } from "./transport.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import {
@@ -26,7 +28,7 @@ export interface WatchOptions extends ConnectionOptions, LoadOptions {
   readonly prefix?: string | readonly string[];
   /** Watches one key, or several. */
   readonly key?: Key | readonly Key[];
-  /** Reports all existing entries first, each as an event of type `put`. */
+  /** Reports all existing entries first, each as an event of type `put`, unless `after` is set. */
   readonly initial?: boolean;
   /** Continues after the event with this `position`, which an earlier watch has reported. */
   readonly after?: string;
@@ -79,7 +81,8 @@ const pauseMsMax = 1000;
 interface Watching {
   readonly caller: Caller;
   readonly options: WatchOptions;
-  readonly signals: readonly AbortSignal[];
+  /** Aborted when the watch ends, for whatever reason. */
+  readonly signal: AbortSignal;
   readonly reporter: ConnectionReporter;
   /** Whether any node has answered a request of this watch. */
   hasAnswered: boolean;
@@ -94,26 +97,24 @@ interface Watching {
  * If no node has ever answered this client, its addresses may be wrong. The watch then rejects
  * after the client's time limit. With `waitsForNodes`, it keeps trying.
  */
-export async function* watch(
+export function watch(
   caller: Caller,
   options: WatchOptions,
   waitsForNodes = options.onConnection !== undefined,
 ): AsyncGenerator<WatchEvent> {
-  const signals = [caller.closing, ...(options.signal === undefined ? [] : [options.signal])];
-  const reporter = new ConnectionReporter(options.onConnection);
-  const watching = { caller, options, signals, reporter, hasAnswered: false, isInDoubt: false };
-  try {
-    yield* follow(watching, waitsForNodes ? Infinity : now() + caller.timeoutMs);
-  } finally {
-    reporter.end();
-  }
+  return stoppable(signalsOf(caller, options), (signal) => {
+    const reporter = new ConnectionReporter(options.onConnection);
+    signal.addEventListener("abort", () => reporter.end());
+    const watching = { caller, options, signal, reporter, hasAnswered: false, isInDoubt: false };
+    return follow(watching, waitsForNodes ? Infinity : now() + caller.timeoutMs);
+  });
 }
 
 async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent> {
-  const { caller, options, signals, reporter } = watching;
+  const { caller, options, signal, reporter } = watching;
   const [first] = keysOf(options.key);
   const key = first === undefined ? null : keyBytes(first);
-  const isEnded = (): boolean => signals.some(({ aborted }) => aborted);
+  const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
   let position = options.after;
   let isSynced = options.after !== undefined;
@@ -122,7 +123,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   /** Number of nodes in a row that the settings of TLS do not fit. */
   let misfits = 0;
   for (let failures = 0; !isEnded(); failures++) {
-    await caller.endpoints.discover();
+    await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
     const endpoint = caller.endpoints.choose(key, tried, true);
     try {
       for await (const event of receive(watching, endpoint, position)) {
@@ -134,10 +135,10 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
           tried.clear();
         }
         if (known?.type === "put" && known.entry.large !== undefined) {
-          await loadPatiently(caller, known.entry, options);
-          if (isEnded()) {
-            return;
-          }
+          await loadPatiently(caller, known.entry, { ...options, signal });
+        }
+        if (isEnded()) {
+          return;
         }
         if (known !== null) {
           isSynced ||= known.type === "synced";
@@ -173,16 +174,19 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
     tried.add(endpoint);
     if (!isEnded() && tried.size >= caller.endpoints.urls.length) {
       tried.clear();
-      await sleep(Math.min(pauseMsMax, pauseMsMin * 2 ** failures), signals[1] ?? caller.closing);
+      await sleep(Math.min(pauseMsMax, pauseMsMin * 2 ** failures), signal);
     }
   }
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
 async function* receive(watching: Watching, endpoint: Endpoint, position: string | undefined) {
-  const { caller, options, signals, reporter } = watching;
+  const { caller, options, signal, reporter } = watching;
   const connection = new AbortController();
-  const end = (): void => connection.abort();
+  const end = (): void => {
+    timer.cancel();
+    connection.abort();
+  };
   /** Time since which the client waits for data. Null while the user handles an event. */
   let waitingSinceMs: number | null = now();
   let isOpen = false;
@@ -221,13 +225,11 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
     }
   }
   let timer = after(checkMs, () => void check());
-  signals.forEach((signal) => signal.addEventListener("abort", end));
+  signal.addEventListener("abort", end);
   try {
-    signals.forEach((signal) => signal.throwIfAborted());
-    const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
-    const headers = { ...resumed, [headerNames.liveness]: "true" };
+    signal.throwIfAborted();
     const path = watchPath(options, position === undefined);
-    const answer = await caller.open(endpoint, path, headers, connection.signal);
+    const answer = await caller.open(endpoint, path, headersAfter(position), connection.signal);
     isOpen = watching.hasAnswered = true;
     hasLiveness = answer.header(answerNames.liveness) === "true";
     // A node that is cut off from the others accepts a watch, but has no changes to send.
@@ -244,9 +246,13 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
     throw connection.signal.aborted ? connection.signal.reason : error;
   } finally {
     end();
-    timer.cancel();
-    signals.forEach((signal) => signal.removeEventListener("abort", end));
+    signal.removeEventListener("abort", end);
   }
+}
+
+function headersAfter(position: string | undefined): Readonly<Record<string, string>> {
+  const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
+  return { ...resumed, [headerNames.liveness]: "true" };
 }
 
 function recordWorking(watching: Watching): void {

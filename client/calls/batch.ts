@@ -3,6 +3,7 @@ import { randomName } from "../encoding.ts";
 import { FlotillaError, isFinal } from "../errors.ts";
 import { loadAll } from "../large/load.ts";
 import type { Operation } from "../operations.ts";
+import { milliseconds, now } from "../time.ts";
 import { fixedKey, keyBytes, type Key } from "../values.ts";
 import * as wire from "../wire.ts";
 import { isWorthRepeating } from "./miss.ts";
@@ -21,13 +22,15 @@ export async function runBatch(
   // The program may change its operations before the answer arrives.
   const operations = given.map(({ op, key }) => ({ op, key: fixedKey(key) }));
   const { idempotencyKey = randomName() } = options;
+  const deadlineMs = now() + milliseconds(options.timeout ?? caller.timeoutMs);
   let results: readonly wire.Document[] = [];
   /** Operations that an earlier attempt may have applied. */
   const uncertain = new Set<number>();
   // Send the same request again. The server applies only the operations that have not succeeded
   // yet.
   for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
-    const how = { ...options, idempotencyKey };
+    const startMs = now();
+    const how = { ...options, idempotencyKey, timeout: Math.max(0, deadlineMs - startMs) };
     let answer: ApiAnswer;
     try {
       answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key);
@@ -52,7 +55,8 @@ export async function runBatch(
       const before = earlier[at];
       return isWrite && before !== undefined && before["code"] === undefined ? before : each;
     });
-    if (!results.some(isWorthRepeating)) {
+    // An attempt that the deadline cuts off would turn refusals into unknown outcomes.
+    if (!results.some(isWorthRepeating) || deadlineMs - now() < now() - startMs) {
       break;
     }
   }

@@ -12,6 +12,7 @@ import type { WatchOptions } from "../watch.ts";
 import type { CompactOptions } from "./compaction.ts";
 import { headerText } from "./header-text.ts";
 import type * as options from "./options.ts";
+import { warnOnce } from "./warnings.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
 type Kind =
@@ -60,6 +61,7 @@ const put: Members<options.PutOptions> = {
   sizeBytes: "size",
   sha256: "digest",
 };
+const { previous: _previous, ...enqueue } = put;
 const waiting = { signal: "any", onConnection: "function" } as const;
 const claim: Members<ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
 const lock: Members<LockOptions> = { ...claim, owner: "string", value: "any" };
@@ -83,7 +85,7 @@ const optionsByMethod = {
   cas: put,
   update: put,
   updateJson: { ...read, fence: "any", ttl: "any" },
-  enqueue: put,
+  enqueue,
   delete: { ...write, ifRevision: "any", previous: "boolean" },
   deletePrefix: { ...read, fence: "any", onDeleted: "function" },
   increment: { ...write, by: "integer", ttl: "any" },
@@ -159,8 +161,8 @@ const optionNames = new Set(
 );
 
 /**
- * Programs pass one object to several methods, so a method ignores the options of the others. These
- * are the exceptions: without them, the call would change or return other keys than it was told to.
+ * Programs pass one object to several methods, so the option of another method only causes a
+ * warning. These are errors: the call would change or return other keys than it was told to.
  */
 const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
   get: ["range"],
@@ -218,12 +220,9 @@ export function fixedFence(fence: Fence): Fence {
  */
 export function checkOptions<Given extends object>(method: Method, given: Given): Given {
   const members = optionsByMethod[method];
-  // The settings of a client often stand in one object with those of the program.
-  const mayIgnore = (name: string): boolean =>
-    method === "Flotilla"
-      ? !["ca", "cert", ...Object.keys(members)].some((known) => resembles(name, known))
-      : optionNames.has(name) && misleadingByMethod[method]?.includes(name) !== true;
-  checkMembers(`the options of ${method}`, given, members, mayIgnore);
+  checkMembers(`the options of ${method}`, given, members, (name, value) =>
+    mayIgnore(method, name, value),
+  );
   const copy: Record<string, unknown> = { ...(given as object) };
   // An option can also be inherited.
   for (const name in members) {
@@ -235,8 +234,34 @@ export function checkOptions<Given extends object>(method: Method, given: Given)
   return copy as Given;
 }
 
-/** The unknown options of clients about which this program has been warned. */
-const warned = new Set<string>();
+/** Returns whether a call can do without an option that its method lacks, and warns if so. */
+function mayIgnore(method: Method, name: string, value: unknown): boolean {
+  const members = Object.keys(optionsByMethod[method]);
+  if (method === "Flotilla") {
+    // The settings of a client often stand in one object with those of the program.
+    return !["ca", "cert", ...members].some((known) => resembles(name, known));
+  }
+  const isHarmless = optionNames.has(name) && misleadingByMethod[method]?.includes(name) !== true;
+  if (isHarmless && value !== null) {
+    const limit = members.includes("wait") ? "wait" : "signal";
+    const advice = name === "timeout" ? `use "${limit}"` : `its options are ${members.join(", ")}`;
+    warnOnce(`${method} ignores the option "${name}"; ${advice}`);
+  }
+  return isHarmless;
+}
+
+/** Checks the options of a watch or a mirror, like `checkOptions`. */
+export function checkFollowed<Given extends Pick<WatchOptions, "prefix" | "key">>(
+  method: "watch" | "mirror",
+  given: Given,
+): Given {
+  const checked = checkOptions(method, given);
+  const lists = [checked.prefix, checked.key].filter((each) => each !== undefined);
+  if (lists.length > 0 && lists.every((each) => Array.isArray(each) && each.length === 0)) {
+    warnOnce(`${method} ignores an empty list in "key" or "prefix", and follows all keys`);
+  }
+  return checked;
+}
 
 /** Advice for the options that the clients of other stores have. */
 const adviceByOption: readonly (readonly [RegExp, string])[] = [
@@ -247,12 +272,11 @@ const adviceByOption: readonly (readonly [RegExp, string])[] = [
 ];
 
 /** Checks the options of a client, and warns once about each option that it ignores. */
-export function checkClientOptions(given: FlotillaOptions): void {
-  checkOptions("Flotilla", given);
+export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
+  const checked = checkOptions("Flotilla", given);
   const known = Object.keys(optionsByMethod.Flotilla);
   for (const [name, value] of Object.entries(given)) {
-    if (value !== undefined && !known.includes(name) && !warned.has(name)) {
-      warned.add(name);
+    if (value !== undefined && !known.includes(name)) {
       const letters = (text: string): string => [...text.toLowerCase()].sort().join("");
       const nearest = known.find(
         (each) =>
@@ -263,9 +287,10 @@ export function checkClientOptions(given: FlotillaOptions): void {
         (nearest === undefined
           ? `the options are ${known.join(", ")}`
           : `did you mean "${nearest}"?`);
-      console.warn(`flotilla: the client ignores the unknown option "${name}"; ${advice}`);
+      warnOnce(`the client ignores the unknown option "${name}"; ${advice}`);
     }
   }
+  return checked;
 }
 
 /** Returns whether two names differ only in letter case, or in one missing letter. */
@@ -336,7 +361,7 @@ function checkMembers(
   where: string,
   given: unknown,
   members: Members,
-  mayIgnore: (name: string) => boolean = () => false,
+  isIgnored: (name: string, value: unknown) => boolean = () => false,
 ): void {
   // An AbortSignal, a Map or a Promise has no members that could be refused below.
   if (Object.prototype.toString.call(given) !== "[object Object]") {
@@ -345,7 +370,7 @@ function checkMembers(
   for (const [name, value] of Object.entries(given as object)) {
     const kind = Object.hasOwn(members, name) ? members[name] : undefined;
     const isUnset = value === undefined || (value === null && nullable.includes(name));
-    if (isUnset || (kind === undefined && mayIgnore(name))) {
+    if (isUnset || (kind === undefined && isIgnored(name, value))) {
       continue;
     }
     if (kind === undefined) {

@@ -11,8 +11,9 @@ import { checkOptions } from "./checks.ts";
 import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
 import { askCluster } from "./cluster-view.ts";
 import { type ClusterHealth, healthOf, healthPath } from "./health.ts";
+import { pause } from "./ending.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../errors.ts";
-import { sleep } from "../time.ts";
+import { signalsOf } from "../large/attempts.ts";
 import * as wire from "../wire.ts";
 
 /** Options of the calls that start a job. */
@@ -139,7 +140,7 @@ export class ClusterAdmin {
         return job;
       }
       options.onProgress?.(job);
-      await sleep(pollMs, options.signal ?? this.#caller.closing);
+      await pause(pollMs, signalsOf(this.#caller, options));
     }
   }
 

@@ -3,8 +3,10 @@ import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import type { Caller, CallOptions } from "../caller.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
+import { pause } from "./ending.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
-import { limit, milliseconds, now, sleep } from "../time.ts";
+import { signalsOf } from "../large/attempts.ts";
+import { limit, milliseconds, now } from "../time.ts";
 import { type Document, parseDocument, paths } from "../wire.ts";
 
 /** Options of `compact`. `timeout` limits the wait for each answer, not the whole compaction. */
@@ -99,7 +101,7 @@ class NodeCompaction {
     });
     while (status.nodeId === nodeId && status.state === "running") {
       this.#options.onProgress?.(nodeId, status.progress);
-      await sleep(pollMs, this.#options.signal ?? this.#caller.closing);
+      await pause(pollMs, signalsOf(this.#caller, this.#options));
       status = await this.#poll(url);
     }
     if (status.nodeId !== nodeId) {
@@ -124,7 +126,7 @@ class NodeCompaction {
         if (now() >= deadlineMs) {
           throw error;
         }
-        await sleep(pollMs, this.#options.signal ?? this.#caller.closing);
+        await pause(pollMs, signalsOf(this.#caller, this.#options));
         this.#options.signal?.throwIfAborted();
         this.#caller.closing.throwIfAborted();
       }

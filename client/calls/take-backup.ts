@@ -1,6 +1,8 @@
 import type { Caller } from "../caller.ts";
+import { stoppable } from "./ending.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError } from "../errors.ts";
+import { signalsOf } from "../large/attempts.ts";
 import { after } from "../time.ts";
 import { paths } from "../wire.ts";
 
@@ -14,11 +16,11 @@ const nodeCodes = new Set(["unreachable", "starting", "shutting_down", "overload
  * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node once.
  * Rejects with a `NotDoneError`, or with the reason of `signal`.
  */
-export async function* takeBackup(
-  caller: Caller,
-  signal?: AbortSignal,
-): AsyncGenerator<Uint8Array> {
-  const ending = AbortSignal.any([caller.closing, ...(signal === undefined ? [] : [signal])]);
+export function takeBackup(caller: Caller, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
+  return stoppable(signalsOf(caller, { signal }), (ending) => fromAnyNode(caller, ending));
+}
+
+async function* fromAnyNode(caller: Caller, ending: AbortSignal): AsyncGenerator<Uint8Array> {
   const tried = new Set<Endpoint>();
   let best: NotDoneError | null = null;
   for (let hasBegun = false; ;) {

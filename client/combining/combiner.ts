@@ -22,6 +22,8 @@ export interface Attempt extends Terms {
   readonly identity: Identity;
   /** The gate that has admitted the attempt. */
   readonly gate: CombiningGate;
+  /** See `HttpRequest`. */
+  readonly isPatient?: boolean;
 }
 
 /** Attempts that leave together. They have the same node and the same token. */
@@ -93,7 +95,7 @@ export class Combiner {
    */
   async sendAlone(
     { method, path, headers: own, body }: PlainRequest,
-    { url, identity, deadlineMs, signal }: Attempt,
+    { url, identity, deadlineMs, signal, isPatient }: Attempt,
     closing: AbortSignal,
   ): Promise<WholeAnswer> {
     const time = limit(deadlineMs - now(), signal === undefined ? [closing] : [signal, closing]);
@@ -102,7 +104,7 @@ export class Combiner {
         throw new ConnectError("the request was not sent", { cause: time.signal.reason });
       }
       const headers = { ...currentNamesOnly, ...own, ...identity };
-      const request = { method, url: `${url}${path}`, headers, body };
+      const request = { method, url: `${url}${path}`, headers, body, isPatient };
       const answer = await this.#transport.send(request, time.signal);
       const { status } = answer;
       const header = (name: string): string | null => answer.header(name);

@@ -2,6 +2,7 @@ import type { Caller, CallOptions } from "../caller.ts";
 import { unanswered, type Miss } from "../calls/miss.ts";
 import { Rounds } from "../calls/rounds.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
+import { pause } from "../calls/ending.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError, type Failure } from "../errors.ts";
 import {
@@ -9,7 +10,6 @@ import {
   milliseconds,
   now,
   onAbort,
-  sleep,
   timeoutError,
   unlessAborted,
   type Timer,
@@ -144,7 +144,7 @@ export class TransferAttempts {
       return false;
     }
     this.#caller.onRetry?.(this.failure);
-    await sleep(pauseMs, this.signals[0] ?? this.#caller.closing);
+    await pause(pauseMs, this.signals);
     return true;
   }
 }

@@ -2,7 +2,9 @@ import type { Caller } from "../caller.ts";
 import { failureOf, type Miss } from "../calls/miss.ts";
 import type { ReadOptions } from "../calls/options.ts";
 import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "../calls/read.ts";
+import { interruptible } from "../calls/ending.ts";
 import { NotDoneError } from "../errors.ts";
+import { now } from "../time.ts";
 import { Entry, goneError, keyBytes, textOf, type Key } from "../values.ts";
 import { currentNamesOnly, entryOfAnswer, keyPath } from "../wire.ts";
 import { TransferAttempts, type TransferAttempt, type TransferOptions } from "./attempts.ts";
@@ -24,7 +26,8 @@ export interface DownloadOptions extends ReadOptions, TransferOptions {
 export interface Download
   extends
     Omit<Entry, "value" | "valueError" | "large" | "ttlGroup" | "text" | "json">,
-    AsyncIterable<Uint8Array> {
+    AsyncIterable<Uint8Array>,
+    AsyncDisposable {
   /** Size of the whole value. */
   readonly sizeBytes: number;
   /** SHA-256 of the whole value, in hexadecimal. Null if the node is of an older release. */
@@ -33,7 +36,7 @@ export interface Download
   readonly range: { readonly start: number; readonly end: number };
   /** Returns the bytes as a web stream. */
   stream(): ReadableStream<Uint8Array>;
-  /** Closes the connection. */
+  /** Closes the connection, as `await using` does. */
   cancel(): void;
 }
 
@@ -74,14 +77,14 @@ export async function download(
     start: start < 0 ? Math.max(0, sizeBytes + start) : Math.min(start, sizeBytes),
     end: Math.min(end ?? sizeBytes, sizeBytes),
   };
+  const cancel = (): void => reader.cancel();
   let chunks: AsyncGenerator<Uint8Array> | null = null;
   const take = (): AsyncGenerator<Uint8Array> => {
     if (chunks !== null) {
       throw new TypeError("a download can be read only once");
     }
-    return (chunks = reader.read(first, range));
+    return (chunks = interruptible(reader.read(first, range), cancel));
   };
-  const cancel = (): void => reader.cancel();
   const {
     key,
     keyBytes: bytes,
@@ -102,6 +105,7 @@ export async function download(
     stream,
     cancel,
     [Symbol.asyncIterator]: take,
+    [Symbol.asyncDispose]: async () => cancel(),
   };
 }
 
@@ -270,10 +274,13 @@ class Reader {
       consistency: this.#consistency,
     });
     const session = sessionHeaders(caller, this.#options);
-    const identity = await caller.identity();
+    const identity = await caller.identity(
+      this.#attempts.signals,
+      now() + this.#attempts.timeoutMs,
+    );
     const headers = { ...currentNamesOnly, ...wantsDigest, ...session, ...range, ...identity };
     const request = { method: "GET", url: `${attempt.endpoint.url}${path}`, headers, body: null };
-    const answer = await caller.transport.send(request, attempt.signal);
+    const answer = await caller.transport.send({ ...request, isPatient: true }, attempt.signal);
     // A short answer can be complete, and still hold its connection until it is read.
     attempt.signal.addEventListener("abort", () => answer.cancel());
     const header = (name: string): string | null => answer.header(name);

@@ -2,8 +2,9 @@
 import type { Caller } from "../caller.ts";
 import type { ReadOptions } from "../calls/options.ts";
 import { consistencyOf, peekEntry } from "../calls/read.ts";
+import { pause } from "../calls/ending.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../errors.ts";
-import { sleep, type Duration } from "../time.ts";
+import type { Duration } from "../time.ts";
 import { Entry, settleValue, type Key } from "../values.ts";
 import { inTurn } from "./attempts.ts";
 import { download } from "./download.ts";
@@ -89,7 +90,7 @@ export async function loadPatiently(
       if (!(error instanceof FlotillaError) && error !== signal.reason) {
         throw error;
       }
-      await sleep(pauseMs, signal);
+      await pause(pauseMs, [signal, caller.closing]);
     }
   }
 }

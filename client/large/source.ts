@@ -116,7 +116,7 @@ async function readAgain(
     }
     return chunksOf(stream);
   };
-  const chunks = opened();
+  let chunks = opened();
   const first = await unlessAborted(chunks.next(), signals).catch((error: unknown) => {
     chunks.close();
     throw error;
@@ -124,13 +124,14 @@ async function readAgain(
   let isBegun = false;
   async function* read(): AsyncGenerator<Uint8Array> {
     if (isBegun) {
-      yield* piecesOf(opened());
+      chunks.close();
+      yield* piecesOf((chunks = opened()));
     } else {
       isBegun = true;
       yield* first === null ? [] : piecesOf(chunks, first);
     }
   }
-  return { ...repeatable, sizeBytes, read, close: chunks.close };
+  return { ...repeatable, sizeBytes, read, close: () => chunks.close() };
 }
 
 async function* piecesOf(chunks: Chunks, first?: Uint8Array): AsyncGenerator<Uint8Array> {

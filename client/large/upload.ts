@@ -87,7 +87,7 @@ async function send(
   const { endpoint, signal } = attempt;
   const { url } = endpoint;
   try {
-    const headers = { ...own, ...(await caller.identity()) };
+    const headers = { ...own, ...(await caller.identity([signal])) };
     const answer = await caller.transport.upload({ url: `${url}${path}`, headers }, body, signal);
     attempt.expect();
     const bytes = await answer.bytes();

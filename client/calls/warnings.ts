@@ -1,0 +1,28 @@
+/** The warnings that this program has got. */
+const warned = new Set<string>();
+
+/** Prints a warning about a mistake in the program, unless it has been printed before. */
+export function warnOnce(text: string): void {
+  if (!warned.has(text)) {
+    warned.add(text);
+    console.warn(`flotilla: ${text}`);
+  }
+}
+
+/** A program may have a view for each of its users. */
+const viewWarningsMax = 5;
+const openPrefixes = new WeakMap<object, Set<string>>();
+
+/** Warns if the prefix of a view also covers longer names, as `tenant1` covers `tenant10`. */
+export function checkSeparator(client: object, prefix: string): void {
+  if (/[\p{L}\p{N}\p{M}]$/u.test(prefix)) {
+    const seen = openPrefixes.get(client) ?? new Set();
+    openPrefixes.set(client, seen);
+    if (seen.size < viewWarningsMax && !seen.has(prefix)) {
+      seen.add(prefix);
+      console.warn(
+        `flotilla: the view "${prefix}" also reads and deletes the keys of "${prefix}0"; end its prefix with a separator, as in "${prefix}/"`,
+      );
+    }
+  }
+}
