@@ -4,6 +4,7 @@ import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { warnOnce } from "./calls/warnings.ts";
 import { Flotilla } from "./index.ts";
 import { afterRealTime } from "./real-time.ts";
 
@@ -41,7 +42,11 @@ const advice =
  * does not keep this process alive. It and its data disappear when this process or thread ends,
  * even by SIGKILL.
  */
-export async function startNode({ flags = [] }: StartNodeOptions = {}): Promise<TemporaryNode> {
+export async function startNode(options: StartNodeOptions = {}): Promise<TemporaryNode> {
+  const { flags = [], ...others } = options;
+  for (const name of Object.keys(others)) {
+    warnOnce(`startNode ignores the option "${name}"; use "flags"`);
+  }
   const command = new TemporaryCommand(flags);
   const url = await command.address();
   const client = new Flotilla({ endpoints: [url] });
