@@ -1,7 +1,10 @@
 /** The entry point `flotilla/keyv`. */
+import { deserialize, serialize } from "node:v8";
 import { afterChange } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
+import { milliseconds, type Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
+import { OutageGuard } from "./outage.ts";
 import {
   checkArguments,
   prefixOf,
@@ -11,8 +14,18 @@ import {
   ttlOf,
   type AdapterOptions,
 } from "./shared.ts";
+import { Turns, type Waiting } from "./turns.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "delete" | "deletePrefix" | "list">;
+
+/** Options of a store for Keyv. The default prefix is `cache/`. */
+export interface KeyvFlotillaOptions extends AdapterOptions {
+  /**
+   * Calls fail when the cluster has not answered for this time, or at the client's own `timeout`.
+   * The default is 3 s, or about half a second if no node accepts a connection.
+   */
+  readonly timeout?: Duration | undefined;
+}
 
 interface Item {
   readonly key: string;
@@ -20,14 +33,23 @@ interface Item {
   readonly ttl?: number | undefined;
 }
 
-/** Calls that one `getMany`, `setMany`, `hasMany` or `deleteMany` has in progress. */
-const callsMax = 256;
+/** A value as the node has it, and its last millisecond on the clock that Keyv uses. */
+interface Stored {
+  readonly data: string | Uint8Array;
+  readonly expires: number;
+}
 
+type Call = "get" | "has" | "delete" | Stored;
+
+/** Keys that a store reads or writes at the same time. */
+const keysMax = 256;
+const textType = "text/plain; charset=utf-8";
+const cloneType = "application/x-v8-serialized";
 const ownStore = "each Keyv needs a store of its own";
 
 /**
- * A store for Keyv 5 and 6, and so for cache-manager. Each Keyv needs a store of its own, because
- * it writes its namespace into the store. The default prefix is `cache/`.
+ * A store for Keyv 5 and 6, and so for cache-manager. Each Keyv should have a store of its own,
+ * because it writes its namespace into the store.
  *
  * Keyv 6 leaves namespaces to the store only if it has `namespace`, `has` and the functions for
  * many keys, and if they are declared `async`.
@@ -37,15 +59,23 @@ export class KeyvFlotilla {
   namespace: string | undefined = undefined;
   readonly #client: Client;
   readonly #prefix: string;
+  readonly #guard: OutageGuard;
+  readonly #turns = new Turns<Call, Stored | null>((key, calls) => this.#run(key, calls), keysMax);
   #isKeyv5 = false;
   #hasKeyv = false;
   /** The namespaces of the Keyvs that had this store before the last one. */
   readonly #earlier = new Set<string | undefined>();
 
-  constructor(client: Client, options: AdapterOptions = {}) {
-    checkArguments(client, ["get", "put", "delete", "deletePrefix", "list"], options);
+  constructor(client: Client, options: KeyvFlotillaOptions = {}) {
+    const methods = ["get", "put", "delete", "deletePrefix", "list"] as const;
+    checkArguments(client, methods, options, ["prefix", "timeout"]);
+    const timeoutMs = options.timeout === undefined ? undefined : milliseconds(options.timeout);
+    if (timeoutMs === 0) {
+      throw new RangeError("the timeout of the store must be above 0");
+    }
     this.#client = client;
     this.#prefix = prefixOf(options, "cache/");
+    this.#guard = new OutageGuard(client, timeoutMs);
   }
 
   /**
@@ -59,8 +89,7 @@ export class KeyvFlotilla {
 
   /**
    * The store has no events, but each Keyv calls this once before it sets its namespace. Keyv 5
-   * also puts the namespace into each key, and its test suite shares a store, so only its `clear`
-   * is refused then.
+   * also puts the namespace into each key, so several of them can share a store.
    */
   on(event?: string): this {
     if (event === "error" && this.#hasKeyv) {
@@ -74,51 +103,40 @@ export class KeyvFlotilla {
   }
 
   async get<Value>(key: string): Promise<Value | undefined> {
-    const entry = await this.#client.get(this.#keyOf(key));
-    return isLive(entry) ? (itemOf(segmentOf(key), entry)[1] as Value) : undefined;
+    const stored = await this.#call(key, "get");
+    return isLive(stored) ? (itemOf(segmentOf(String(key)), stored)[1] as Value) : undefined;
   }
 
   async has(key: string): Promise<boolean> {
-    return isLive(await this.#client.get(this.#keyOf(key), { largeBytesMax: 0 }));
+    const stored = await this.#call(key, "has");
+    // In memory, `has` of Keyv 5 denies a key in its last millisecond.
+    return isLive(stored) && !(this.#isKeyv5 && stored.expires === Date.now());
   }
 
-  /** Stores the text that Keyv has made of a value, for `ttl` milliseconds. 0 means forever. */
+  /** Stores a value for `ttl` milliseconds. 0 means forever. */
   async set(key: string, value: unknown, ttl = 0): Promise<boolean> {
-    if (typeof value !== "string") {
-      throw new TypeError("this store needs a Keyv that serializes its values to text");
-    }
-    if (ttl < 0) {
-      await this.delete(key);
-      return true;
-    }
-    // `iterator` cannot get a long key back from its digest, so the key precedes the value.
-    const isDigest = textOfSegment(segmentOf(key)) === null;
-    const text = isDigest ? `${JSON.stringify(key)}\n${value}` : value;
-    const expires = ttl > 0 && ttl <= ttlMsMax;
-    await this.#client.put(this.#keyOf(key), text, expires ? { ttl: ttlOf(ttl) } : {});
+    const expires = typeof ttl === "number" && ttl ? Date.now() + ttl : Infinity;
+    await this.#call(key, ttl < 0 ? "delete" : { data: dataOf(String(key), value), expires });
     return true;
   }
 
   async delete(key: string): Promise<boolean> {
-    return (await this.#client.delete(this.#keyOf(key))).deleted;
+    return (await this.#call(key, "delete")) !== null;
   }
 
   async getMany<Value>(keys: readonly string[]): Promise<(Value | undefined)[]> {
-    return callForEach(keys, (key) => this.get<Value>(key));
+    return Promise.all(keys.map((key) => this.get<Value>(key)));
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
-    return callForEach(keys, (key) => this.has(key));
+    return Promise.all(keys.map((key) => this.has(key)));
   }
 
   setMany(items: readonly Item[]): Promise<boolean[]>;
   /** Keyv 5 declares no result, but passes it on to its caller. */
   setMany(items: readonly Item[]): Promise<void>;
   async setMany(items: readonly Item[]): Promise<boolean[] | void> {
-    // Concurrent calls have no order, so only the last item of each key is sent.
-    const last = new Map(items.map((item) => [item.key, item]));
-    await writeEach([...last.values()], ({ key, value, ttl }) => this.set(key, value, ttl));
-    return items.map(() => true);
+    return allWrites(items.map(({ key, value, ttl }) => this.set(key, value, ttl)));
   }
 
   /** Returns to Keyv 6 whether each key existed. */
@@ -126,69 +144,159 @@ export class KeyvFlotilla {
   /** Returns to Keyv 5 whether all keys existed. */
   deleteMany(keys: readonly string[]): Promise<boolean>;
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
-    const results = await writeEach(keys, (key) => this.delete(key));
+    const results = await allWrites(keys.map((key) => this.delete(key)));
     return this.#isKeyv5 ? results.every(Boolean) : results;
   }
 
   /** Deletes the keys of this namespace, and no others. */
   async clear(): Promise<void> {
-    if ([...this.#earlier].some((namespace) => namespace !== this.namespace)) {
+    if (this.#isShared()) {
       throw new TypeError(`${ownStore}: clear could delete the keys of another one`);
     }
-    await this.#client.deletePrefix(this.#scope());
+    const scope = this.#scopeOf(this.namespace);
+    const clearing = this.#turns.alone(() => this.#client.deletePrefix(scope));
+    await this.#guard.wait(scope, "write", clearing);
   }
 
   /** Yields the keys of this namespace with their values. */
   async *iterator<Value>(): AsyncGenerator<(string | Awaited<Value>)[], void> {
-    const prefix = this.#scope();
-    for await (const entry of this.#client.list({ prefix })) {
-      if (isLive(entry)) {
-        yield itemOf(entry.key.slice(prefix.length), entry);
+    const prefix = this.#scopeOf(this.namespace);
+    const entries = this.#client.list({ prefix });
+    const first = this.#turns.settled().then(() => entries.next());
+    try {
+      for (let next = await this.#guard.wait(prefix, "read", first); next.done !== true;) {
+        const stored = storedOf(next.value);
+        if (isLive(stored)) {
+          yield itemOf(next.value.key.slice(prefix.length), stored) as [string, Awaited<Value>];
+        }
+        next = await entries.next();
       }
+    } finally {
+      entries.return(undefined).catch(() => {});
     }
   }
 
-  #scope(): string {
-    return `${this.#prefix}${segmentOf(this.namespace ?? "")}|`;
+  /** Waits for the calls in progress. The client stays open. */
+  async disconnect(): Promise<void> {
+    await this.#turns.settled();
   }
 
-  #keyOf(key: string): string {
-    return this.#scope() + segmentOf(key);
+  /** Resolves to the value that the call has found. */
+  #call(key: string, call: Call): Promise<Stored | null> {
+    const whole = this.#scopeOf(this.#namespaceOf(String(key))) + segmentOf(String(key));
+    return this.#guard.wait(whole, isRead(call) ? "read" : "write", this.#turns.add(whole, call));
   }
+
+  /** Sends only the calls that need the node's value, and the last write. */
+  async #run(key: string, all: readonly Waiting<Call, Stored | null>[]): Promise<void> {
+    const firstWrite = all.findIndex(({ call }) => !isRead(call));
+    const calls = [...all];
+    const reads = calls.splice(0, firstWrite < 0 ? all.length : firstWrite);
+    if (reads.length > 0) {
+      const options = reads.some(({ call }) => call === "get") ? {} : { largeBytesMax: 0 };
+      const stored = storedOf(await this.#client.get(key, options));
+      reads.forEach((each) => each.resolve(stored));
+    }
+    if (calls[0]?.call === "delete") {
+      const { deleted, previous } = await this.#client.delete(key, { previous: true });
+      const stored = previous ? storedOf(previous) : { data: "", expires: Infinity };
+      calls.shift()?.resolve(deleted && isLive(stored) ? stored : null);
+    }
+    let last: Stored | null = null;
+    const found: (Stored | null)[] = [];
+    for (const { call } of calls) {
+      found.push(isLive(last) ? last : null);
+      last = typeof call === "object" ? call : call === "delete" ? null : last;
+    }
+    if (calls.some(({ call }) => typeof call === "object")) {
+      await (last === null ? this.#client.delete(key) : this.#put(key, last));
+    }
+    calls.forEach((each, at) => each.resolve(found[at] ?? null));
+  }
+
+  #put(key: string, { data, expires }: Stored): Promise<unknown> {
+    const type = typeof data === "string" ? textType : cloneType;
+    const leftMs = expires - Date.now();
+    const options =
+      leftMs > ttlMsMax
+        ? { contentType: type }
+        : { contentType: `${type}; expires=${expires}`, ttl: ttlOf(leftMs) };
+    return this.#client.put(key, data, options);
+  }
+
+  #isShared(): boolean {
+    return this.#earlier.size > (this.#earlier.has(this.namespace) ? 1 : 0);
+  }
+
+  /** In a shared store, only the beginning of a key tells which Keyv it belongs to. */
+  #namespaceOf(key: string): string | undefined {
+    if (!this.#isShared()) {
+      return this.namespace;
+    }
+    const [longest] = [...this.#earlier, this.namespace]
+      .map((name) => name ?? "")
+      .filter((name) => name === "" || key.startsWith(`${name}:`))
+      .sort((a, b) => b.length - a.length);
+    if (longest === undefined) {
+      throw new TypeError(`${ownStore}, unless its keys begin with its namespace`);
+    }
+    return longest;
+  }
+
+  #scopeOf(namespace: string | undefined): string {
+    return `${this.#prefix}${segmentOf(namespace ?? "")}|`;
+  }
+}
+
+function isRead(call: Call): boolean {
+  return call === "get" || call === "has";
+}
+
+/** Keyv deletes an expired value that it gets, and could hit a newer one. So it gets none. */
+function isLive(stored: Stored | null): stored is Stored {
+  return stored !== null && Date.now() <= stored.expires;
 }
 
 /** A node removes a key a moment after its time has run out. */
-function isLive(entry: Entry | null): entry is Entry {
-  return entry !== null && entry.expiresInMs !== 0;
+function storedOf(entry: Entry | null): Stored | null {
+  if (entry === null || entry.expiresInMs === 0) {
+    return null;
+  }
+  const [type, expires = Infinity] = (entry.contentType ?? "").split("; expires=");
+  return {
+    expires: Number(expires),
+    // `has` does not load a large value.
+    get data() {
+      return type === cloneType ? entry.value : entry.text();
+    },
+  };
 }
 
-function itemOf(segment: string, entry: Entry): [key: string, value: string] {
+/** Keyv passes text, unless its serialization is switched off. */
+function dataOf(key: string, value: unknown): Stored["data"] {
+  if (typeof value !== "string" || /\p{Surrogate}/u.test(value)) {
+    return serialize([key, value]);
+  }
+  // `iterator` cannot get a long key back from its digest, so the key precedes the value.
+  return textOfSegment(segmentOf(key)) === null ? `${JSON.stringify(key)}\n${value}` : value;
+}
+
+function itemOf(segment: string, { data }: Stored): [key: string, value: unknown] {
+  if (typeof data !== "string") {
+    // Buffers in the result share the memory of the input, which other calls also get.
+    return deserialize(Buffer.from(data)) as [string, unknown];
+  }
   const key = textOfSegment(segment);
-  const text = entry.text();
   if (key !== null) {
-    return [key, text];
+    return [key, data];
   }
-  const end = text.indexOf("\n");
-  return [JSON.parse(text.slice(0, end)) as string, text.slice(end + 1)];
+  const end = data.indexOf("\n");
+  return [JSON.parse(data.slice(0, end)) as string, data.slice(end + 1)];
 }
 
-/** Like `callForEach`. If one of several writes is refused, others may have been applied. */
-function writeEach<Input, Result>(
-  inputs: readonly Input[],
-  write: (input: Input) => Promise<Result>,
-): Promise<Result[]> {
-  return callForEach(inputs, write).catch((error: unknown) => {
-    throw inputs.length > 1 ? afterChange(error) : error;
+/** If one of several writes is refused, others may have been applied. */
+function allWrites(writes: readonly Promise<boolean>[]): Promise<boolean[]> {
+  return Promise.all(writes).catch((error: unknown) => {
+    throw writes.length > 1 ? afterChange(error) : error;
   });
-}
-
-async function callForEach<Input, Result>(
-  inputs: readonly Input[],
-  call: (input: Input) => Promise<Result>,
-): Promise<Result[]> {
-  const results: Result[] = [];
-  for (let at = 0; at < inputs.length; at += callsMax) {
-    results.push(...(await Promise.all(inputs.slice(at, at + callsMax).map(call))));
-  }
-  return results;
 }

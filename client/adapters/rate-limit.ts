@@ -1,5 +1,7 @@
 /** The entry point `flotilla/rate-limit`. */
+import { FlotillaError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
+import { OutageGuard } from "./outage.ts";
 import {
   checkArguments,
   prefixOf,
@@ -9,6 +11,7 @@ import {
   type AdapterOptions,
   type Callback,
 } from "./shared.ts";
+import { Turns, type Waiting } from "./turns.ts";
 
 type Client = Pick<FlotillaClient, "get" | "increment" | "txn">;
 
@@ -34,6 +37,7 @@ export interface RateLimitStore {
 interface Settings {
   readonly continueExceeding?: boolean;
   readonly exponentialBackoff?: boolean;
+  readonly skipOnError?: boolean;
   readonly groupId?: string;
   readonly max?: unknown;
   readonly timeWindow?: unknown;
@@ -43,6 +47,15 @@ interface Settings {
     readonly constraints?: object;
   };
 }
+
+/** A request to count, with its limit. */
+interface Request {
+  readonly windowMs: number;
+  readonly max: number;
+  readonly settings: Settings;
+}
+
+type Call = Request | "read" | "refund";
 
 /**
  * Returns a class for the option `store` of `@fastify/rate-limit`. The default prefix is
@@ -55,6 +68,8 @@ export function rateLimitStore(
   checkArguments(client, ["get", "increment", "txn"], options);
   const prefix = prefixOf(options, "rate-limits/");
   const names = new Set<string>();
+  const turns = new Turns<Call, Count>((key, calls) => run(client, key, calls));
+  const guard = new OutageGuard(client);
   return class Store implements RateLimitStore {
     readonly #settings: Settings;
     readonly #name: string;
@@ -77,15 +92,15 @@ export function rateLimitStore(
     }
 
     incr(key: string, callback: Callback<Count>, windowMs: number, max: number): void {
-      report(count(client, this.#keyOf(key), this.#settings, windowMs, max), callback);
+      report(this.#call(key, { windowMs, max: Number(max), settings: this.#settings }), callback);
     }
 
     read(key: string, callback: Callback<Count>): void {
-      report(read(client, this.#keyOf(key)), callback);
+      report(this.#call(key, "read"), callback);
     }
 
     decr(key: string, callback: Callback<Count>): void {
-      report(refund(client, this.#keyOf(key)), callback);
+      report(this.#call(key, "refund"), callback);
     }
 
     child(settings: Settings): RateLimitStore {
@@ -93,8 +108,20 @@ export function rateLimitStore(
     }
 
     /** A `keyGenerator` may also return a number. */
-    #keyOf(key: string | number): string {
-      return this.#scope + segmentOf(String(key));
+    async #call(key: string | number, call: Call): Promise<Count> {
+      const { timeWindow, skipOnError } = this.#settings;
+      if (typeof call === "object") {
+        // Version 9 passes the limit in the place of the window.
+        if (typeof timeWindow === "number" && timeWindow !== call.windowMs) {
+          throw new TypeError("this store needs @fastify/rate-limit 10 or later");
+        }
+        if (call.windowMs <= 0) {
+          return { current: 1, ttl: 0 };
+        }
+      }
+      const whole = this.#scope + segmentOf(String(key));
+      const result = turns.add(whole, call);
+      return skipOnError ? guard.wait(whole, call === "read" ? "read" : "write", result) : result;
     }
   };
 }
@@ -114,58 +141,108 @@ function limitNameOf({ routeInfo, groupId, max, timeWindow }: Settings): string 
   return `${String(max)} in ${String(timeWindow)}`;
 }
 
+/** Answers the calls of a turn. Neighbouring requests with the same limit are one write. */
+async function run(
+  client: Client,
+  key: string,
+  calls: readonly Waiting<Call, Count>[],
+): Promise<void> {
+  let last = await read(client, key).catch((error: unknown) => {
+    // Counting needs no right to read.
+    const isDenied = error instanceof FlotillaError && error.status === 403;
+    if (isDenied && calls.every(({ call }) => typeof call === "object")) {
+      return { current: 0, ttl: 0 };
+    }
+    throw error;
+  });
+  let counted: Count[] = [];
+  for (const [at, waiting] of calls.entries()) {
+    const { call } = waiting;
+    if (call === "refund") {
+      last = await refund(client, key, last);
+    } else if (call !== "read") {
+      if (counted.length === 0) {
+        counted = (await count(client, key, call, alikeFrom(calls, at, call), last)).reverse();
+      }
+      last = counted.pop() ?? last;
+    }
+    waiting.resolve({ ...last });
+  }
+}
+
+/** Returns the number of requests up to the next refund or the next other limit. */
+function alikeFrom(calls: readonly Waiting<Call, Count>[], start: number, first: Request): number {
+  let alike = 1;
+  for (let at = start + 1; at < calls.length; at++) {
+    const call = calls[at]?.call;
+    if (call !== "read") {
+      const { windowMs, max, settings } = typeof call === "object" ? call : ({} as Request);
+      if (windowMs !== first.windowMs || max !== first.max || settings !== first.settings) {
+        break;
+      }
+      alike++;
+    }
+  }
+  return alike;
+}
+
+/** Counts `by` requests, and returns the answer to each. */
 async function count(
   client: Client,
   key: string,
-  { continueExceeding, exponentialBackoff, timeWindow }: Settings,
-  windowMs: number,
-  max: number,
-): Promise<Count> {
-  // Version 9 passes the limit in the place of the window.
-  if (typeof timeWindow === "number" && timeWindow !== windowMs) {
-    throw new TypeError("this store needs @fastify/rate-limit 10 or later");
-  }
+  { windowMs, max, settings: { continueExceeding, exponentialBackoff } }: Request,
+  by: number,
+  before: Count,
+): Promise<Count[]> {
   const ttl = ttlOf(windowMs);
-  // Only a read tells when the window ends. If it fails, the request is counted all the same.
-  const reading = client.get(key).catch(() => null);
-  const inWindow = async (sum: bigint): Promise<Count> => {
-    const leftMs = (await reading)?.expiresInMs ?? ttl;
-    // The read can see the end of the previous window.
-    return { current: Number(sum), ttl: sum === 1n && leftMs === 0 ? ttl : leftMs };
-  };
-  if (!(continueExceeding || exponentialBackoff) || !Number.isFinite(max)) {
-    return inWindow(await client.increment(key, { ttl: `new:${ttl}ms` }));
+  const restarts = (continueExceeding || exponentialBackoff) && Number.isFinite(max);
+  const allowed = restarts ? Math.max(0, Math.floor(max)) : Infinity;
+  let sum: bigint;
+  if (allowed >= by && allowed <= Number.MAX_SAFE_INTEGER) {
+    const { results } = await client.txn({
+      compare: [{ key, is: ">", number: allowed - by }],
+      success: [{ op: "increment", key, by, ttl }],
+      failure: [{ op: "increment", key, by, ttl: `new:${ttl}ms` }],
+    });
+    [sum] = results;
+  } else {
+    sum = await client.increment(key, { by, ttl: allowed < by ? ttl : `new:${ttl}ms` });
   }
-  const allowed = Math.floor(max);
-  const { succeeded: isExceeded, results } = await client.txn({
-    compare: [{ key, is: ">=", number: allowed }],
-    success: [{ op: "increment", key, ttl }],
-    failure: [{ op: "increment", key, ttl: `new:${ttl}ms` }],
-  });
-  if (!isExceeded) {
-    return inWindow(results[0]);
-  }
-  const current = Number(results[0]);
-  const pause = continueExceeding ? ttl : ttlOf(ttl * 2 ** (current - allowed - 1));
-  if (pause > ttl) {
+  const first = Number(sum) - by + 1;
+  // The window can have ended since it was read.
+  const leftMs = before.ttl === 0 || (first === 1 && before.current > 0) ? ttl : before.ttl;
+  const pauseAt = (current: number): number =>
+    continueExceeding ? ttl : ttlOf(ttl * 2 ** (current - allowed - 1));
+  if (sum > allowed && pauseAt(Number(sum)) > ttl) {
     // If a later request has been counted, that request sets its own, longer pause.
     await client.txn({
-      compare: [{ key, number: current }],
-      success: [{ op: "increment", key, by: 0, ttl: pause }],
+      compare: [{ key, number: sum }],
+      success: [{ op: "increment", key, by: 0, ttl: pauseAt(Number(sum)) }],
     });
   }
-  return { current, ttl: pause };
+  return Array.from({ length: by }, (_, at) => {
+    const current = first + at;
+    return { current, ttl: current > allowed ? pauseAt(current) : leftMs };
+  });
 }
 
+/** Reads a window. If its time has run out, deletes it, because the node does so a moment later. */
 async function read(client: Client, key: string): Promise<Count> {
   const entry = await client.get(key);
+  if (entry?.expiresInMs === 0) {
+    await client.txn({
+      compare: [{ key, createRevision: entry.createRevision }],
+      success: [{ op: "delete", key }],
+    });
+    return { current: 0, ttl: 0 };
+  }
   return { current: Number(entry?.text() ?? 0), ttl: entry?.expiresInMs ?? 0 };
 }
 
-async function refund(client: Client, key: string): Promise<Count> {
-  await client.txn({
+async function refund(client: Client, key: string, before: Count): Promise<Count> {
+  const { results } = await client.txn({
     compare: [{ key, is: ">", number: 0 }],
     success: [{ op: "increment", key, by: -1 }],
   });
-  return read(client, key);
+  return { current: Number(results[0] ?? 0), ttl: before.ttl };
 }

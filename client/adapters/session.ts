@@ -1,19 +1,23 @@
 /** The entry point `flotilla/session`. */
-import type { PutOptions } from "../calls/options.ts";
-import { NotDoneError } from "../errors.ts";
+import { afterChange, NotDoneError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { milliseconds, type Duration } from "../time.ts";
+import type { Entry } from "../values.ts";
+import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
 import {
   checkArguments,
   prefixOf,
   report,
   segmentOf,
+  textOfSegment,
   ttlOf,
   type AdapterOptions,
   type Callback,
 } from "./shared.ts";
+import { Turns, type Waiting } from "./turns.ts";
 
-type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete">;
+type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete"> &
+  Partial<Pick<FlotillaClient, "list">>;
 
 /** Options of a session store. The default prefix is `sessions/`. */
 export interface SessionStoreOptions extends AdapterOptions {
@@ -23,7 +27,7 @@ export interface SessionStoreOptions extends AdapterOptions {
 
 /** The members of a session that the store looks at. */
 export interface Session {
-  readonly cookie?: { readonly expires?: Date | string | null | undefined };
+  readonly cookie?: Cookie;
   readonly __fastifySessionMetadata?: { readonly generation?: string };
   isModified?(): boolean;
 }
@@ -32,7 +36,7 @@ export interface Session {
 export interface SessionStore {
   /** Reads a session. The result is null if it does not exist or has expired. */
   get<Data>(id: string, callback: Callback<Data | null>): void;
-  /** Stores a session until its cookie expires. */
+  /** Stores a session until its cookie expires, unless it was destroyed during its request. */
   set(id: string, session: Session, callback?: Callback<void>): void;
   /**
    * Stores a session unless it was destroyed or regenerated, which is the error `ENOENT`. Of an
@@ -42,6 +46,12 @@ export interface SessionStore {
   /** Stores only the cookie of a session, and only if the session exists. */
   touch(id: string, session: Session, callback?: Callback<void>): void;
   destroy(id: string, callback?: Callback<void>): void;
+  /** Reads all sessions that have not expired, by their ids. */
+  all<Data>(callback: Callback<Record<string, Data>>): void;
+  /** Counts the sessions that have not expired. */
+  length(callback: Callback<number>): void;
+  /** Destroys all sessions of this store. */
+  clear(callback?: Callback<void>): void;
 }
 
 /** Returns a store for `@fastify/session`. */
@@ -49,7 +59,10 @@ export function fastifySessionStore(
   client: Client,
   options: SessionStoreOptions = {},
 ): SessionStore {
-  const sessions = new Sessions(client, options);
+  return storeOf(new Sessions(client, options));
+}
+
+function storeOf(sessions: Sessions): SessionStore {
   return {
     get: <Data>(id: string, callback: Callback<Data | null>) =>
       report(sessions.get(id) as Promise<Data | null>, callback),
@@ -58,6 +71,10 @@ export function fastifySessionStore(
       report(sessions.compareAndSet(id, generation, session), callback),
     touch: (id, session, callback) => report(sessions.touch(id, session), callback),
     destroy: (id, callback) => report(sessions.destroy(id), callback),
+    all: <Data>(callback: Callback<Record<string, Data>>) =>
+      report(sessions.all() as Promise<Record<string, Data>>, callback),
+    length: (callback) => report(sessions.length(), callback),
+    clear: (callback) => report(sessions.clear(), callback),
   };
 }
 
@@ -73,19 +90,45 @@ export function expressSessionStore<Store extends object>(
   if (typeof expressSession?.Store !== "function") {
     throw new TypeError("the first argument must be the module express-session");
   }
-  const store = Reflect.construct(expressSession.Store, []) as Store;
-  return Object.assign(store, fastifySessionStore(client, options));
+  const store = Reflect.construct(expressSession.Store, []) as Store & {
+    createSession(request: object, data: Session): Session;
+  };
+  const sessions = new Sessions(client, options);
+  const inherited = store.createSession;
+  store.createSession = function (request, data) {
+    const session = inherited.call(this, request, data);
+    sessions.lifetimes.copy(data, session);
+    return session;
+  };
+  return Object.assign(store, storeOf(sessions));
 }
 
-/** Races after which a changed session gives way to another change of its generation. */
+/** Races after which a save gives way to another change of its generation. */
 const racesBeforeGivingWay = 10;
 /** Races after which a save fails. */
 const saveAttemptsMax = 100;
+/** A key outlasts its cookie by up to this time, so a slow request can tell expiry from logout. */
+const graceMsMax = 60_000;
+const deletionsMax = 256;
+/** Has the id inside a stored session whose key is a digest. */
+const idMember = "__flotillaId";
+
+/** A call, as a function of the stored JSON. Null stands for no session. */
+interface Call {
+  /** Returns the JSON to store, or undefined to store nothing. */
+  change(stored: string | null): string | null | undefined;
+  /** Whether the change does not depend on what is stored. */
+  readonly isBlind?: boolean;
+  /** Whether the call may count as made just before a write that has won against it. */
+  readonly givesWay?: "always" | "to changes" | "never";
+}
 
 class Sessions {
+  readonly lifetimes = new Lifetimes();
   readonly #client: Client;
   readonly #prefix: string;
   readonly #ttlMs: number;
+  readonly #turns = new Turns<Call, string | null>((key, calls) => this.#run(key, calls));
 
   constructor(client: Client, options: SessionStoreOptions) {
     checkArguments(client, ["get", "put", "cas", "delete"], options, ["prefix", "ttl"]);
@@ -95,82 +138,235 @@ class Sessions {
   }
 
   async get(id: string): Promise<Session | null> {
-    return (await this.#read(id))?.session ?? null;
+    const found = await this.#add(id, { change: () => undefined, givesWay: "always" });
+    const session = this.#live(found);
+    if (session !== null) {
+      Reflect.deleteProperty(session, idMember);
+      this.lifetimes.loaded(id, session);
+    }
+    return session;
   }
 
   async set(id: string, session: Session): Promise<void> {
-    await this.#client.put(this.#keyOf(id), JSON.stringify(session), this.#optionsOf(session));
+    const text = textOf(id, session);
+    if (!("req" in session && this.lifetimes.has(id, session))) {
+      await this.#add(id, { change: () => text, isBlind: true });
+    } else {
+      const cookieOver = this.#cookieOver(id, session);
+      await this.#add(id, {
+        change: (stored) => (stored === null ? undefined : withCookie(text, cookieOver(stored))),
+        givesWay: this.lifetimes.isChosen(id, session) ? "never" : "to changes",
+      });
+    }
+    this.lifetimes.saved(id, session);
   }
 
   async compareAndSet(id: string, generation: string, session: Session): Promise<void> {
-    const text = JSON.stringify(session);
+    const text = textOf(id, session);
     const isRegenerated = generationOf(id, session) !== generation;
     const isTouch = !isRegenerated && session.isModified?.() === false;
+    const isChosen = isRegenerated || this.lifetimes.isChosen(id, session);
+    const cookieOver = this.#cookieOver(id, session);
+    let cookie: Cookie | undefined;
+    await this.#add(id, {
+      change: (stored) => {
+        if (stored === null || generationOf(id, parse(stored)) !== generation) {
+          const error = new Error("the session has been destroyed or regenerated");
+          throw Object.assign(error, { code: "ENOENT" });
+        }
+        // The cookie of a changed session from an unknown source is meant as it is.
+        if (isRegenerated || !(isTouch || "sessionId" in session)) {
+          return text;
+        }
+        cookie = cookieOver(stored);
+        return withCookie(isTouch ? stored : text, cookie);
+      },
+      givesWay: isChosen ? "never" : isTouch ? "always" : "to changes",
+    });
+    // The plugin sends this cookie to the browser next.
+    if (
+      "sessionId" in session &&
+      timeOf(cookie?.expires) > (timeOf(session.cookie?.expires) || 0)
+    ) {
+      const expires = new Date(timeOf(cookie?.expires));
+      Object.assign(session.cookie ?? {}, { expires, originalMaxAge: cookie?.originalMaxAge });
+    }
+  }
+
+  async touch(id: string, session: Session): Promise<void> {
+    const cookieOver = this.#cookieOver(id, session);
+    await this.#add(id, {
+      change: (stored) =>
+        stored !== null && this.#live(stored) ? withCookie(stored, cookieOver(stored)) : undefined,
+      givesWay: this.lifetimes.isChosen(id, session) ? "never" : "always",
+    });
+  }
+
+  async destroy(id: string): Promise<void> {
+    await this.#add(id, { change: () => null, isBlind: true });
+  }
+
+  async all(): Promise<Record<string, Session>> {
+    const all = Object.create(null) as Record<string, Session>;
+    await this.#forEach((id, session) => (all[id] = session));
+    return all;
+  }
+
+  async length(): Promise<number> {
+    let length = 0;
+    await this.#forEach(() => length++);
+    return length;
+  }
+
+  clear(): Promise<void> {
+    return this.#turns.alone(async () => {
+      const keys: string[] = [];
+      let hasBegun = false;
+      const flush = (): Promise<unknown> => {
+        hasBegun = true;
+        return Promise.all(keys.splice(0).map((key) => this.#client.delete(key)));
+      };
+      try {
+        for await (const { key } of this.#entries(true)) {
+          if (keys.push(key) >= deletionsMax) {
+            await flush();
+          }
+        }
+        await flush();
+      } catch (error) {
+        throw hasBegun ? afterChange(error) : error;
+      }
+    });
+  }
+
+  async #forEach(visit: (id: string, session: Session) => unknown): Promise<void> {
+    await this.#turns.settled();
+    for await (const entry of this.#entries(false)) {
+      const session = this.#live(storedOf(entry));
+      if (session !== null) {
+        const segment = entry.key.slice(this.#prefix.length);
+        const id = textOfSegment(segment) ?? String(Reflect.get(session, idMember) ?? segment);
+        Reflect.deleteProperty(session, idMember);
+        visit(id, session);
+      }
+    }
+  }
+
+  /** Keys with a separator belong to other stores, such as one with a longer prefix. */
+  async *#entries(keysOnly: boolean): AsyncGenerator<Entry> {
+    if (this.#client.list === undefined) {
+      throw new TypeError("all, length and clear need a client that has the method list");
+    }
+    for await (const entry of this.#client.list({ prefix: this.#prefix, keysOnly })) {
+      if (!/[/|]/.test(entry.key.slice(this.#prefix.length))) {
+        yield entry;
+      }
+    }
+  }
+
+  /** Resolves to the JSON that the call has found. */
+  #add(id: string, call: Call): Promise<string | null> {
+    return this.#turns.add(this.#prefix + segmentOf(id), call);
+  }
+
+  /** Applies the calls of a turn with one read and one write, unless another process interferes. */
+  async #run(key: string, calls: readonly Waiting<Call, string | null>[]): Promise<void> {
+    const isBlind = calls.some(({ call }) => call.isBlind);
     let firstData: string | undefined;
     for (let lost = 0; lost < saveAttemptsMax; lost++) {
-      const stored = await this.#read(id);
-      if (stored === null || generationOf(id, stored.session) !== generation) {
-        const error = new Error("the session has been destroyed or regenerated");
-        throw Object.assign(error, { code: "ENOENT" });
+      const entry = calls[0]?.call.isBlind ? null : await this.#client.get(key);
+      const { text, answer } = applyAll(calls, storedOf(entry));
+      if (text === undefined) {
+        return answer();
       }
-      const data = JSON.stringify({ ...stored.session, cookie: undefined });
+      if (text === null) {
+        return this.#client.delete(key).then(answer);
+      }
+      const options = { ttl: this.#keyTtlOf(parse(text)), contentType: "application/json" };
+      if (isBlind || entry === null) {
+        return this.#client.put(key, text, options).then(answer);
+      }
+      const data = lost === 0 ? undefined : withCookie(entry.text(), undefined);
       firstData ??= data;
-      // The last write wins, and this one counts as made just before one that has replaced it.
-      // Every write replaces a touch, but a touch does not replace a change.
-      const isReplaced = isTouch ? lost > 0 : lost >= racesBeforeGivingWay && data !== firstData;
-      if (isReplaced && !isRegenerated) {
-        return;
-      }
-      const value = isTouch ? touched(stored.session, session) : text;
-      const options = this.#optionsOf(session);
-      if ((await this.#client.cas(this.#keyOf(id), stored.revision, value, options)).swapped) {
-        return;
+      const ways = ["always", ...(data === firstData ? [] : ["to changes"])];
+      const givesWay =
+        lost >= racesBeforeGivingWay &&
+        calls.every(({ call }) => ways.includes(call.givesWay ?? ""));
+      if (givesWay || (await this.#client.cas(key, entry.revision, text, options)).swapped) {
+        return answer();
       }
     }
     const message = "the session was not saved, because other requests keep saving it";
     throw new NotDoneError({ code: "conflict", message });
   }
 
-  async touch(id: string, session: Session): Promise<void> {
-    const stored = await this.#read(id);
-    if (stored !== null) {
-      // A write that wins against this one has destroyed the session, or has set its own expiry.
-      const text = touched(stored.session, session);
-      await this.#client.cas(this.#keyOf(id), stored.revision, text, this.#optionsOf(session));
-    }
+  /**
+   * Returns a function that chooses between the present cookie of a request and a stored one. The
+   * later expiry wins, unless the request has chosen another lifetime.
+   */
+  #cookieOver(id: string, session: Session): (stored: string) => Cookie | undefined {
+    const own = parse(JSON.stringify({ cookie: session.cookie }));
+    const isChosen = this.lifetimes.isChosen(id, session);
+    return (text) => {
+      const stored = parse(text);
+      const isCurrent = timeOf(own.cookie?.originalExpires) === timeOf(stored.cookie?.expires);
+      const isOlder = !isChosen && !isCurrent && this.#endOf(own) < this.#endOf(stored);
+      return (isOlder ? stored : own).cookie;
+    };
   }
 
-  async destroy(id: string): Promise<void> {
-    await this.#client.delete(this.#keyOf(id));
+  /** A key expires later than its cookie, whose date is exact. */
+  #live(text: string | null): Session | null {
+    const session = text === null ? null : parse(text);
+    return session !== null && this.#endOf(session) > Date.now() ? session : null;
   }
 
-  async #read(id: string): Promise<{ session: Session; revision: string } | null> {
-    const entry = await this.#client.get(this.#keyOf(id));
-    if (entry === null) {
-      return null;
-    }
-    // A key can expire late, for example after a restart. The date of the cookie is exact.
-    const session = entry.json<Session>();
-    return this.#remainingMs(session) > 0 ? { session, revision: entry.revision } : null;
+  #endOf({ cookie }: Session): number {
+    const ms = timeOf(cookie?.expires);
+    return Number.isNaN(ms) ? Date.now() + this.#ttlMs : ms;
   }
 
-  #remainingMs({ cookie }: Session): number {
-    const ms = new Date(cookie?.expires || NaN).getTime() - Date.now();
-    return Number.isNaN(ms) ? this.#ttlMs : ms;
-  }
-
-  #optionsOf(session: Session): PutOptions {
-    return { ttl: ttlOf(this.#remainingMs(session)), contentType: "application/json" };
-  }
-
-  #keyOf(id: string): string {
-    return this.#prefix + segmentOf(id);
+  #keyTtlOf({ cookie }: Session): number {
+    const ms = timeOf(cookie?.expires) - Date.now();
+    const graceMs = Math.min(cookie?.originalMaxAge || ms, graceMsMax);
+    return ttlOf(Number.isNaN(ms) ? this.#ttlMs : ms + graceMs);
   }
 }
 
-/** Returns the text of a stored session with the cookie of a request. */
-function touched(stored: Session, { cookie }: Session): string {
-  return JSON.stringify({ ...stored, cookie });
+/** Returns the JSON that the calls leave, if they store any, and a function that answers them. */
+function applyAll(
+  calls: readonly Waiting<Call, string | null>[],
+  stored: string | null,
+): { text: string | null | undefined; answer: () => void } {
+  let text: string | null | undefined;
+  const answers = calls.map((waiting) => {
+    const found = text === undefined ? stored : text;
+    try {
+      const changed = waiting.call.change(found);
+      text = changed === undefined ? text : changed;
+      return () => waiting.resolve(found);
+    } catch (error) {
+      return () => waiting.reject(error);
+    }
+  });
+  return { text, answer: () => answers.forEach((answer) => answer()) };
+}
+
+function storedOf(entry: Entry | null): string | null {
+  return entry === null || entry.expiresInMs === 0 ? null : entry.text();
+}
+
+function textOf(id: string, session: Session): string {
+  const isDigest = textOfSegment(segmentOf(id)) === null;
+  return JSON.stringify(isDigest ? { ...session, [idMember]: id } : session);
+}
+
+function parse(text: string): Session {
+  return JSON.parse(text) as Session;
+}
+
+function withCookie(text: string, cookie: Cookie | undefined): string {
+  return JSON.stringify({ ...parse(text), cookie });
 }
 
 /** `@fastify/session` keeps the id when it regenerates a session, and changes the generation. */

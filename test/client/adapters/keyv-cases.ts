@@ -201,9 +201,17 @@ export async function runCacheCases(
     await assert.rejects(keyv.get("k"), { code: "closed" });
   });
 
-  await context.test("an open prefix and a value that is no text are refused", async () => {
+  await context.test("an open prefix is refused", async () => {
     assert.throws(() => new KeyvFlotilla(client, { prefix: "" }), /ends with a slash/);
     assert.throws(() => new KeyvFlotilla(client, { prefix: "cache" }), /ends with a slash/);
-    await assert.rejects(new KeyvFlotilla(client).set("k", { value: 1 }), /serializes/);
+  });
+
+  await context.test("a value needs no serialization, and a deletion finds it once", async () => {
+    const keyv = new Keyv6(new KeyvFlotilla(client, { prefix: fresh() }), { serialization: false });
+    for (const value of [new Map([[1n, new Date(0)]]), ["x".repeat(1_200_000)]]) {
+      await keyv.set("k", value, 60_000);
+      assert.deepEqual(await keyv.get("k"), value);
+      assert.deepEqual([await keyv.delete("k"), await keyv.delete("k")], [true, false]);
+    }
   });
 }

@@ -171,4 +171,8 @@ export async function runExpress(context: TestContext, client: Flotilla): Promis
   assert.equal(await get("/visit"), "1");
   await get("/logout");
   assert.deepEqual(await stored(), []);
+  await get("/visit");
+  assert.equal(await promisify(store.length.bind(store))(), 1);
+  await promisify(store.clear.bind(store))();
+  assert.deepEqual(await stored(), []);
 }

@@ -1,0 +1,105 @@
+/** Ends the waits of a program that can go on without the cluster. */
+import { afterChange, FlotillaError } from "../errors.ts";
+import type { FlotillaClient } from "../flotilla.ts";
+import { after, now, type Timer } from "../time.ts";
+import { isOutage } from "./turns.ts";
+
+interface Wait {
+  readonly key: string;
+  readonly startMs: number;
+  fail(error: FlotillaError): void;
+}
+
+/** The time between two checks, and the least that a call may take during an outage. */
+const checkMs = 100;
+const probeMs = 500;
+/** Long enough for an election, and for the client to give up on one node. */
+const silenceMsDefault = 3000;
+/** A failed probe says nothing about the time after this. */
+const outageMs = 2000;
+
+/**
+ * Fails calls early while the cluster does not answer. A short `timeout` would also fail large
+ * values and long queues, so a small read decides. The client goes on with a call that has failed
+ * here, so a deletion still arrives after a short outage.
+ */
+export class OutageGuard {
+  readonly #client: Pick<FlotillaClient, "get">;
+  readonly #silenceMs: number | undefined;
+  readonly #waits = new Set<Wait>();
+  #timer: Timer | null = null;
+  #isProbing = false;
+  #answerMs = -Infinity;
+  #outage: { readonly error: FlotillaError; readonly endMs: number } | null = null;
+
+  /** Without `silenceMs`, an outage also begins as soon as no node accepts a connection. */
+  constructor(client: Pick<FlotillaClient, "get">, silenceMs?: number) {
+    this.#client = client;
+    this.#silenceMs = silenceMs;
+  }
+
+  /** Returns the outcome of `work`, which is about `key`, or the error of an outage. */
+  wait<Result>(key: string, kind: "read" | "write", work: Promise<Result>): Promise<Result> {
+    return new Promise<Result>((resolve, reject) => {
+      const end = (): void => {
+        this.#waits.delete(wait);
+        if (this.#waits.size === 0) {
+          this.#timer?.cancel();
+          this.#timer = null;
+        }
+      };
+      const fail = (error: FlotillaError): void => {
+        end();
+        reject(kind === "write" ? afterChange(error) : error);
+      };
+      const wait = { key, startMs: now(), fail };
+      this.#waits.add(wait);
+      this.#timer ??= after(checkMs, () => this.#check());
+      void work.finally(end).then((result) => {
+        this.#answered();
+        resolve(result);
+      }, reject);
+    });
+  }
+
+  #answered(): void {
+    this.#answerMs = now();
+    this.#outage = null;
+  }
+
+  #check(): void {
+    this.#timer = after(checkMs, () => this.#check());
+    for (const wait of this.#waits) {
+      const silentSinceMs = Math.max(wait.startMs, this.#answerMs);
+      if (now() - silentSinceMs < checkMs) {
+        return;
+      }
+      if (!this.#isProbing) {
+        void this.#probe(wait.key, silentSinceMs);
+      }
+      if (this.#outage === null || now() > this.#outage.endMs) {
+        return;
+      }
+      wait.fail(this.#outage.error);
+    }
+  }
+
+  async #probe(key: string, silentSinceMs: number): Promise<void> {
+    const limitMs = this.#silenceMs ?? silenceMsDefault;
+    this.#isProbing = true;
+    try {
+      await this.#client.get(key, { largeBytesMax: 0, timeout: Math.min(probeMs, limitMs) });
+      this.#answered();
+    } catch (error) {
+      if (error instanceof FlotillaError && isOutage(error) && this.#answerMs <= silentSinceMs) {
+        const goesOn = this.#outage !== null && now() <= this.#outage.endMs;
+        const isRefused = this.#silenceMs === undefined && error.code === "unreachable";
+        if (goesOn || isRefused || now() - silentSinceMs >= limitMs) {
+          this.#outage = { error, endMs: now() + outageMs };
+        }
+      }
+    } finally {
+      this.#isProbing = false;
+    }
+  }
+}

@@ -1,0 +1,119 @@
+/** Keeps the order of calls that are not awaited, as a store in memory does. */
+import { FlotillaError, NotDoneError } from "../errors.ts";
+import { now } from "../time.ts";
+
+/** A call that waits for its result. Only the first outcome counts. */
+export interface Waiting<Call, Result> {
+  readonly call: Call;
+  resolve(result: Result): void;
+  reject(error: unknown): void;
+}
+
+/** Answers the calls of one turn, in their order. If it fails, those without an answer fail. */
+export type Run<Call, Result> = (
+  key: string,
+  calls: readonly Waiting<Call, Result>[],
+) => Promise<void>;
+
+interface Turn<Call, Result> {
+  /** Null once the turn has begun. */
+  calls: Waiting<Call, Result>[] | null;
+  end: Promise<unknown>;
+}
+
+/** While turns fail, one that has waited this long fails without a request. */
+const waitMsMax = 5000;
+
+/**
+ * Runs one turn at a time for each key. The calls that arrive during a turn form the next one, and
+ * can share its requests, so a busy key builds up no queue.
+ */
+export class Turns<Call, Result> {
+  readonly #run: Run<Call, Result>;
+  /** The last turn of each key since the last call of `alone`. */
+  readonly #last = new Map<string, Turn<Call, Result>>();
+  /** The turns that wait for one of the places. */
+  readonly #ready = new Set<() => void>();
+  #places: number;
+  #barrier: Promise<unknown> = Promise.resolve();
+  #failure: FlotillaError | null = null;
+
+  /** At most `places` turns run at the same time. */
+  constructor(run: Run<Call, Result>, places = Infinity) {
+    this.#run = run;
+    this.#places = places;
+  }
+
+  /** Runs a call after the earlier ones of its key. */
+  add(key: string, call: Call): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const last = this.#last.get(key);
+      const calls = last?.calls ?? this.#open(key, last?.end ?? this.#barrier);
+      calls.push({ call, resolve, reject });
+    });
+  }
+
+  /** Resolves when all earlier calls have ended. */
+  async settled(): Promise<void> {
+    await Promise.all([this.#barrier, ...[...this.#last.values()].map(({ end }) => end)]);
+  }
+
+  /** Runs `work` after all earlier calls, and before all later ones. */
+  alone(work: () => Promise<unknown>): Promise<void> {
+    const result = this.#after(this.settled(), work);
+    this.#last.clear();
+    this.#barrier = result.catch(() => {});
+    return result;
+  }
+
+  #open(key: string, before: Promise<unknown>): Waiting<Call, Result>[] {
+    const calls: Waiting<Call, Result>[] = [];
+    const turn: Turn<Call, Result> = { calls, end: before };
+    const close = (): void => {
+      turn.calls = null;
+      if (this.#last.get(key) === turn) {
+        this.#last.delete(key);
+      }
+    };
+    turn.end = this.#after(before, () => {
+      turn.calls = null;
+      return this.#run(key, calls);
+    }).then(close, (error: unknown) => {
+      close();
+      calls.forEach((each) => each.reject(error));
+    });
+    this.#last.set(key, turn);
+    return calls;
+  }
+
+  async #after(before: Promise<unknown>, work: () => Promise<unknown>): Promise<void> {
+    const startMs = now();
+    await before;
+    if (--this.#places < 0) {
+      await new Promise<void>((resolve) => this.#ready.add(resolve));
+    }
+    try {
+      if (this.#failure !== null && now() - startMs > waitMsMax) {
+        const { code, message } = this.#failure;
+        throw new NotDoneError({ code, message, cause: this.#failure });
+      }
+      await work().catch((error: unknown) => {
+        this.#failure = error instanceof FlotillaError && isOutage(error) ? error : null;
+        throw error;
+      });
+      this.#failure = null;
+    } finally {
+      this.#places++;
+      const [next] = this.#ready;
+      if (next !== undefined) {
+        this.#ready.delete(next);
+        next();
+      }
+    }
+  }
+}
+
+/** Returns whether an error says that the cluster cannot serve calls now. */
+export function isOutage({ code, status = 0 }: FlotillaError): boolean {
+  return code === "unreachable" || code === "timeout" || (status >= 502 && status <= 504);
+}
