@@ -50,11 +50,11 @@ async function toCommonJs(module) {
     platform: "node",
     // Jest runs `import()` only with a flag.
     supported: { "dynamic-import": false },
-    define: { "import.meta.url": "ownUrl" },
+    define: { "import.meta.url": "importMetaUrl" },
   });
   const lines = ['"use strict";'];
-  if (code.includes("ownUrl")) {
-    lines.push('const ownUrl = require("node:url").pathToFileURL(__filename).href;');
+  if (module.includes("import.meta.url")) {
+    lines.push('const importMetaUrl = require("node:url").pathToFileURL(__filename).href;');
   }
   if (/new Text(En|De)coder/.test(code)) {
     lines.push(codecs);

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
+import { build } from "esbuild";
 import { run } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
 import { emptyProject, npm, root, shellWith } from "../support/packages.ts";
@@ -179,6 +180,14 @@ test("The packed client", async (context) => {
       await passes("node --no-experimental-require-module typed.js");
     }
     await passes("tsc --strict --noEmit --module esnext --moduleResolution bundler typed.ts");
+  });
+
+  await context.test("can be bundled for browsers, with import and with require", async () => {
+    for (const load of ["import", "require"]) {
+      const stdin = { contents: `console.log(${load}("flotilla-client"))`, resolveDir: cwd };
+      const { outputFiles } = await build({ stdin, bundle: true, write: false });
+      assert.match(outputFiles[0]?.text ?? "", /FetchTransport/);
+    }
   });
 
   await context.test("shares errors, entries and jobs between import and require", async () => {
