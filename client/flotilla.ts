@@ -39,7 +39,7 @@ import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
 import { stoppable } from "./calls/ending.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
-import { JsonUpdates, parseEntry, type JsonChange } from "./json.ts";
+import { JsonUpdates, parseEntry, replacementOf, type JsonChange } from "./json.ts";
 import { signalsOf } from "./large/attempts.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry, loadAll, loadNewest } from "./large/load.ts";
@@ -193,7 +193,8 @@ export class FlotillaClient implements AsyncDisposable {
     for (;;) {
       const entry = await this.get(fixed, { ...callOptionsOf(options), largeBytesMax });
       const value = await unlessAborted(Promise.resolve(change(entry)), signals);
-      const result = await this.cas(fixed, entry?.revision ?? null, value, options);
+      const [next, kept] = replacementOf(entry, value, options);
+      const result = await this.cas(fixed, entry?.revision ?? null, next, kept);
       if (result.swapped) {
         const { swapped: _, ...stored } = result;
         return stored;

@@ -1,11 +1,12 @@
 /** Values that are always JSON, and their read-modify-write. */
 import type { Caller } from "./caller.ts";
 import { idOf } from "./calls/key-names.ts";
-import type { UpdateJsonOptions } from "./calls/options.ts";
+import type { PutOptions, UpdateJsonOptions } from "./calls/options.ts";
+import { isStreamed } from "./large/source.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
-import { jsonOf, jsonType } from "./values.ts";
-import type { Entry, Key } from "./values.ts";
+import { bytesOf, jsonInPlaceOf, jsonOf, jsonType } from "./values.ts";
+import type { Entry, Key, Value } from "./values.ts";
 
 /** Computes a value from the current one, which is undefined if there is no such key. */
 export type JsonChange<T> = (current: T | undefined) => T | Promise<T>;
@@ -18,6 +19,31 @@ export function parseEntry<T>(entry: Entry | null): T | undefined {
     const message = `the value of ${entry?.key} is not JSON: store it with putJson, or use get`;
     throw cause instanceof SyntaxError ? new SyntaxError(message, { cause }) : cause;
   }
+}
+
+/**
+ * Returns the value and the options with which `update` replaces an entry. They keep its time to
+ * live, its content type unless it becomes JSON, and the unchanged parts of JSON.
+ */
+export function replacementOf(
+  entry: Entry | null,
+  value: Value,
+  options: PutOptions,
+): [Value, PutOptions] {
+  if (entry === null) {
+    return [value, options];
+  }
+  const timed = entry.expiresInMs === null ? options : { ...options, ttl: options.ttl ?? "keep" };
+  const kept = { ...timed, contentType: options.contentType ?? entry.contentType };
+  if (typeof value === "string" || bytesOf(value) !== null || isStreamed(value)) {
+    return [value, kept];
+  }
+  try {
+    entry.json();
+  } catch {
+    return [value, timed];
+  }
+  return [jsonInPlaceOf(entry.text(), value), kept];
 }
 
 /**

@@ -54,6 +54,11 @@ export function jsonOf(value: unknown, before?: string): string {
   });
 }
 
+/** Returns the JSON that `encodeValue` stores for a value in place of the JSON `before`. */
+export function jsonInPlaceOf(before: string, value: Value): string {
+  return stringify(value, before, refuseLoss);
+}
+
 function stringify(value: unknown, before: string | undefined, check: typeof refuseLoss): string {
   let hasPast = before !== undefined;
   let mark = "";

@@ -105,6 +105,18 @@ const json: Cases = {
     assert.deepEqual(seen, [0, 60, 60, 60, 0]);
   },
 
+  async "changes only what an update was asked to change"({ client }) {
+    const text = (visits: number) => `{"id":1234567890123456789,"visits":${visits}}`;
+    const visit = (old?: { visits: number }) => ({ ...old, visits: plusOne(old?.visits) });
+    await client.put("exact", text(1), { contentType: "text/html", ttl: "1h" });
+    await client.updateJson("exact", visit);
+    await client.update("exact", (entry) => visit(entry?.json()));
+    assert.equal((await client.get("exact"))?.text(), text(3));
+    await client.update("exact", () => new Uint8Array(2 * mebibyte));
+    const entry = await client.get("exact");
+    assert.deepEqual([entry?.contentType, entry?.expiresInMs === null], ["text/html", false]);
+  },
+
   async "counts every update of rival clients once"({ url, connect, client }) {
     const each = isFullRun ? 250 : 25;
     const rivals = times(4, () => connect(url));

@@ -65,6 +65,8 @@ test("JSON that is read and stored again", async (context) => {
       const wanted = text.replace('"visits":1', text.includes("\t") ? '"visits": 2' : '"visits":2');
       for (const change of [visit, visitInPlace, (old: Parsed) => visit(structuredClone(old))]) {
         assert.equal(await updated(text, change), wanted);
+        await client.update("k", (entry) => change(entry?.json()));
+        assert.equal(written.value, wanted);
       }
       assert.equal(await updated(text, (old) => old), text);
     }
@@ -113,6 +115,10 @@ test("JSON that is read and stored again", async (context) => {
   await context.test("keeps the content type and the time to live in an update", async () => {
     await updated('{"visits":1}', visit);
     assert.deepEqual([written.content_type, written.ttl], ["application/ld+json", "keep"]);
+    await client.update("k", (entry) => `${entry?.text()} `);
+    assert.deepEqual([written.content_type, written.ttl], ["application/ld+json", "keep"]);
+    await client.update("k", () => "text", { contentType: "a/b", ttl: "1h" });
+    assert.deepEqual([written.content_type, written.ttl], ["a/b", "1h"]);
   });
 
   await context.test("keeps its digits from getJson to a put, and the sign of zero", async () => {
