@@ -90,6 +90,10 @@ export interface RestoreLoadCommand {
   /** Whether a key replaces an existing key that differs from it. */
   readonly overwrites: boolean;
   readonly groups: readonly (RestoredTime & { readonly name: Uint8Array })[];
+  /**
+   * With an attempt and the feature `fed_answers`, each replaces the answer of its name, and one
+   * with an empty outcome deletes it. Otherwise an existing answer stays.
+   */
   readonly answers: readonly RestoredAnswer[];
   readonly keys: readonly RestoredKey[];
 }
@@ -107,7 +111,8 @@ export interface RestoreUploadCommand extends Pick<RestoreLoadCommand, "attempt"
 
 /**
  * Deletes keys of an abandoned restore, and some kept answers. The shard must be `closed` for this
- * attempt. Returns `restore_staged`, whose `keys` counts both. See `restoreReadBytesMax`.
+ * attempt. Returns `restore_staged`, whose `keys` counts both. See `restoreReadBytesMax`. With
+ * the feature `fed_answers`, a command without keys also works on a shard that is `loading`.
  */
 export interface RestoreDiscardCommand {
   readonly type: "restore_discard";

@@ -3,10 +3,10 @@ import * as field from "../codec/fields.ts";
 import { ByteReader, type ByteWriter, expectVersion } from "../codec/wire-codec.ts";
 import type { ChangeEvent, KeyRecord } from "../commands/key-commands.ts";
 import { optionalRecord } from "../commands/record-codec.ts";
-import type { RestoredTime } from "../commands/restore-commands.ts";
+import type { RestoredAnswer, RestoredTime } from "../commands/restore-commands.ts";
 
 /** A change in the feed. Each has the whole new state of its name, so the last one suffices. */
-export type FeedChange = FeedKey | FeedGroup | FeedVersion;
+export type FeedChange = FeedKey | FeedGroup | FeedVersion | FeedAnswer;
 
 /** A change of a key. A `touch` changes only its time to live, and is no event for watches. */
 export interface FeedKey {
@@ -42,6 +42,15 @@ export interface FeedVersion {
   readonly value: Uint8Array;
 }
 
+/** A kept answer, or its acknowledgement if `outcome` is empty. Needs the feature `fed_answers`. */
+export interface FeedAnswer extends Omit<RestoredAnswer, "name"> {
+  readonly type: "answer";
+  /** The name of the answer. */
+  readonly key: Uint8Array;
+  /** That of the last change of its command, so no moment has only one of the two. */
+  readonly revision: Revision;
+}
+
 /** The log entry to which a row of the feed belongs. */
 export interface FeedPlace {
   readonly position: number;
@@ -55,7 +64,7 @@ export interface FeedRow extends FeedPlace {
   readonly changes: readonly FeedChange[];
 }
 
-const { bytes, optional, revision, struct, uint } = field;
+const { bytes, optional, revision, struct, text, uint } = field;
 
 const lease = new field.Field<bigint>(
   (writer, id) => writer.string(id === 0n ? "" : id.toString()),
@@ -89,10 +98,24 @@ export const feedChangeField: field.Field<FeedChange> = field.union<FeedChange>(
       ...{ lease, ttlSeconds: uint, value: bytes },
     },
   },
+  answer: {
+    code: 4,
+    fields: {
+      key: bytes,
+      revision,
+      resource: bytes,
+      client: text,
+      fingerprint: text,
+      outcome: bytes,
+    },
+  },
 });
 
 /** Returns the value that a change has stored, if there is one. */
 export function valueOfChange(change: FeedChange): Uint8Array | undefined {
+  if (change.type === "answer") {
+    return change.outcome;
+  }
   return change.type === "version"
     ? change.value
     : change.type === "key"

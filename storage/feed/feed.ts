@@ -207,7 +207,8 @@ export class StoredFeed {
     let [from, bytes] = [0, 0];
     all.forEach((change, at) => {
       const value = valueOfChange(change);
-      bytes += change.key.length + (value?.length ?? 0);
+      const resource = change.type === "answer" ? change.resource.length : 0;
+      bytes += change.key.length + resource + (value?.length ?? 0);
       if (bytes >= rowBytesMax || isOwnRow(change) || isOwnRow(all[at + 1])) {
         const row = this.#store.absent(stateTable.feed, keyOfNumber(head.next++));
         const changes = all.slice(from, at + 1);

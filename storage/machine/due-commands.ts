@@ -50,6 +50,12 @@ export class DueCommands {
     return [...first, ...due];
   }
 
+  /** Returns only the command that lets kept answers expire, if it is due. */
+  ofAnswers(): readonly Uint8Array[] {
+    const command = this.#parts.idempotency.due();
+    return command === null ? [] : [encode(command, this.#parts.features.level)];
+  }
+
   /**
    * Returns a command that raises the shard to the cluster's feature level, if the shard is behind.
    * Commands of clients raise it too, but some shards get none for a long time.

@@ -276,7 +276,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       throw this.#restoreFailure;
     }
     if (this.isLoading || this.#options.isTimeStopped?.() === true) {
-      return [];
+      return this.#options.isStandby?.() === true ? this.#due.ofAnswers() : [];
     }
     return this.#due.take(limit);
   }

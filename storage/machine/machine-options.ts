@@ -31,6 +31,8 @@ export interface KvStateMachineOptions {
   readonly isWatched?: () => boolean;
   /** Returns whether nothing may expire, because a restore keeps clients out of the cluster. */
   readonly isTimeStopped?: () => boolean;
+  /** Returns whether the cluster is a standby. Its kept answers expire nevertheless. */
+  readonly isStandby?: () => boolean;
   /** Returns the stamp that this node would give a log entry now. */
   readonly stamp?: () => FeedStamp | undefined;
   /** Returns the feature level of the newest cluster map on this node. */

@@ -153,7 +153,7 @@ export class ShardRestore {
     }
     // A whole restore replaces the time of a group that an abandoned restore has left.
     command.groups.forEach((group) => this.#keepGroup(group.name, group, command.attempt !== null));
-    command.answers.forEach((answer) => this.#options.idempotency.restore(answer));
+    command.answers.forEach((answer) => this.#options.idempotency.restore(answer, this.isLoading));
     const { isLost, ...counts } = this.#loadKeys(command);
     if (command.attempt !== null && counts.written > 0) {
       this.#put({ attempt, stage, keys: this.#progress.keys + counts.written });
@@ -162,8 +162,11 @@ export class ShardRestore {
   }
 
   discard(command: RestoreDiscardCommand): ResultOf<"restore_discard"> {
-    const { keys, idempotency, nextRevision } = this.#options;
-    if (command.attempt !== this.#progress.attempt || this.#progress.stage !== "closed") {
+    const { keys, idempotency, features, nextRevision } = this.#options;
+    const isOfStandby =
+      this.isLoading && command.keys.length === 0 && features.has("standby_descent");
+    const mayDiscard = this.#progress.stage === "closed" || isOfStandby;
+    if (command.attempt !== this.#progress.attempt || !mayDiscard) {
       return { type: "restore_superseded" };
     }
     let count = idempotency.discard();

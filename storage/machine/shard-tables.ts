@@ -1,6 +1,7 @@
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import { ShardArcs } from "../arcs/shard-arcs.ts";
 import { ArcSteps } from "../arcs/steps.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import { StoredFeed } from "../feed/feed.ts";
 import { LargeTables } from "../large/large-tables.ts";
 import { Idempotency } from "../retries/idempotency.ts";
@@ -114,6 +115,13 @@ function dataTablesOf(
     onClaimLost: (key) => queues.returned(key),
   });
   const queues: Queues = new Queues({ store, keys, locks, owns, nextRevision });
+  const onAnswer = ({ name: key, ...answer }: RestoredAnswer, before: Revision): void => {
+    if (feed.isOn && features.has("standby_descent")) {
+      // A segment may already end at the revision before the command.
+      const revision = store.revision > before ? store.revision : nextRevision();
+      feed.add({ type: "answer", key, revision, ...answer });
+    }
+  };
   return {
     store,
     features,
@@ -124,7 +132,7 @@ function dataTablesOf(
     locks,
     groups,
     queues,
-    idempotency: new Idempotency({ store, features, limits, clock, reofferMs }),
+    idempotency: new Idempotency({ store, features, limits, onAnswer, clock, reofferMs }),
     nextRevision,
     revision: () => store.revision,
     transactionAnswerBytesMax: limits.transactionAnswerBytesMax,

@@ -1,4 +1,4 @@
-import type { LogIndex } from "../../cluster/types.ts";
+import type { LogIndex, Revision } from "../../cluster/types.ts";
 import type { AcknowledgeCommand, Command, IdempotencyKey } from "../commands/commands.ts";
 import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
@@ -20,6 +20,11 @@ export interface IdempotencyOptions {
   readonly store: StateStore;
   readonly features: ShardFeatures;
   readonly limits: StateLimits;
+  /**
+   * Gets each new answer, and each acknowledged one with an empty outcome. `before` is the revision
+   * of the shard before the command.
+   */
+  readonly onAnswer: (answer: RestoredAnswer, before: Revision) => void;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /** Time after which a command is proposed again if it was not applied. */
@@ -79,6 +84,7 @@ export class Idempotency {
     if (kept?.type === "refused") {
       return refuse({ type: "too_many_keys", retryAfterMs: kept.retryAfterMs });
     }
+    const before = this.#options.store.revision;
     const outcome = run();
     const { type } = outcome.outcome.result;
     if (type === "too_late" || type === "too_many_transactions" || type === "upload_lost") {
@@ -86,7 +92,10 @@ export class Idempotency {
       return outcome;
     }
     if (kept?.type === "new") {
-      this.#answers.record(kept.place, resource, idempotency, keep(outcome));
+      const [{ client, fingerprint }, bytes] = [idempotency, keep(outcome)];
+      this.#answers.record(kept.place, resource, idempotency, bytes);
+      const { name } = kept.place;
+      this.#options.onAnswer({ name, resource, client, fingerprint, outcome: bytes }, before);
     } else {
       this.#remembered.record(idempotency, keep(outcome), index);
     }
@@ -103,12 +112,20 @@ export class Idempotency {
 
   /** Removes an answer that the client has received. */
   acknowledge({ key, idempotencyKey }: AcknowledgeCommand): void {
-    this.#answers.remove(key, idempotencyKey);
+    const name = this.#answers.remove(key, idempotencyKey);
+    if (name !== null) {
+      const none = { client: "", fingerprint: "", outcome: new Uint8Array(0) };
+      this.#options.onAnswer({ name, resource: key, ...none }, this.#options.store.revision);
+    }
   }
 
-  /** Keeps an answer from a backup. */
-  restore(answer: RestoredAnswer): void {
-    this.#answers.restore(answer);
+  /** Keeps an answer from a backup; see `RestoreLoadCommand.answers`. */
+  restore(answer: RestoredAnswer, isLoading: boolean): void {
+    if (isLoading && this.#options.features.has("standby_descent")) {
+      this.#answers.replace(answer.name, answer.outcome.length > 0 ? answer : null);
+    } else {
+      this.#answers.restore(answer);
+    }
   }
 
   /** Whether the shard has keys from the time before `kept_answers`. */

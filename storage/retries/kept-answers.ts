@@ -187,7 +187,7 @@ export class KeptAnswers {
   }
 
   /** Replaces the answer with this hash by one from another shard, or by none. */
-  replace(name: Uint8Array, answer: Answer | null): void {
+  replace(name: Uint8Array, answer: Omit<Answer, "page"> | null): void {
     this.#remove(name, null);
     if (answer !== null) {
       const row = this.#store.find(stateTable.answers, name);
@@ -204,9 +204,10 @@ export class KeptAnswers {
     return count;
   }
 
-  /** Removes the answer to a key, if there is one. */
-  remove(resource: Uint8Array, key: string): void {
-    this.#remove(nameOf(resource, key), null);
+  /** Removes the answer to a key. Returns its hash, or null if there is none. */
+  remove(resource: Uint8Array, key: string): Uint8Array | null {
+    const name = nameOf(resource, key);
+    return this.#remove(name, null) ? name : null;
   }
 
   /** Writes the page of the current log entry. Call after the entry's last command. */
@@ -287,20 +288,22 @@ export class KeptAnswers {
   }
 
   /**
-   * Removes the answer with this hash.
+   * Removes the answer with this hash. Returns whether it has.
    *
    * @param page if not null, the answer is removed only if this page lists it
    */
-  #remove(name: Uint8Array, page: number | null): void {
+  #remove(name: Uint8Array, page: number | null): boolean {
     const row = this.#store.find(stateTable.answers, name);
     const body = this.#store.body(row);
     const answer = body === null ? null : decodeWith(readAnswer, body);
     // If the answer was removed early and the key was used again, a later page lists the new
     // answer. The new answer must stay.
-    if (answer !== null && (page === null || answer.page === page)) {
-      this.#store.delete(row);
-      this.#count(answer, -1);
+    if (answer === null || (page !== null && answer.page !== page)) {
+      return false;
     }
+    this.#store.delete(row);
+    this.#count(answer, -1);
+    return true;
   }
 
   #count(answer: Answer, sign: 1 | -1): void {

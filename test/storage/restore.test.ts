@@ -179,7 +179,7 @@ test("an abandoned restore leaves no key, no kept answer and no time of a TTL gr
     return { ...command, groups: [{ name: bytes("g"), ...time }] };
   };
   const answer = { name: new Uint8Array(16), resource: bytes("a"), client: "c", fingerprint: "f" };
-  const answers = [{ ...answer, outcome: bytes("") }];
+  const answers = [{ ...answer, outcome: bytes("o") }];
   shard.run(stage(1, "closed"), stage(1, "loading"), { ...inGroup(1, 1000), answers });
   assert.equal(shard.run(discard(1)).type, "restore_superseded");
   shard.run(stage(2, "closed"));

@@ -80,6 +80,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
     if (part === "keys") {
       yield changes.groupRecords();
       yield* changes.recordsOf(0);
+      yield* changes.answers();
     }
     for (const each of part === "namespaces" ? namespaces : []) {
       yield [headOf(each, each.revision)];

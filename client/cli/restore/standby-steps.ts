@@ -239,7 +239,10 @@ export class StandbyClient {
 
   async #send(batches: Batches): Promise<number> {
     const route = pathWith(`${paths.restores}/records`, { run: this.#run });
-    const pass = { path: route, isWanted: () => true };
+    // Below feature level 6, an acknowledged answer stays until it expires.
+    const isWanted = (it: BackupRecord): boolean =>
+      this.#keepsDescent || it.type !== "answer" || it.outcome.length > 0;
+    const pass = { path: route, isWanted };
     return (await sendRecords(this.#options.caller, batches, pass)).ungrouped_keys;
   }
 

@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type {
   BackupRecord,
@@ -140,7 +141,9 @@ export class RestoreBatches {
 
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
-    if (name.length !== nameBytes || !isOutcome(outcome)) {
+    const mayDelete =
+      this.#attempt !== null && hasFeature(this.#table.featureLevel, "standby_descent");
+    if (name.length !== nameBytes || !(outcome.length === 0 ? mayDelete : isOutcome(outcome))) {
       throw malformed("a kept answer is malformed");
     }
     // Without a resource, the retry may arrive at any shard.

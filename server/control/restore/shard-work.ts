@@ -226,6 +226,16 @@ export class ShardWork {
     return unfinished === 0;
   }
 
+  /** Deletes all kept answers of shards that are loading for this attempt. */
+  async discardAnswers({ attempt }: Attempt): Promise<void> {
+    const command = { type: "restore_discard", attempt, keys: [] } as const;
+    await eachOf(this.#shards, async (shard) => {
+      for (let deleted = 1; deleted > 0;) {
+        deleted = (await this.#execute(shard, command, "restore_staged")).keys;
+      }
+    });
+  }
+
   /** Counts like `load` without `overwrites`, but changes nothing. */
   compare(loads: RestoreBatches): Promise<RestoreCounts> {
     // One shard at a time, because the existing values can be large.

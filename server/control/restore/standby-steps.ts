@@ -79,7 +79,12 @@ export class StandbySteps {
     );
     if (!isReport && mark.phase === "loading") {
       await namespaces.delete(strays);
-      await new ShardWork(router, context).stage(mark, "loading");
+      const shards = new ShardWork(router, context);
+      await shards.stage(mark, "loading");
+      // A difference may take writes back, whose retries must not be told that they were applied.
+      if (place?.applied === 0 && hasFeature(router.table.featureLevel, "standby_descent")) {
+        await shards.discardAnswers(mark);
+      }
       if (hasFeature(router.table.featureLevel, "standby_steps")) {
         await namespaces.fence(mark.attempt);
       }

@@ -299,6 +299,7 @@ export class LocalReplicas implements Replicas {
       historyBytes: () => this.#historyBytes(shard),
       isWatched: () => hub.sinkCount > 0,
       isTimeStopped: () => hasRecords(this.#meta?.restore ?? null) || this.#isAstray(shard),
+      isStandby: () => this.#meta?.restore?.standby !== undefined && !this.#isAstray(shard),
       stamp: () => this.stamps.of(shard),
       clusterLevel: () => this.#meta?.map?.featureLevel ?? firstFeatureLevel,
       onChanges: (index, events) => hub.publish({ shard, index, events }),

@@ -6,7 +6,13 @@ import type { Backup } from "../read.ts";
 import { type BackupRecord, blockBytes, type GroupRecord, RecordWriter } from "../records.ts";
 import type { SegmentNamespace } from "../segment-records.ts";
 import type { Segments } from "./open-segment.ts";
-import { type ChangedKeys, earliestIn, type FoldTerms, LastChanges } from "./last-changes.ts";
+import {
+  type ChangedKeys,
+  earliestIn,
+  type FoldTerms,
+  LastChanges,
+  ofAnswers,
+} from "./last-changes.ts";
 import { batchesOf } from "./read-segments.ts";
 import { takenAtMs } from "../timeline.ts";
 
@@ -186,13 +192,20 @@ class Fold {
     if (section === "native" || section?.changes !== undefined) {
       yield* this.#changes.recordsOf(section === "native" ? 0 : section.shard);
     }
+    for await (const answers of section === "native" ? this.#changes.answers() : []) {
+      yield answers.filter(({ outcome }) => outcome.length > 0);
+    }
   }
 
   /** Returns a record of the base as it is at the moment, or nothing if the fold has another. */
   #unlessChanged(record: BackupRecord, section: FoldedNamespace | "native"): BackupRecord[] {
     const changes = section === "native" ? this.#changes.keys.get(0) : section.changes;
+    if (record.type === "answer") {
+      const isRecent = this.#changes.keepsAnswersOf(this.#request.segments.first, this.#baseMs);
+      return isRecent && !isChanged(this.#changes.keys.get(ofAnswers), record.name) ? [record] : [];
+    }
     if (!("key" in record)) {
-      return record.type === "answer" || isNamespaceItem(record) ? [record] : [];
+      return isNamespaceItem(record) ? [record] : [];
     }
     if (isChanged(changes, record.key)) {
       return [];

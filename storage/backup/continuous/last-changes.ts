@@ -3,7 +3,8 @@ import { withManifest } from "../../commands/manifest.ts";
 import type { RestoredTime } from "../../commands/restore-commands.ts";
 import { textOf } from "../../disk/key-ranges.ts";
 import type { FeedChange, FeedKey, FeedVersion } from "../../feed/changes.ts";
-import type { BackupRecord, GroupRecord, KeyBackupRecord } from "../records.ts";
+import { stateLimits } from "../../state/state-limits.ts";
+import type { AnswerRecord, BackupRecord, GroupRecord, KeyBackupRecord } from "../records.ts";
 import type { ChangeRecord, SegmentNamespace } from "../segment-records.ts";
 import type { Segments } from "./open-segment.ts";
 import { KeyMarks } from "./key-marks.ts";
@@ -19,7 +20,12 @@ import { uncertain } from "../failure.ts";
 import { slackMs } from "../lineage.ts";
 import type { Manifest } from "../manifest.ts";
 
-/** The changes of the native keys, or of one namespace. */
+/** Stands for the kept answers where changes are sorted by the shard of their namespace. */
+export const ofAnswers = -1;
+/** Age of the oldest answers that count. It allows for clocks that differ by a minute. */
+const answerAgeMsMax = stateLimits.answersKeptMs + 60_000;
+
+/** The changes of the native keys, of the kept answers, or of one namespace. */
 export interface ChangedKeys {
   /** For each key, twice the number of its last change, plus 1 if the key exists after it. */
   readonly marks: KeyMarks;
@@ -64,7 +70,7 @@ export interface FoldTerms {
 
 /** Finds the last change of each key in some segments, and reads the segments again for them. */
 export class LastChanges {
-  /** By the shard of their namespace; see `ChangeRecord`. */
+  /** By the shard of their namespace; see `ChangeRecord` and `ofAnswers`. */
   readonly keys = new Map<number, ChangedKeys>();
   readonly groups = new Map<string, GroupState>();
   /** The shards of the namespaces that were created after the base. */
@@ -75,16 +81,18 @@ export class LastChanges {
   later: readonly SegmentNamespace[] = [];
   readonly #segments: Segments;
   readonly #terms: FoldTerms;
+  readonly #oldAnswers: Horizon;
   #count = 0;
 
-  private constructor(segments: Segments, terms: FoldTerms) {
+  private constructor(segments: Segments, terms: FoldTerms, last: Manifest) {
+    this.#oldAnswers = horizonOf(last, terms.atMs);
     this.#segments = segments;
     this.#terms = terms;
   }
 
   /** Reads and checks them. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
   static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
-    const found = new LastChanges(segments, terms);
+    const found = new LastChanges(segments, terms, (await segments.open(segments.last)).manifest);
     const bounds = terms.cut ? await found.#boundsOf(terms.cut) : null;
     let before: Manifest | null = null;
     for await (const segment of readSegments(segments, numbersOf(segments))) {
@@ -107,13 +115,17 @@ export class LastChanges {
       }
       const { namespace, change } = record;
       const ordinal = this.#count++;
+      const made = timed(record, manifest);
+      if (change.type === "answer" && !this.keepsAnswersOf(number, made.atMs)) {
+        return;
+      }
       const isBounded = bounds !== null && (namespace === 0 || !isWhole);
       // Before the base, the name of a namespace may have belonged to another one.
       if (
         (namespace === 0 || isAfterBase) &&
         (!isBounded || change.revision <= (bounds.get(namespace) ?? 0))
       ) {
-        this.#take(timed(record, manifest), ordinal)?.segments.set(number, first);
+        this.#take(made, ordinal)?.segments.set(number, first);
       }
     });
     const { namespaces } = outline.state;
@@ -172,7 +184,13 @@ export class LastChanges {
     return bounds;
   }
 
-  #take({ namespace, change, atMs }: ChangeRecord, ordinal: number): ChangedKeys | null {
+  /** Returns whether a retry may still need the answers that were given at a time in a segment. */
+  keepsAnswersOf(segment: number, atMs: number): boolean {
+    return segment > this.#oldAnswers.segment || atMs >= this.#oldAnswers.atMs;
+  }
+
+  #take(record: ChangeRecord, ordinal: number): ChangedKeys | null {
+    const [{ change, atMs }, namespace] = [record, sectionOf(record)];
     const { key, revision } = change;
     if (change.type === "group") {
       this.#setGroup({
@@ -235,7 +253,7 @@ export class LastChanges {
         const wanted = records.filter((record) => {
           if (record.type === "change") {
             const at = ordinal++;
-            return record.namespace === namespace && isLast(record.change.key, at);
+            return sectionOf(record) === namespace && isLast(record.change.key, at);
           }
           isWanted =
             record.type === "upload"
@@ -265,6 +283,19 @@ export class LastChanges {
     }
   }
 
+  /** Yields the last change of each kept answer. An acknowledged one has an empty outcome. */
+  async *answers(): AsyncGenerator<readonly AnswerRecord[]> {
+    for await (const records of this.lastOf(ofAnswers)) {
+      yield records.flatMap((it) => {
+        if (it.type !== "change" || it.change.type !== "answer") {
+          return [];
+        }
+        const { type, key: name, resource, client, fingerprint, outcome } = it.change;
+        return { type, name, resource, client, fingerprint, outcome };
+      });
+    }
+  }
+
   #keyRecord({ key, record, group }: FeedKey, atMs: number): KeyBackupRecord[] {
     if (record === null) {
       return [];
@@ -285,6 +316,32 @@ export class LastChanges {
       withManifest<KeyBackupRecord>(large, { type: "key", key, value, contentType, ...rest }),
     ];
   }
+}
+
+/** The answers of the segments up to this one are too old, if they were given before this time. */
+interface Horizon {
+  readonly segment: number;
+  readonly atMs: number;
+}
+
+/** Counts back from a moment in the last segment. Jumps of the clock and pauses add no age. */
+function horizonOf({ lineage }: Manifest, momentMs: number): Horizon {
+  if (lineage === undefined) {
+    return { segment: Infinity, atMs: momentMs - answerAgeMsMax };
+  }
+  let leftMs = answerAgeMsMax;
+  for (const [at, span] of lineage.spans.toReversed().entries()) {
+    const untilMs = at === 0 ? Math.min(span.until_ms, momentMs) : span.until_ms;
+    if (untilMs - span.from_ms >= leftMs) {
+      return { segment: span.last, atMs: untilMs - leftMs };
+    }
+    leftMs -= Math.max(0, untilMs - span.from_ms);
+  }
+  return { segment: 0, atMs: 0 };
+}
+
+function sectionOf({ namespace, change }: ChangeRecord): number {
+  return change.type === "answer" ? ofAnswers : namespace;
 }
 
 /** Returns the earliest time that a change of a segment can have. */

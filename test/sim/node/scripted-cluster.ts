@@ -8,6 +8,7 @@ import { Prng } from "../../support/prng.ts";
 import { Disk } from "./disk.ts";
 import { Loads } from "./loads.ts";
 import { Machine } from "./machine.ts";
+import { MemoryTarget } from "./memory-target.ts";
 import { Network } from "./network.ts";
 import { VirtualTime } from "./virtual-time.ts";
 import type { LargeLimits } from "../../../server/data/large/large-limits.ts";
@@ -44,6 +45,8 @@ export class ScriptedCluster {
   snapshots = 0;
   /** Receives the description of each event of a machine. */
   onNote: (what: string) => void = () => {};
+  /** The target of the nodes that have `backupTarget`. */
+  readonly target = new MemoryTarget();
   readonly #random: Prng;
   readonly #config: (at: number) => Partial<Config>;
   readonly #large: LargeLimits | undefined;
@@ -101,8 +104,9 @@ export class ScriptedCluster {
       this.#failure ??= error;
     };
     const disk = new Disk({ nodeId: id, time, random: this.#random.fork(), writeMsMax: 1 });
+    const settings = defaultConfig({ ...this.#config(0), ...config, nodeId: id });
     return new Machine({
-      config: defaultConfig({ ...this.#config(0), ...config, nodeId: id }),
+      config: settings,
       address: `${place}:7080`,
       place,
       time,
@@ -126,6 +130,7 @@ export class ScriptedCluster {
         onStatesDiffer: () => {},
         onSnapshot: () => (this.snapshots += 1),
         onPeerAccepted: () => {},
+        ...(settings.backupTarget !== null && { archive: () => this.target }),
       },
     });
   }

@@ -282,7 +282,8 @@ async function segmentsAfterBase(stretch: Stretch): Promise<Kept[]> {
   return (await segmentsOf(stretch)).filter(({ manifest }) => manifest.revision > revision);
 }
 
-async function record({ meta, env }: ClusterNode, name: string): Promise<void> {
+/** Records a base as the schedule does. */
+export async function record({ meta, env }: ClusterNode, name: string): Promise<void> {
   const event = { node: env.nodeId, atMs: env.wallClock() };
   const { step, running } = meta.backups;
   if (running === null) {

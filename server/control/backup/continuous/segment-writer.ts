@@ -132,7 +132,7 @@ export class SegmentWriter {
             yield* this.#chunks(change.key, change.record.large, change.record.contentType);
           }
           writer.add({ type: "change", namespace, atMs, change });
-          this.#changes += 1;
+          this.#changes += Number(change.type !== "answer");
         }
       }
       this.#work.onProgress();
