@@ -128,6 +128,8 @@ export const featureLevels = {
   pair_repair: 6,
   /** A standby keeps the stamp of its last segment, and notes that its source has lost changes. */
   standby_descent: 6,
+  /** A cluster can close for writes, and then become the standby of its successor. */
+  switchover: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

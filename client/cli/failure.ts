@@ -34,6 +34,7 @@ const codesByError: Readonly<Record<string, number>> = {
   key_locked: exitCodes.unavailable,
   key_moving: exitCodes.unavailable,
   restoring: exitCodes.unavailable,
+  writes_closed: exitCodes.unavailable,
   starting: exitCodes.unavailable,
   shutting_down: exitCodes.unavailable,
   overloaded: exitCodes.unavailable,

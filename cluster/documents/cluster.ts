@@ -100,6 +100,15 @@ export const clusterSchema = Type.Object({
     Type.String("Present while the restore of this backup is incomplete."),
   ),
   standby: Type.Optional(standbySchema),
+  switchover: Type.Optional(
+    Type.Object(
+      {
+        phase: Type.String("`switched` if the standby has been promoted."),
+        standby_id: Type.String("The id of the cluster that takes over."),
+      },
+      "Present while a switchover has closed the cluster for writes.",
+    ),
+  ),
   nodes: Type.Array(nodeSchema),
   shards: Type.Array(shardSchema),
 });

@@ -67,6 +67,24 @@ export const backupRules = {
       ]);
     },
   },
+  writes_closed: {
+    level: "outage",
+    meaning: "A switchover has closed the cluster for writes",
+    alert: "FlotillaWritesClosed",
+    find: ({ state: { switchover } }) =>
+      when(
+        switchover !== undefined,
+        switchover?.phase === "switched"
+          ? [
+              `The cluster ${switchover.standby_id} has taken over. This one refuses writes, and its keys are out of date.`,
+              "Send all clients there. To make this cluster its standby, run `flotilla restore TARGET --follow`.",
+            ]
+          : [
+              "A switchover has closed this cluster for writes, and has not ended.",
+              "If it was interrupted, run `flotilla switchover --to STANDBY` again, or go back with `flotilla switchover --to STANDBY --undo`.",
+            ],
+      ),
+  },
   standby: {
     level: "notice",
     meaning: "The cluster is a standby, and serves no keys",
@@ -75,7 +93,7 @@ export const backupRules = {
         standby?.applied === 0
           ? `This cluster is a standby of ${standby.target}, and serves no keys. It has no whole state until \`flotilla restore --follow\` has loaded one.`
           : `This cluster is a standby of ${standby?.target}, and serves no keys. It has the state of ${standby?.point_at}, ${timeText(standby?.lag_ms ?? 0)} ago.`,
-        "To open it, stop the other cluster and run `flotilla promote`.",
+        "To open it, run `flotilla switchover` on the other cluster. If that is lost, run `flotilla promote`.",
       ]),
   },
   standby_behind: {

@@ -1,5 +1,5 @@
 import { type Feature, featureLevels, newestFeatureLevel } from "../feature-level.ts";
-import type { StandbyBody } from "./cluster-body.ts";
+import type { ClusterBody, StandbyBody } from "./cluster-body.ts";
 
 /** The state of a node, as all nodes together report it. */
 export interface ReportedNode {
@@ -98,6 +98,8 @@ export interface ClusterState {
   /** The backup whose restore is not complete, if there is one. */
   readonly restoringBackupId?: string;
   readonly standby?: StandbyBody;
+  /** Present while the cluster is closed for writes. */
+  readonly switchover?: NonNullable<ClusterBody["switchover"]>;
   /** Empty if the nodes that answer do not know their cluster yet. */
   readonly nodes: readonly ReportedNode[];
   readonly shards: readonly ShardState[];

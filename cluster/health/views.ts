@@ -65,6 +65,7 @@ export function combine({ views: all, foreignUrls, silences }: NodeAnswers): Clu
     shards,
     ...(typeof restoring === "string" ? { restoringBackupId: restoring } : {}),
     ...(document.standby && { standby: document.standby }),
+    ...(document.switchover && { switchover: document.switchover }),
     ...recommendationOf(views, document.epoch),
     views: views.map((view) => viewStateOf(view, shards)),
     strangers: [...foreignUrls, ...all.filter((v) => !views.includes(v)).map(({ url }) => url)],

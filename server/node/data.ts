@@ -19,6 +19,7 @@ import type { NodeCore } from "../routing/node-core.ts";
 import { RollCalls } from "../routing/roll-calls.ts";
 import type { WholeCore } from "./core.ts";
 import type { ClusterNodeOptions } from "./replicas/node-options.ts";
+import { isClosedForWrites } from "../../storage/commands/closure.ts";
 
 /** The parts of a node that serve native keys. */
 export interface DataParts {
@@ -74,6 +75,8 @@ export function buildData(
     access: core.access,
     budget: core.budget,
     restore: () => meta.restore,
+    mayLackGates: () =>
+      isClosedForWrites(meta.closure) && meta.closure.number <= (meta.recovery?.term ?? 0),
     ids,
     clusterId: () => (router.hasTable ? (meta.newestMap?.clusterId ?? null) : null),
     large: (guard) =>

@@ -20,6 +20,7 @@ import type { LeaderTable } from "./leader-table.ts";
 import type { LocalReads } from "./local-reads.ts";
 import type { Majorities } from "./majorities.ts";
 import type { Router } from "./router.ts";
+import type { Closure } from "../../storage/commands/closure.ts";
 
 /** The ways to the meta shard. */
 export interface MetaShardOptions {
@@ -79,6 +80,11 @@ export class MetaShard {
   /** The latest restore. */
   get restore(): RestoreMark | null {
     return this.#machine?.restore ?? null;
+  }
+
+  /** The latest closing for writes. */
+  get closure(): Closure | null {
+    return this.#machine?.closure ?? null;
   }
 
   /** The records with the users and roles that a promotion would add. Empty if unknown. */

@@ -29,6 +29,7 @@ import { NamespaceRouter } from "./namespace-router.ts";
 import { NearReads, type NearReadsOptions } from "./near-reads.ts";
 import { type RoutingTable, RetryLoop } from "./retry-loop.ts";
 import { encodeForKeys, RoutedWrite } from "./write.ts";
+import { closedText } from "../../storage/commands/closure.ts";
 
 /** The dependencies of the router. */
 export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, NearReadsOptions {
@@ -206,6 +207,9 @@ export class Router {
         }
         if (outcome.result.type === "restoring") {
           throw restoreIncomplete();
+        }
+        if (outcome.result.type === "writes_closed") {
+          throw new ServiceError("writes_closed", closedText);
         }
         if (outcome.result.type !== "key_locked" && outcome.result.type !== "moved") {
           result = outcome.result.type;

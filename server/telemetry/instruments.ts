@@ -23,6 +23,7 @@ import {
   type ReplicaSnapshot,
 } from "./observation.ts";
 import type { ShardObserver } from "./shard-observer.ts";
+import { isClosedForWrites } from "../../storage/commands/closure.ts";
 
 /** The state from which a scrape computes its metrics. */
 export interface Scraped extends NodeSnapshot {
@@ -603,6 +604,11 @@ function declareSnapshots(declare: Declarations<Scraped>) {
       "restore_incomplete",
       "1 while clients are refused because the restore of a backup is not complete, as in a standby, otherwise 0.",
       ({ parts }) => isRestoring(parts.meta.restore),
+    ),
+    writesClosed: declare.plainComputed(
+      "writes_closed",
+      "1 while a switchover has closed the cluster for writes, and it is no standby yet, otherwise 0.",
+      ({ parts: { meta } }) => isClosedForWrites(meta.closure) && !isRestoring(meta.restore),
     ),
     backupPauseSeconds: declare.plainHistogram(
       "backup_pause_seconds",

@@ -153,6 +153,7 @@ export const accessRefusals = [
   "invalid",
   "upgrade_pending",
   "forbidden",
+  "writes_closed",
 ] as const;
 
 /** Limits of the state. They must be equal on every replica. */

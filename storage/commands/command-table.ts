@@ -3,6 +3,7 @@ import * as field from "../codec/fields.ts";
 import { arcDescriptions } from "./arc-commands.ts";
 import { describeBatch } from "./batch-command.ts";
 import { closeDescriptions } from "./close-command.ts";
+import { gateDescriptions } from "./closure.ts";
 import type { Command, CommandOf, Fence } from "./commands.ts";
 import {
   type DeadlineKind,
@@ -34,6 +35,7 @@ const table: Descriptions<Command> = {
   ...recoveryDescriptions,
   ...timeDescriptions,
   ...closeDescriptions,
+  ...gateDescriptions,
 };
 
 /** The binary form of a command, in the log and between nodes. */

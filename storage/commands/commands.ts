@@ -2,6 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { ArcCommand, ArcResult, ArcResultTypes } from "./arc-commands.ts";
 import type { CloseCommand } from "./close-command.ts";
+import type { GateCommand } from "./closure.ts";
 import type {
   KeyCommand,
   KeyRecord,
@@ -35,6 +36,7 @@ export type Command =
   | RestoreCommand
   | ReviveCommand
   | CloseCommand
+  | GateCommand
   | TimeCommand;
 
 /** The command with this type. */
@@ -47,7 +49,7 @@ type ResultTypes = KeyResultTypes &
   LargeResultTypes &
   ArcResultTypes &
   RestoreResultTypes &
-  Record<(ReviveCommand | CloseCommand | TimeCommand)["type"], "done">;
+  Record<(ReviveCommand | CloseCommand | GateCommand | TimeCommand)["type"], "done">;
 
 interface KeyResultTypes {
   put: "put" | WriteRefusal;

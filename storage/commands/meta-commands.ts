@@ -16,6 +16,7 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
+import { type ClosureCommand, closureField } from "./closure.ts";
 import { arcMoveField, jobField, nodeIdField, routingField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
@@ -27,6 +28,7 @@ export type MetaCommand =
   | BanCommand
   | AccessCommand
   | RestoreMarkCommand
+  | ClosureCommand
   | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
@@ -162,6 +164,7 @@ const commands = field.union<MetaCommand>("meta command", {
   ban: { code: 12, fields: { ifEpoch: field.nullable, recovery: recoveryField } },
   access: { code: 4, fields: accessCommand },
   restore: markCommandForm,
+  closure: { code: 21, fields: { closure: closureField } },
   backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },
 });
 

@@ -162,7 +162,9 @@ export type RestoreResult =
       readonly ungrouped: number;
     }
   | { readonly type: "restore_superseded" }
-  | { readonly type: "restoring" };
+  | { readonly type: "restoring" }
+  /** A switchover has closed the shard for writes. */
+  | { readonly type: "writes_closed" };
 
 /**
  * Size of the existing values after which a command of a restore handles no further key. Must be
@@ -425,6 +427,7 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
 /** The forms of their results. */
 export const restoreResultForms: field.Forms<RestoreResult> = {
   restoring: { code: 30, fields: {} },
+  writes_closed: { code: 60, fields: {} },
   restore_superseded: { code: 31, fields: {} },
   restore_staged: { code: 32, fields: { keys: uint } },
   restored: {

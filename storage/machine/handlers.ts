@@ -73,7 +73,8 @@ export function handlersOf(tables: Tables): Handlers {
     take: (command) => queues.take(command),
     group_keep: (command) => groups.keep(command),
     group_end: (command) => groups.end(command),
-    restore_stage: (command) => restore.stage(command),
+    write_gate: done((command) => restore.gate.set(command)),
+    restore_stage: (command) => stage(command, tables),
     restore_load: (command) => restore.load(command),
     restore_upload: (command) => restore.upload(command),
     restore_discard: (command) => restore.discard(command),
@@ -135,6 +136,16 @@ function batch({ writes }: BatchCommand, tables: Tables): ResultOf<"batch"> {
     return previous !== null && room < 0 ? asAbridged(outcome) : outcome;
   });
   return { type: "batch", outcomes };
+}
+
+function stage(command: CommandOf<"restore_stage">, { restore, locks, nextRevision }: Tables) {
+  const wasLoading = restore.isLoading;
+  const result = restore.stage(command);
+  // A standby has no locks, so the former source of a switchover ends its own.
+  if (restore.gate.isClosed && restore.isLoading && !wasLoading) {
+    locks.ended.endAll(nextRevision());
+  }
+  return result;
 }
 
 function expire(command: Overdue, tables: Tables, keyCommands: KeyCommands): void {

@@ -201,6 +201,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   #applyEntry(entry: Entry, before: LogIndex): readonly AppliedOutcome[] {
     const wasLoading = this.isLoading;
+    const wasClosed = this.#tables.restore.gate.isClosed;
     const { lastMove } = this.ownership;
     const { position } = this;
     if (position > before + 1) {
@@ -229,6 +230,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     } else if (hasChanges) {
       this.history.add(position, events);
       this.#tables.queues.changed(events);
+    }
+    if (wasClosed && !wasLoading && !this.#tables.restore.gate.isClosed) {
+      // Clients could renew nothing meanwhile.
+      this.restartDeadlines();
     }
     if (hasChanges) {
       this.#options.onChanges(position, events);
@@ -275,7 +280,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
-    if (this.isLoading || this.#options.isTimeStopped?.() === true) {
+    const { isClosed } = this.#tables.restore.gate;
+    if (this.isLoading || isClosed || this.#options.isTimeStopped?.() === true) {
       return this.#options.isStandby?.() === true ? this.#due.ofAnswers() : [];
     }
     return this.#due.take(limit);
@@ -396,6 +402,13 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   ): AppliedOutcome {
     if (this.#tables.restore.refuses(command)) {
       return this.#outcome({ type: "restoring" });
+    }
+    if (this.#tables.restore.refusesWrite(command)) {
+      // A retry still learns that its first attempt was applied.
+      const isKept = idempotency && this.#tables.idempotency.isAnswered(idempotency, command);
+      if (isKept !== true) {
+        return this.#outcome({ type: "writes_closed" });
+      }
     }
     const locked = lockedOut(this.ledger, command, this.#entryView);
     if (locked !== null) {

@@ -5,7 +5,7 @@ import type {
 } from "../../cluster/multiraft/state-machine.ts";
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
-import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
+import type { ClusterMap, MapChange } from "../../cluster/sharding/cluster-map.ts";
 import { cutOff, isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
 import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
@@ -53,6 +53,8 @@ import { StateStore } from "../state/state-store.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
+import { type Closure, closedText, isClosedForWrites } from "../commands/closure.ts";
+import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
 
 /** Dependencies of the state machine of the meta shard. */
 export interface MetaStateMachineOptions {
@@ -118,6 +120,16 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#marks.mark;
   }
 
+  /** The latest closing for writes at `appliedIndex`, or null. */
+  get closure(): Closure | null {
+    return this.#marks.closure;
+  }
+
+  /** Whether users, namespaces and shards must stay as they are, because of a switchover. */
+  get #isClosed(): boolean {
+    return isClosedForWrites(this.closure) && !isRestoring(this.restore);
+  }
+
   /** See `RestoreMarkCommand.users`. */
   get standbyUsers(): Uint8Array {
     return this.#marks.users;
@@ -166,7 +178,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
             ? this.#changeLedger(command)
             : command.type === "restore"
               ? this.#mark(command)
-              : this.#execute(command, floor);
+              : command.type === "closure"
+                ? this.#close(command.closure)
+                : this.#execute(command, floor);
         return { encode: () => encodeMetaOutcome(outcome) };
       });
     });
@@ -219,6 +233,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "access")) {
       return { type: "refused", epoch, code: "upgrade_pending", reason: upgradeFirst };
     }
+    if (this.#isClosed) {
+      return { type: "refused", epoch, code: "writes_closed", reason: closedText };
+    }
     return this.#access.apply(command);
   }
 
@@ -252,6 +269,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       const reason = `job ${rival.id} changes the shards: restore when it has ended, or cancel it`;
       return { type: "refused", epoch, reason };
     }
+    const { closure } = this;
+    const isSwitched = closure?.phase === "switched";
+    if (this.#isClosed && !isSwitched && mark.run !== "") {
+      return { type: "refused", epoch, reason: closedText };
+    }
     if (!this.#marks.replace(mark, users)) {
       return { type: "stale", epoch };
     }
@@ -260,10 +282,43 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#options.onJobs?.();
     }
     if (access !== null) {
-      this.#access.restore(access);
+      this.#access.restore(access, isSwitched);
+    }
+    if (isSwitched && mark.phase === "done") {
+      this.#marks.putClosure({ ...closure, step: closure.step + 1, phase: "open" });
     }
     this.#options.onRestore?.(mark, before);
     return { type: "changed", epoch };
+  }
+
+  #close(closure: Closure): MetaOutcome {
+    const epoch = this.#map?.epoch ?? 0;
+    if (closure.step !== (this.closure?.step ?? 0) + 1) {
+      return { type: "stale", epoch };
+    }
+    const reason = this.#objectionTo(closure);
+    if (reason !== null) {
+      return { type: "refused", epoch, reason };
+    }
+    this.#marks.putClosure(closure);
+    return { type: "changed", epoch };
+  }
+
+  #objectionTo({ phase }: Closure): string | null {
+    if (this.#map === null || !hasFeature(this.#map.featureLevel, "switchover")) {
+      return upgradeFirst;
+    }
+    if (isRestoring(this.restore)) {
+      return "this cluster is a standby, or its restore is not complete";
+    }
+    const job = this.jobs.filter(isRingJob).find(isActive);
+    const unborn = namespacesOf(this.#map).find(({ namespace }) => !namespace.isOpen);
+    if (phase === "closing" && job !== undefined) {
+      return `job ${job.id} changes the shards: switch when it has ended, or cancel it`;
+    }
+    return phase === "closing" && unborn !== undefined
+      ? `the namespace ${unborn.namespace.name} is being created: switch when it is open`
+      : null;
   }
 
   #execute(command: MapCommand | BanCommand, floor: Revision): MetaOutcome {
@@ -288,6 +343,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     if (command.type === "job") {
       return this.#executeJob(map, command, floor);
+    }
+    if (this.#isClosed && isOfNamespace(command.change, map)) {
+      return { type: "refused", epoch, reason: closedText };
     }
     const next = changeLiveMap(map, command.change);
     return next.type === "ok"
@@ -326,6 +384,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (isRingJob(job) && isRestoring(this.restore)) {
       return { type: "refused", epoch, reason: "a restore has begun: finish or abandon it first" };
     }
+    if (isRingJob(job) && this.#isClosed) {
+      return { type: "refused", epoch, reason: closedText };
+    }
     const next = change === null ? null : changeLiveMap(map, change);
     if (next?.type === "refused") {
       return { type: "refused", epoch, reason: next.reason };
@@ -348,6 +409,12 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
 const upgradeFirst =
   "some nodes run an older release: upgrade all nodes first, see docs/upgrade.md";
+
+function isOfNamespace(change: MapChange, map: ClusterMap): boolean {
+  return change.type === "removeShard"
+    ? namespacesOf(map).some(({ id }) => id === change.id)
+    : change.type === "addNamespace" || change.type === "setNamespace";
+}
 
 function writeMap(writer: ByteWriter, map: ClusterMap): void {
   writer.raw(encodeMap(map));

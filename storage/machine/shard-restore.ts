@@ -23,6 +23,7 @@ import type { ShardFeatures } from "../state/shard-features.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { chunksOf } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
+import { WriteGate } from "../state/write-gate.ts";
 
 /** The parts of a shard's state machine that a restore uses. */
 export interface ShardRestoreOptions {
@@ -45,6 +46,7 @@ const neverRestored: RestoreProgress = { attempt: 0, stage: "open", keys: 0 };
 /** The commands that a shard applies although it is closed to clients. */
 const ownCommands: ReadonlySet<Command["type"]> = new Set([
   "restore_stage",
+  "write_gate",
   "restore_load",
   "restore_upload",
   "restore_discard",
@@ -68,13 +70,30 @@ const collection: ReadonlySet<Command["type"]> = new Set([
   "upload_forget",
 ]);
 
+/** The commands that change nothing which a segment has, besides those that collect values. */
+const passingGate: ReadonlySet<Command["type"]> = new Set([
+  "write_gate",
+  "restore_stage",
+  "revision_close",
+  "revive",
+  // The decision of this transaction has preceded the gate of its home shard.
+  "txn_finish",
+  "txn_inquire",
+  "txn_forget",
+  "ttl_checkpoint",
+  "expiry_clock",
+  "time_passed",
+]);
+
 /** Closes a data shard for a restore, stores the records of a backup, and opens the shard again. */
 export class ShardRestore {
+  readonly gate: WriteGate;
   readonly #options: ShardRestoreOptions;
   #progress = neverRestored;
 
   constructor(options: ShardRestoreOptions) {
     this.#options = options;
+    this.gate = new WriteGate(options.store);
     this.reload();
   }
 
@@ -89,6 +108,7 @@ export class ShardRestore {
 
   /** Reads the stage from the current state. */
   reload(): void {
+    this.gate.reload();
     const body = this.#options.store.get(stateTable.restoreStage, soleRow);
     this.#progress = body === null ? neverRestored : decodeWith(progressField.read, body);
     this.#options.store.useCache(!this.isLoading);
@@ -109,6 +129,15 @@ export class ShardRestore {
       : !(collection.has(type) && features.has("standby"));
   }
 
+  /** Returns whether the shard must refuse a command, because a switchover has closed it. */
+  refusesWrite({ type }: Command): boolean {
+    return (
+      this.gate.isClosed &&
+      this.#progress.stage === "open" &&
+      !(passingGate.has(type) || collection.has(type) || type.startsWith("arcs_"))
+    );
+  }
+
   stage({ attempt, stage, revision }: RestoreStageCommand): ResultOf<"restore_stage"> {
     const before = this.#progress;
     if (attempt < before.attempt) {
@@ -118,6 +147,10 @@ export class ShardRestore {
     if (attempt > before.attempt || isLater) {
       if (stage === "loading") {
         this.#options.store.nextRevision(revision);
+      }
+      // The former source of a switchover has become a standby, and is promoted now.
+      if (this.gate.isClosed && this.isLoading && stage === "open") {
+        this.gate.open();
       }
       this.#put({ attempt, stage, keys: stage === "closed" ? 0 : before.keys });
       // Nobody reads the loaded rows soon.

@@ -74,6 +74,11 @@ export function withRestored(state: AccessState, restored: RestoredAccess): Acce
   };
 }
 
+/** Returns a state with the same epoch, in which access control is off and knows nobody. */
+export function withoutUsers({ epoch }: AccessState): AccessState {
+  return { epoch, isOn: false, users: new Map(), roles: new Map() };
+}
+
 function mayChange(state: AccessState, by: AccessAuthor, atMs: number): boolean {
   switch (by.kind) {
     case "user": {

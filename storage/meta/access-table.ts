@@ -12,7 +12,7 @@ import {
   userField,
   writeAccessOutcome,
 } from "../access/access-codec.ts";
-import { changeAccess, withRestored } from "./access-rules.ts";
+import { changeAccess, withoutUsers, withRestored } from "./access-rules.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
 import {
   ByteReader,
@@ -89,9 +89,9 @@ export class AccessTable {
     return outcome;
   }
 
-  /** Adds the users and roles of a backup; see `withRestored`. */
-  restore(restored: RestoredAccess): void {
-    this.#replace(withRestored(this.#state, restored));
+  /** Adds the users and roles of a backup; see `withRestored`. With `replaces`, all others go. */
+  restore(restored: RestoredAccess, replaces = false): void {
+    this.#replace(withRestored(replaces ? withoutUsers(this.#state) : this.#state, restored));
   }
 
   /** Raises the epoch without any other change. */

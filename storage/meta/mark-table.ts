@@ -3,15 +3,19 @@ import { decodeWith } from "../codec/wire-codec.ts";
 import { isRestoring, markField, type RestoreMark } from "../commands/restore-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
+import { type Closure, closureField } from "../commands/closure.ts";
 
 const rowField = versioned("the mark of a restore", 1, markField);
 const usersField = versioned("the users of a standby", 1, bytes);
 const usersRow = Uint8Array.of(1);
+const closureRowField = versioned("the record of a switchover", 1, closureField);
+const closureRow = Uint8Array.of(2);
 
-/** The mark of the latest restore in the meta shard. */
+/** The mark of the latest restore, and the record of the latest switchover, in the meta shard. */
 export class MarkTable {
   readonly #rows: StateStore;
   #mark: RestoreMark | null = null;
+  #closure: Closure | null = null;
 
   constructor(rows: StateStore) {
     this.#rows = rows;
@@ -21,6 +25,11 @@ export class MarkTable {
   /** Null if no restore has ever begun. */
   get mark(): RestoreMark | null {
     return this.#mark;
+  }
+
+  /** Null if the cluster has never been closed for writes. */
+  get closure(): Closure | null {
+    return this.#closure;
   }
 
   /** See `RestoreMarkCommand.users`. */
@@ -33,6 +42,14 @@ export class MarkTable {
   reload(): void {
     const body = this.#rows.get(stateTable.restoreMark, soleRow);
     this.#mark = body === null ? null : decodeWith(rowField.read, body);
+    const closure = this.#rows.get(stateTable.restoreMark, closureRow);
+    this.#closure = closure === null ? null : decodeWith(closureRowField.read, closure);
+  }
+
+  putClosure(closure: Closure): void {
+    this.#closure = closure;
+    const row = this.#rows.find(stateTable.restoreMark, closureRow);
+    this.#rows.put(row, closureRowField.write, closure);
   }
 
   /** Stores a mark. Returns false if it is not the successor of the stored mark. */

@@ -2,7 +2,7 @@ import { unreachable } from "../../cluster/assert.ts";
 import { type History, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
-import { bytesOfVersion, namespaceLimits, type NamespaceRefusal } from "./requests.ts";
+import { bytesOfVersion, mayWrite, namespaceLimits, type NamespaceRefusal } from "./requests.ts";
 import { after } from "./rows.ts";
 import { beginSweep, sweep } from "./sweep.ts";
 
@@ -13,7 +13,14 @@ const sweptChangesMax = 500;
 
 /** Applies a command to the tables of a namespace. */
 export function applyCommand(tables: NamespaceTables, command: NamespaceCommand): NamespaceOutcome {
-  const { history, leases, deletion } = tables;
+  const { history, leases, deletion, gate } = tables;
+  if (command.type === "write_gate") {
+    gate.set(command);
+    return { type: "done", revision: history.counters.revision, ttlSeconds: 0 };
+  }
+  if (gate.isClosed && isWrite(command)) {
+    return rejection("writes_closed");
+  }
   const isOfLoad = command.type.startsWith("load") || command.type === "import_end";
   if (history.counters.isLoading && !isOfLoad) {
     return rejection("loading");
@@ -30,9 +37,16 @@ export function applyCommand(tables: NamespaceTables, command: NamespaceCommand)
   return refusal === null ? { type: "done", revision, ttlSeconds } : rejection(refusal);
 }
 
+/** A lease may still be renewed: that changes no key, and a promotion renews all leases. */
+function isWrite(command: NamespaceCommand): boolean {
+  return command.type === "run"
+    ? mayWrite(command.request)
+    : command.type !== "sweep" && command.type !== "renew";
+}
+
 function apply(
   tables: NamespaceTables,
-  command: Exclude<NamespaceCommand, { type: "run" }>,
+  command: Exclude<NamespaceCommand, { type: "run" | "write_gate" }>,
 ): NamespaceRefusal | null {
   const { history, leases } = tables;
   const { counters } = history;

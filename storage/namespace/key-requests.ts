@@ -15,9 +15,11 @@ import {
   type TxnRequest,
 } from "./requests.ts";
 import { sweep } from "./sweep.ts";
+import type { WriteGate } from "../state/write-gate.ts";
 
 /** The tables that requests use. */
 export interface NamespaceTables {
+  readonly gate: WriteGate;
   readonly history: History;
   readonly leases: Leases;
   readonly deletion: LongDeletion;

@@ -23,6 +23,7 @@ import {
   type PutRequest,
   refusals,
 } from "./requests.ts";
+import { gateFields } from "../commands/closure.ts";
 
 const { bool, bytes, list, optional, struct, uint } = field;
 
@@ -168,6 +169,7 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
       fields: { revision: uint, keys: uint as Field<number | undefined> },
     },
   },
+  write_gate: { code: 20, fields: gateFields },
   import_end: { code: 13, fields: { revision: uint } },
   load_fenced: {
     code: 12,

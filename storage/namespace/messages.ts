@@ -1,4 +1,5 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
+import type { GateCommand } from "../commands/closure.ts";
 import type { RequestId } from "../commands/commands.ts";
 import type {
   NamespaceRange,
@@ -24,6 +25,8 @@ export type NamespaceCommand =
   | { readonly type: "expire"; readonly id: bigint; readonly index: number }
   /** Removes some compacted versions. After the last one, it goes on to revision `upTo`. */
   | { readonly type: "sweep"; readonly upTo: number }
+  /** Needs the feature `switchover`. */
+  | GateCommand
   | { readonly type: "load_begin" }
   | FencedStep
   /** With `keys`, it is refused unless the namespace has so many. That needs `counted_loads`. */

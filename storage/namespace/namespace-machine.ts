@@ -41,6 +41,7 @@ import type { NamespaceAnswer, NamespaceOutcome, NamespaceQuery } from "./messag
 import { answerQuery, statusOf } from "./queries.ts";
 import type { NamespaceStatus } from "./requests.ts";
 import { idle, NamespaceUpkeep, type UpkeepOptions } from "./upkeep.ts";
+import { WriteGate } from "../state/write-gate.ts";
 
 /** Dependencies and settings of the state machine of a namespace. */
 export interface NamespaceMachineOptions extends UpkeepOptions {
@@ -102,6 +103,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       leases: new Leases(this.#state, history, options.clock),
       deletion: new LongDeletion(this.#state, history),
       features: new ShardFeatures(this.#state),
+      gate: new WriteGate(this.#state),
     };
     this.feed = new StoredFeed(this.#state, () => this.ownRevision);
     history.onChange = ({ key, createRevision, version, lease, value }, revision) => {
@@ -205,17 +207,18 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#windows.reload();
       this.#tables.deletion.reload();
       this.#tables.features.reload();
+      this.#tables.gate.reload();
       this.feed.reload();
       this.#options.onRevision(this.completeRevision);
     }
   }
 
   dueCommands(limit: number, term: Term): readonly Uint8Array[] {
-    const { history, leases } = this.#tables;
+    const { history, leases, gate } = this.#tables;
     if (leases.failure !== null) {
       throw leases.failure;
     }
-    const isStopped = history.counters.isLoading || this.#options.isTimeStopped();
+    const isStopped = history.counters.isLoading || gate.isClosed || this.#options.isTimeStopped();
     leases.lead(term);
     if (this.#wasTimeStopped) {
       leases.renewAll();

@@ -135,6 +135,7 @@ export const refusals = [
   "loading",
   // A long deletion is in the way. Clients never get this, because their node asks again.
   "busy",
+  "writes_closed",
 ] as const;
 
 /** One of `refusals`. */

@@ -350,6 +350,16 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     { ...namespace(2000, true), cluster: () => ({ restoring_backup_id: "b" }) },
     "bad restore_incomplete",
   ],
+  "an interrupted switchover": [
+    { cluster: () => ({ switchover: { phase: "closed", standby_id: "b" } }) },
+    "bad writes_closed",
+    /--undo/,
+  ],
+  "a complete switchover": [
+    { cluster: () => ({ switchover: { phase: "switched", standby_id: "b" } }) },
+    "bad writes_closed",
+    /--follow/,
+  ],
   "one full disk": [{ disks: { n2: low } }, "healthy disk_low", /n2 needs 21 MiB more.*PREFIX`\.$/],
   "two full disks": [
     { ...namespace(0), disks: { n2: low, n3: { ...low, needed_bytes: undefined } } },

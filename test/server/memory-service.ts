@@ -98,6 +98,9 @@ export class MemoryService implements ClusterService {
   /** A restore needs a meta shard, so only real and simulated nodes can do one. */
   readonly restores: ClusterService["restores"] = {
     mark: null,
+    closure: null,
+    readClosure: noRestore,
+    changeClosure: noRestore,
     begin: noRestore,
     load: noRestore,
     finish: noRestore,

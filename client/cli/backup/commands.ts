@@ -91,6 +91,22 @@ export const backupCommands = [
     load: async () => (await import("../restore/standby.ts")).promote,
   },
   {
+    usage: "switchover [target]",
+    summary: "close this cluster for writes, and promote its standby without any loss",
+    group: "Cluster",
+    options: {
+      "--to <endpoints>": "the addresses of the standby",
+      "--to-context <name>": "the saved context of the standby",
+      "--to-token <token>": "the token for the standby, or @file; by default that of --token",
+      "--dry-run": "check both clusters and the target, but change nothing",
+      "--undo": "open this cluster again, unless the standby has begun to open",
+      "--without-standby": "with --undo: open it although the standby may take writes, too",
+      ...keyFileOption,
+    },
+    examples: ["flotilla switchover --to standby:8080"],
+    load: async () => (await import("../restore/switchover-command.ts")).switchover,
+  },
+  {
     usage: "history <key>",
     summary: "list the versions of a key in a continuous backup, with their times",
     group: "Keys",

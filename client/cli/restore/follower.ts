@@ -50,6 +50,8 @@ export interface Promotion<Result> {
   readonly recoversAdministrator: boolean;
   /** Throws if `finish` would refuse the users that the standby keeps. */
   readonly check: () => Promise<unknown>;
+  /** Is called before the promotion changes anything. */
+  readonly onSource?: (source: StandbySource, standby: Standby) => Promise<void>;
   readonly finish: (run: string, outline: Uint8Array) => Promise<Result>;
 }
 
@@ -89,7 +91,11 @@ export class Follower {
         const { code, text } = describeFailure(asExit(error));
         const isEarly = code === exitCodes.notFound && !(error instanceof FlotillaError);
         const isStarting = this.#phase === "starting";
-        if (isEarly && isStarting && this.#options.awaitsBackup) {
+        if (
+          isEarly &&
+          isStarting &&
+          (this.#options.awaitsBackup || this.#steps.switched !== null)
+        ) {
           pauseMs = pausesMs.failure;
           return `Waiting: ${text}`;
         }
@@ -208,15 +214,22 @@ export class Follower {
     }
   }
 
-  /** Loads the newest point into an empty cluster. */
+  /** Loads the newest point into an empty cluster, or into the former source of a switchover. */
   async #begin(source: StandbySource): Promise<Standby> {
     const steps = this.#steps;
-    const point = this.#phase === "starting" ? await source.newest(steps.clusterId) : gone(steps);
+    const { switched } = steps;
+    if (this.#phase !== "starting") {
+      gone(steps);
+    }
+    const point = await (switched ? source.newestAfter(switched) : source.newest(steps.clusterId));
     return this.#options.withPoint(point, async (backup) => {
-      const change = await StandbyDifference.find(backup, async function* () {}, []);
-      await steps.begin(change);
+      const whole = await StandbyDifference.find(backup, async function* () {}, []);
+      await steps.begin(whole);
+      // The namespaces of a former source are not being loaded, so the first step deletes them.
+      const change = switched ? await StandbyDifference.find(backup, steps.list, []) : whole;
       const after = await source.placeOf(point);
-      const load = () => this.#apply(source, change, { ...after, applied: 0 }, after, false);
+      const load = () =>
+        this.#apply(source, change, { ...after, applied: 0 }, after, switched !== null);
       return this.#beating(load).finally(
         () => (this.#phase = steps.hasChanged ? "following" : "starting"),
       );
@@ -339,6 +352,7 @@ export class Follower {
       }
       const source =
         found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
+      await (source && promotion.onSource?.(source, found));
       let standby = await this.#claim((it) => source !== null || isWhole(it), claims.count);
       if (this.#stateOf(standby).holder !== "self") {
         throw new Error(

@@ -35,7 +35,7 @@ import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { type Change, changeOfSegments, outlineAfter } from "./standby-changes.ts";
-import { isWhole, type Place, type Standby } from "./standby-steps.ts";
+import { type Closing, isWhole, type Place, type Standby } from "./standby-steps.ts";
 
 /** A step whose segments have been read. */
 export type Plan =
@@ -103,6 +103,28 @@ export class StandbySource {
   async newest(ownId?: string): Promise<Point> {
     const choice = { given: this.#given, ownId, isWhole: true };
     return this.#newestOf(chooseHistory(await this.#survey(), choice), true);
+  }
+
+  /** Resolves to the newest point of the cluster that has taken over in a switchover. */
+  async newestAfter({ standby_id: id, final }: Closing): Promise<Point> {
+    const [archive, given] = [await this.#survey(), this.#given ?? id];
+    const isKnown = this.#given !== undefined || archive.histories.some((it) => isNamed(it, id));
+    const point =
+      isKnown &&
+      newestPoint(chooseHistory(archive, { given, isWhole: true }), { needsChain: true });
+    if (!point || point.revision <= Number(final?.revision)) {
+      const what = `continuous backup of the cluster ${id} since its promotion`;
+      throw new Exit(exitCodes.notFound, `${this.#target.name} has no ${what} yet.`);
+    }
+    return point;
+  }
+
+  /** Resolves to the age of the source's last sign of life, or to null if the next is overdue. */
+  async signAgeMs(standby: Standby, nowMs: number): Promise<number | null> {
+    const chain = this.#chainOf(standby);
+    const sign = chain && (await readSign(chain, this.#options));
+    const ageMs = Math.max(0, nowMs - (sign?.untilMs ?? 0));
+    return sign && ageMs <= quietLooks(sign.manifest) * lookMs ? ageMs : null;
   }
 
   #survey(): Promise<Archive> {

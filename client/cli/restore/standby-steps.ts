@@ -23,6 +23,17 @@ export type Standby = StandbyBody &
     has_users: boolean;
   }>;
 
+/** Names one segment. */
+export type SegmentEnd = Readonly<{ chain: string; segment: number; stamp: string }>;
+
+/** The source of a switchover as its nodes describe it; see `Closure`. */
+export type Closing = Readonly<{
+  phase: "closing" | "closed" | "switched" | "undoing" | "opening" | "open";
+  number: number;
+  standby_id: string;
+  final?: SegmentEnd & { readonly revision: string };
+}>;
+
 /** The segments that a standby has; see `StandbyPlace`. The revision 0 is unknown. */
 export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision" | "stamp">;
 
@@ -58,6 +69,10 @@ export class StandbyClient {
   hasChanged = false;
   /** Whether the last `read` has found a promoted cluster. Needs feature level 5. */
   isPromoted = false;
+  /** The segment with which it has opened. Needs feature level 6. */
+  promotedAt: SegmentEnd | null = null;
+  /** The switchover that the last `read` has found, if another cluster has taken over in it. */
+  switched: Closing | null = null;
   readonly #options: StepsOptions;
   #count = 0;
   /** The run of the last step, if that has reached all shards. */
@@ -90,6 +105,9 @@ export class StandbyClient {
     const document = parseDocument(body);
     const answer = document["standby"] as Document | undefined;
     this.isPromoted = document["promoted"] === true;
+    this.promotedAt = (document["promoted_with"] as SegmentEnd | undefined) ?? null;
+    const closing = document["switchover"] as Closing | undefined;
+    this.switched = closing?.phase === "switched" ? closing : null;
     return answer === undefined ? null : (withRevision(answer) as unknown as Standby);
   }
 

@@ -67,6 +67,14 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     allowsOlder: input.has("allowOlder"),
     recoversAdministrator,
     check: () => post(caller, pathWith(`${paths.restores}/finish`, terms), new Uint8Array(0)),
+    onSource: async (source, found) => {
+      const ageMs = await source.signAgeMs(found, Date.now());
+      if (ageMs !== null) {
+        note(
+          `Warning: the source has given a sign of life ${timeText(ageMs)} ago. If it still runs, both clusters take writes from now on: stop it. \`flotilla switchover\` avoids that.`,
+        );
+      }
+    },
     finish: (run, outline) => finishWhole(input, caller, { run, outline }),
   });
   report(
@@ -76,12 +84,14 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   );
 }
 
-async function keysOf(input: Input): Promise<readonly BackupKey[]> {
+/** Resolves to the keys with which a command reads a target. */
+export async function keysOf(input: Input): Promise<readonly BackupKey[]> {
   const key = await keyOf(input);
   return key === null ? [] : [key];
 }
 
-function optionsOf(
+/** Returns the surroundings of a `Follower` in a real process. */
+export function optionsOf(
   input: Input,
   caller: Caller,
   keys: readonly BackupKey[],
@@ -97,9 +107,15 @@ function optionsOf(
   };
 }
 
-function sourceOf(input: Input, target: Target, keys: readonly BackupKey[]): StandbySource {
+/** Returns the target of a standby. `cluster` names the history that the command means. */
+export function sourceOf(
+  input: Input,
+  target: Target,
+  keys: readonly BackupKey[],
+  cluster = input.text("cluster"),
+): StandbySource {
   const name = parseTarget(target.name) === null ? resolve(target.name) : target.name;
-  return new StandbySource(target, name, keys, input.text("cluster"), input.text("discard"));
+  return new StandbySource(target, name, keys, cluster, input.text("discard"));
 }
 
 function stateLine(input: Input, { point_at: at, applied }: Standby): string {

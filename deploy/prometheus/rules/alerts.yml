@@ -401,6 +401,15 @@ groups:
           summary: "A restore has not ended"
           description: "No key can be used until it ends or is abandoned."
           runbook: docs/runbook.md#flotillarestoreincomplete
+      - alert: FlotillaWritesClosed
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="writes_closed"}) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A switchover has closed the cluster for writes"
+          description: "`flotilla status` names the next step."
+          runbook: docs/runbook.md#flotillawritesclosed
       - alert: FlotillaContinuousBackupBehind
         expr: max by (job, namespace, cluster) (flotilla_health_findings{code="continuous_backup_behind"}) > 0
         for: 5m

@@ -106,6 +106,23 @@ tests:
               summary: "A restore has not ended"
               description: "No key can be used until it ends or is abandoned."
               runbook: docs/runbook.md#flotillarestoreincomplete
+  - name: writes_closed fires on any node, after 5m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="writes_closed"}
+        values: 0 1x10
+      - series: flotilla_health_findings{job="flotilla",instance="n2",code="writes_closed"}
+        values: 0x10
+    alert_rule_test:
+      - { eval_time: 5m, alertname: FlotillaWritesClosed }
+      - eval_time: 8m
+        alertname: FlotillaWritesClosed
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: critical }
+            exp_annotations:
+              summary: "A switchover has closed the cluster for writes"
+              description: "`flotilla status` names the next step."
+              runbook: docs/runbook.md#flotillawritesclosed
   - name: continuous_backup_behind fires on any node, after 5m
     interval: 1m
     input_series:

@@ -60,6 +60,9 @@ async function ownHttp(): Promise<FastifyInstance> {
       sizes: unused,
       restores: {
         mark: null,
+        closure: null,
+        readClosure: unused,
+        changeClosure: unused,
         begin: unused,
         load: unused,
         finish: unused,

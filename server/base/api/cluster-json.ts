@@ -7,14 +7,15 @@ import type {
   StandbyBody,
 } from "../../../cluster/health/cluster-body.ts";
 import { isRestoring, type StandbyPlace } from "../../../storage/commands/restore-commands.ts";
-import { placeOf } from "./restores.ts";
+import { placeOf, type Restores } from "./restores.ts";
 import { loadBoundsMs, type NodeLoad } from "./node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "./service.ts";
+import { isClosedForWrites } from "../../../storage/commands/closure.ts";
 
 /** Returns the answer to GET /v1/cluster. */
 export function jsonCluster(
   view: ClusterView,
-  mark: Parameters<typeof isRestoring>[0],
+  { mark, closure }: Pick<Restores<unknown>, "mark" | "closure">,
 ): ClusterBody {
   const place = placeOf(mark);
   return {
@@ -32,6 +33,10 @@ export function jsonCluster(
     },
     ...(isRestoring(mark) ? { restoring_backup_id: mark.backupId } : {}),
     ...(place && { standby: jsonStandby(place) }),
+    ...(isClosedForWrites(closure) &&
+      !isRestoring(mark) && {
+        switchover: { phase: closure.phase, standby_id: closure.standbyId },
+      }),
   };
 }
 

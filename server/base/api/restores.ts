@@ -6,6 +6,7 @@ import {
   type StandbyPlace,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "./errors.ts";
+import type { Closure } from "../../../storage/commands/closure.ts";
 
 /** A request that begins or finishes the restore of a whole cluster. */
 export interface RestoreRequest {
@@ -24,6 +25,16 @@ export interface RestoreRequest {
   readonly minRevision?: number;
   /** Whether `begin` may make a promoted cluster a standby again. */
   readonly isAfterPromotion?: boolean;
+}
+
+/** The requests that `flotilla switchover` makes of its source. */
+export const closureActions = ["close", "complete", "undo", "open", "force_open"] as const;
+
+/** One of them. All but `close` and `force_open` name the number of the closure. */
+export interface ClosureRequest {
+  readonly action: (typeof closureActions)[number];
+  readonly standbyId: string;
+  readonly number: number;
 }
 
 /** A request of the command that follows or promotes a standby; see control/restore. */
@@ -133,6 +144,12 @@ export interface RestoreBegun {
 export interface Restores<Context> {
   /** The latest restore of the whole cluster that this node knows, or null. */
   readonly mark: RestoreMark | null;
+  /** The latest closing for writes that this node knows, or null. */
+  readonly closure: Closure | null;
+  /** Resolves to the same, with all changes that were made before the call. */
+  readClosure(): Promise<Closure | null>;
+  /** Makes a step of the source of a switchover. */
+  changeClosure(request: ClosureRequest, context: Context): Promise<Closure>;
   /** Closes an empty cluster to clients, or continues an interrupted restore of the backup. */
   begin(request: RestoreRequest, context: Context): Promise<RestoreBegun>;
   /** Stores TTL groups, keys and kept answers. The groups of all keys must be among the records. */

@@ -12,6 +12,7 @@ import {
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
+  type ClosureRequest,
   type ContentsPage,
   type ContentsRequest,
   type NamespaceLoadRequest,
@@ -44,10 +45,15 @@ import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 import { StandbySteps } from "./standby-steps.ts";
+import { Closures } from "./closures.ts";
+import { followsSuccessor } from "./next-closure.ts";
+import type { Closure } from "../../../storage/commands/closure.ts";
+import { withoutUsers } from "../../../storage/meta/access-rules.ts";
 
 interface RestorerOptions extends SettlementOptions, PrefixRestoreOptions {
   readonly router: Router;
   readonly jumpLevel: () => FeatureLevel;
+  readonly closure: () => Closure | null;
   readonly loads: () => Promise<LoadByNode>;
   /** Memory of a node for the deadlines of keys. */
   readonly keyDeadlineBytesMax: number;
@@ -64,6 +70,7 @@ export class Restorer implements Restores<RequestContext> {
   readonly settlement: Settlement;
   readonly #options: RestorerOptions;
   readonly #marks: Marks;
+  readonly #closures: Closures;
   readonly #steps: StandbySteps;
   readonly #prefixes: PrefixRestore;
   #beatAtMs = -Infinity;
@@ -77,6 +84,7 @@ export class Restorer implements Restores<RequestContext> {
       map: () => meta.map,
       recovery: () => meta.recovery,
       mark: () => meta.restore,
+      closure: () => meta.closure,
       jumpLevel: () => levelOfJump(core, meta.map?.nodes.map(({ id }) => id) ?? []),
       jobs: () => meta.jobs,
       leadsMeta: meta.isLedHere,
@@ -96,6 +104,7 @@ export class Restorer implements Restores<RequestContext> {
     });
     this.#options = options;
     this.#marks = new Marks(options);
+    this.#closures = new Closures(core, options.namespaces);
     this.settlement = new Settlement(options);
     this.#steps = new StandbySteps({
       ...options,
@@ -119,6 +128,18 @@ export class Restorer implements Restores<RequestContext> {
 
   get mark(): RestoreMark | null {
     return this.#options.mark();
+  }
+
+  get closure(): Closure | null {
+    return this.#options.closure();
+  }
+
+  readClosure(): Promise<Closure | null> {
+    return this.#closures.read();
+  }
+
+  changeClosure(request: ClosureRequest, context: RequestContext): Promise<Closure> {
+    return writing(context, (it) => this.#closures.change(request, it));
   }
 
   begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {
@@ -150,20 +171,23 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   async #begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
-    const { router, access, loads, keyDeadlineBytesMax, wallClock } = this.#options;
+    const { router, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
     const found = await this.#settledMark(context);
     const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
     const summary = summaryOf(request, wallClock(), this.#options.jumpLevel(), used);
     refuseLateMinimum(found, request);
-    const present = access();
+    const present = this.#keptAccess();
     const { isOn, users, roles } = accessOf(request, present, context.principal, wallClock());
     const kept = {
       keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
     };
     refuseOtherRecords(found, summary.backupId);
-    const isFollower = summary.backupId === standbyBackupId && !request.isAfterPromotion;
+    const keepsKeys =
+      summary.backupId === standbyBackupId && followsSuccessor(this.closure, request);
+    const isFollower =
+      summary.backupId === standbyBackupId && !request.isAfterPromotion && !keepsKeys;
     if (isFollower && isPromoted(found) && hasFeature(router.table.featureLevel, "standby_steps")) {
       const detail =
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
@@ -175,7 +199,7 @@ export class Restorer implements Restores<RequestContext> {
       throw new ServiceError("cluster_refuses", detail);
     }
     // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
-    if (!isRestoring(found)) {
+    if (!isRestoring(found) && !keepsKeys) {
       const isSame = found?.phase === "done" && found.backupId === summary.backupId;
       const objection = await this.#objection(request, context, isSame);
       if (objection !== null) {
@@ -183,7 +207,7 @@ export class Restorer implements Restores<RequestContext> {
       }
     }
     // A restore that continues has filled a part of the room itself.
-    if (request.size !== undefined && !hasRecords(found)) {
+    if (request.size !== undefined && !hasRecords(found) && !keepsKeys) {
       checkRoom(request.size, router.table, await loads(), keyDeadlineBytesMax);
     }
     if (request.isDryRun) {
@@ -197,12 +221,19 @@ export class Restorer implements Restores<RequestContext> {
       context.writes,
     );
     if (mark.phase === "checking") {
-      mark = await this.#check(mark, later, () => this.#objection(request, later, false));
+      const look = async () => (keepsKeys ? null : this.#objection(request, later, false));
+      mark = await this.#check(mark, later, look);
     }
     if (mark.phase === "loading") {
       await work.stage(mark, "loading");
     }
     return { needsRecords: mark.phase === "loading", ...kept };
+  }
+
+  /** Returns the users that stay. Those of a switchover's former source are out of date. */
+  #keptAccess() {
+    const present = this.#options.access();
+    return this.closure?.phase === "switched" ? withoutUsers(present) : present;
   }
 
   /** Tells a settlement whether it may open the keys without the last request of the restore. */
@@ -402,12 +433,12 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   async #finish(request: RestoreRequest, context: WritingContext): Promise<void> {
-    const { access, wallClock } = this.#options;
+    const { wallClock } = this.#options;
     const mark = this.#settled(await this.#marks.read());
     const terms = finishTerms(mark, request, () => this.#steps.users, wallClock());
     const users = { ...request, outline: terms.users };
     if (request.isDryRun) {
-      return void accessOf(users, access(), context.principal, wallClock());
+      return void accessOf(users, this.#keptAccess(), context.principal, wallClock());
     }
     if (mark?.run !== request.run || mark.backupId !== terms.backupId) {
       throw superseded();
@@ -422,7 +453,7 @@ export class Restorer implements Restores<RequestContext> {
     if (terms.refusal !== null) {
       throw terms.refusal;
     }
-    const restored = accessOf(users, access(), context.principal, wallClock());
+    const restored = accessOf(users, this.#keptAccess(), context.principal, wallClock());
     const opening =
       mark.phase === "loading" ? await this.#endLoading(mark, request, terms, context) : mark;
     await this.#open(opening, terms, restored, context);

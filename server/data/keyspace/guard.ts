@@ -51,6 +51,7 @@ import { isRefusal } from "../../base/api/writes.ts";
 import type { OpenGrant, OpenGrants } from "./open-grants.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 import { type LargeCommand, routingKeyOfLarge } from "../../../storage/commands/large-commands.ts";
+import { closedText } from "../../../storage/commands/closure.ts";
 
 /** Runs a command that the guard has allowed. */
 export type Coordinated = (
@@ -74,6 +75,8 @@ export interface GuardOptions {
   readonly access: Pick<AccessControl, "catchUp" | "isUnsure" | "renewed">;
   /** Returns the latest restore that this node knows, or null. */
   readonly restore: () => RestoreMark | null;
+  /** Returns whether a recovery may have taken shards back to before a switchover closed them. */
+  readonly mayLackGates?: () => boolean;
   readonly openGrants: OpenGrants;
   readonly audit: AuditLog;
   /** Returns monotonic milliseconds. */
@@ -412,8 +415,8 @@ export class Guard {
 
   /** Whether `started` would resolve at once. */
   get hasStarted(): boolean {
-    const { router, access, restore } = this.#options;
-    return router.hasTable && !access.isUnsure && !isRestoring(restore());
+    const { router, access, restore, mayLackGates } = this.#options;
+    return router.hasTable && !access.isUnsure && !isRestoring(restore()) && !mayLackGates?.();
   }
 
   /**
@@ -429,8 +432,8 @@ export class Guard {
     if (!router.hasTable) {
       throw notStarted();
     }
-    // The restore may have ended a moment ago.
-    if (access.isUnsure || isRestoring(restore())) {
+    // The restore or the switchover may have ended a moment ago.
+    if (!this.hasStarted) {
       await access.catchUp();
     }
     if (access.isUnsure) {
@@ -438,6 +441,12 @@ export class Guard {
     }
     if (isRestoring(restore())) {
       throw restoreIncomplete(restore());
+    }
+    if (this.#options.mayLackGates?.() === true) {
+      throw new ServiceError(
+        "writes_closed",
+        `${closedText}. Since its recovery, it also refuses reads`,
+      );
     }
   }
 

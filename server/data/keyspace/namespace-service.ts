@@ -10,6 +10,7 @@ import type {
 } from "../../../storage/namespace/requests.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Call } from "./call.ts";
+import type { GateCommand } from "../../../storage/commands/closure.ts";
 
 /** The part of a call that a restore has, too. */
 export type StepCall = Pick<Call, "step" | "timeoutMs" | "isOpen">;
@@ -114,6 +115,8 @@ export interface WatchSet {
 
 /** A part of a restore or an import. A repetition changes nothing. */
 export type LoadStep =
+  /** Closes the namespace for writes, or opens it. */
+  | GateCommand
   /** Closes the namespace to clients. Refused with `loading` if it has ever had a change. */
   | { readonly type: "load_begin" }
   /** Stores up to 2 MiB of records with their revisions, or removes keys that were loaded. */

@@ -96,6 +96,7 @@ export class NamespaceRights {
       case "load_fenced":
       case "load_end":
       case "import_end":
+      case "write_gate":
         return this.rule("load", () => [["admin", allKeys]]);
     }
   }

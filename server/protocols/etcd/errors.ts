@@ -4,6 +4,7 @@ import {
   Refused,
 } from "../../../storage/namespace/requests.ts";
 import { type ErrorCode, errorDefinitions, ServiceError } from "../../base/api/errors.ts";
+import { closedText } from "../../../storage/commands/closure.ts";
 
 /** The status codes of gRPC that are used here, each with its status in the JSON gateway. */
 export const codes = {
@@ -90,6 +91,7 @@ const ofRefusal: Readonly<Record<NamespaceRefusal, EtcdError>> = {
   too_many_leases: own("ResourceExhausted", `a namespace may have ${leases} leases`),
   loading: own("Unavailable", "a restore or an import of this namespace is not complete"),
   busy: noRoom,
+  writes_closed: own("FailedPrecondition", closedText),
 };
 
 const ofCode: Readonly<Partial<Record<ErrorCode, EtcdError>>> = {

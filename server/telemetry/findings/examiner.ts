@@ -50,7 +50,7 @@ export class Examiner {
   report(): Report {
     const { service, instruments, facts } = this.#options;
     return {
-      view: jsonCluster(service.cluster(), service.restores.mark),
+      view: jsonCluster(service.cluster(), service.restores),
       facts: { ...measuredFacts(instruments), ...facts() },
     };
   }

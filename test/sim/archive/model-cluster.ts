@@ -18,11 +18,16 @@ import type { FeedRow } from "../../../storage/feed/changes.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { Gate, MemoryTarget } from "../node/memory-target.ts";
 import type { VirtualTime } from "../node/virtual-time.ts";
+import { Closures } from "../../../server/control/restore/closures.ts";
+import type { Closure, ClosureCommand, GateCommand } from "../../../storage/commands/closure.ts";
+import { WriteGate } from "../../../storage/state/write-gate.ts";
 
 /** The time of day at which a run begins. */
 export const epochMs = Date.parse("2026-03-03T10:00:00Z");
 export const intervalMs = 10_000;
 const tickMs = 1000;
+
+type Command = BackupCommand | ClosureCommand;
 
 /** What the clusters of a run share. */
 export interface Surroundings {
@@ -46,6 +51,7 @@ function emptyDisk(id: string) {
     keys: new Map<string, { value: string; revision: number; ttlMs: number | null }>(),
     feed: new Array<FeedRow>(),
     ledger: emptyLedger,
+    closure: null as Closure | null,
     past: [{ atMs: -Infinity, content: "" }] as Moment[],
   };
 }
@@ -70,6 +76,8 @@ export class ModelCluster {
   readonly events: string[] = [];
   /** The content at the end of each segment that it has claimed, by its stamp. */
   readonly claimed = new Map<string, Moment>();
+  /** Whether the shard takes writes. A copy begins with an open gate. */
+  readonly writeGate = new WriteGate({ get: () => null, find() {}, put() {} } as never);
   readonly #around: Surroundings;
   #process: { archiver: Archiver; monitor: BackupMonitor } | null = null;
   #starts = 0;
@@ -104,6 +112,18 @@ export class ModelCluster {
     copy.key = this.key;
     Object.assign(copy.settings, this.settings);
     return copy;
+  }
+
+  /** Returns the real steps of a switchover's source. Each command to a shard passes `send`. */
+  closures(send: <T>(effect: () => T) => Promise<T>): Closures {
+    const { meta } = this.#shards(
+      (command) => send(() => this.#apply(command)),
+      () => true,
+    );
+    const executeShard = (_shard: number, gate: GateCommand) =>
+      send(() => (this.writeGate.set(gate), { value: { result: { type: "done" } } }));
+    const router = { featureLevel: this.disk.level, executeShard };
+    return new Closures({ meta, router } as never, null as never);
   }
 
   /** Sets all clocks. */
@@ -174,7 +194,7 @@ export class ModelCluster {
         ...{ backupContinuous: true, backupSegmentInterval: intervalMs, backupKeyFile: null },
       },
     };
-    const propose = (command: BackupCommand) => gate("remove", () => this.#apply(command));
+    const propose = (command: Command) => gate("remove", () => this.#apply(command));
     const storeOf = (id: string) => new TargetArchive(view, this.key, id);
     const core = { env, ...this.#shards(propose, isAlive) } as never;
     const archiver = new Archiver(core, { storeOf, onArchived() {} }, this.#feeds() as never);
@@ -211,20 +231,25 @@ export class ModelCluster {
     return { clusterId: id, featureLevel: level, epoch: 1 + era * recoveryJump, shards };
   }
 
-  #apply(command: BackupCommand) {
+  #apply(command: Command) {
+    if (command.type === "closure") {
+      const isNext = command.closure.step === (this.disk.closure?.step ?? 0) + 1;
+      this.disk.closure = isNext ? command.closure : this.disk.closure;
+      return { type: isNext ? "changed" : "stale", epoch: 1 } as const;
+    }
     const next = changeLedger(this.disk.ledger, command);
     this.disk.ledger = next ?? this.disk.ledger;
     return { type: next === null ? "stale" : "changed", epoch: 1 } as const;
   }
 
-  #shards(propose: (command: BackupCommand) => Promise<unknown>, isAlive: () => boolean) {
+  #shards(propose: (command: Command) => Promise<unknown>, isAlive: () => boolean) {
     const [disk, map] = [() => this.disk, () => this.#map()];
     let closed = "";
     const meta = {
       access: { isOn: false, epoch: 0, roles: new Map(), users: new Map() },
       ...{ isLedHere: isAlive, confirm: async () => true },
-      propose: (command: BackupCommand) => {
-        if (command.change.type === "segment") {
+      propose: (command: Command) => {
+        if (command.type === "backup" && command.change.type === "segment") {
           this.claimed.set(command.change.next.stamp, { atMs: this.#now(), content: closed });
         }
         return propose(command);
@@ -234,6 +259,9 @@ export class ModelCluster {
       },
       get backups() {
         return disk().ledger;
+      },
+      get closure() {
+        return disk().closure;
       },
       get recovery() {
         return { term: disk().era };

@@ -6,6 +6,7 @@ import { Violation } from "../violation.ts";
 import { Judge } from "./judge.ts";
 import { intervalMs, type ModelCluster } from "./model-cluster.ts";
 import { Site } from "./site.ts";
+import { Switchovers } from "./switchovers.ts";
 
 const steps = 36;
 const hourMs = 3_600_000;
@@ -84,6 +85,7 @@ class Course {
       judge.look();
     }
     await judge.finish();
+    await new Switchovers(random.between(1, 2 ** 30), this.#note).run();
   }
 
   #found(): ModelCluster {

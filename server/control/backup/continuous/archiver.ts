@@ -16,6 +16,7 @@ import { Task } from "../schedule/task.ts";
 import { ChainHolder } from "./chain-holder.ts";
 import { FeedSource, Gap } from "./feed-reader.ts";
 import type { TargetArchive } from "./target-archive.ts";
+import { awaitsFinal } from "../../../../storage/commands/closure.ts";
 
 /** The surroundings of an `Archiver`. */
 export interface ArchiverOptions {
@@ -139,6 +140,9 @@ export class Archiver implements ContinuousBackup {
       this.#failed(result.reason);
     }
     this.#round = result ? null : this.#round;
+    if (this.#holder !== null && awaitsFinal(meta.closure)) {
+      this.#hurry();
+    }
     // The moments between a jump of the clock and the next round have no time.
     const hasJumped = Math.abs(env.wallClock() - env.clock() - this.#offsetMs) > jumpMs;
     const isDue = env.clock() >= this.#dueMs;

@@ -1,6 +1,6 @@
 import { basename } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
-import { isSameSegment } from "../../../../storage/backup/chains.ts";
+import { chainName, isSameSegment } from "../../../../storage/backup/chains.ts";
 import { allKeysOf } from "../../../../storage/backup/counts.ts";
 import { hasCode } from "../../../../storage/backup/failure.ts";
 import {
@@ -25,6 +25,7 @@ import { SegmentWriter } from "./segment-writer.ts";
 import { Signer } from "./signer.ts";
 import { type ClusterSurvey, copied, gapAfter, isUnchanged, surveyCluster } from "./survey.ts";
 import type { StoredSegment, TargetArchive } from "./target-archive.ts";
+import { awaitsFinal, type Closure } from "../../../../storage/commands/closure.ts";
 
 /** Number of changes from which a chain wants a new base, unless the last one has more keys. */
 const changesPerBaseMin = 4_000_000;
@@ -129,14 +130,16 @@ export class ChainHolder {
     if (isRestoring(meta.restore)) {
       throw new Error("a restore is not complete");
     }
+    const closure = awaitsFinal(meta.closure) ? meta.closure : null;
     this.#rounds.all += 1;
     this.#credit += idleReads.perRound;
     try {
-      if (this.#credit > 0 || !(await this.#rest(work))) {
+      if (closure !== null || this.#credit > 0 || !(await this.#rest(work))) {
         const { reads } = this.#store;
         await this.#findEnd(work);
         await this.#findBackups(work);
         const isIdle = await this.#extend(work);
+        await (closure && isIdle && this.#noteFinal(closure));
         await this.#inspect(work);
         const left = Math.max(-idleReads.first, this.#credit - (this.#store.reads - reads - 1));
         this.#credit = isIdle ? left : idleReads.first;
@@ -343,6 +346,20 @@ export class ChainHolder {
     this.#newestChain = Math.max(this.#newestChain ?? 0, place.chain);
     this.damage = last && this.damage;
     this.#gap = null;
+  }
+
+  /** Names the last segment, after a survey has found no later change in the closed shards. */
+  async #noteFinal(closure: Closure): Promise<void> {
+    const [{ meta }, last] = [this.#core, this.#last];
+    if (last !== null && meta.map !== null) {
+      const { revision, lineage } = last.manifest;
+      const chain = chainName(meta.map.clusterId, last.chain);
+      const final = { chain, number: last.number, stamp: lineage?.stamp ?? "", revision };
+      await meta.propose({
+        type: "closure",
+        closure: { ...closure, step: closure.step + 1, final },
+      });
+    }
   }
 
   async #claim(next: SegmentClaim): Promise<void> {

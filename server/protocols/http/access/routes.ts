@@ -180,6 +180,7 @@ const refusalCodes: Readonly<Record<AccessRefusal, ErrorCode>> = {
   invalid: "bad_request",
   upgrade_pending: "upgrade_pending",
   forbidden: "forbidden",
+  writes_closed: "writes_closed",
 };
 
 function userOf({ access }: RouteKit, name: string): User {

@@ -61,7 +61,7 @@ export const clusterRoutes: Routes = (app, kit) => {
   app.get("/v1/cluster", { config: { access: "user", docs: clusterDocs } }, (request) => {
     refuseQuery(request);
     const { service, version } = kit;
-    const document = jsonCluster(service.cluster(), service.restores.mark);
+    const document = jsonCluster(service.cluster(), service.restores);
     const isShared = request.socket.localPort === kit.config.httpSharedPort;
     const own = { flotilla_version: version, ...(isShared && { is_shared_port: true }) };
     return withOldMembers(request, "/v1/cluster", { ...document, ...own });

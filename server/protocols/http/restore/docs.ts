@@ -1,6 +1,7 @@
 import { Type } from "../../../../cluster/documents/schema.ts";
+import { closurePhases } from "../../../../storage/commands/closure.ts";
 import { minRevisionMax } from "../../../../cluster/jumps.ts";
-import { namespaceSteps, restoreNames } from "../../../base/api/restores.ts";
+import { closureActions, namespaceSteps, restoreNames } from "../../../base/api/restores.ts";
 import type { Config } from "../../../base/config/config.ts";
 import {
   bytesParameter,
@@ -195,6 +196,62 @@ const standby = Type.Object({
   has_users: Type.Boolean("Whether the cluster keeps the users of its state."),
 });
 
+const segment = { chain: Type.String(), segment: Type.Integer(), stamp: Type.String() };
+const switchover = Type.Object({
+  phase: Type.String(`One of ${closurePhases.join(", ")}.`),
+  number: Type.Integer("Grows with each closing."),
+  standby_id: Type.String(),
+  final: Type.Optional(
+    Type.Object(
+      { ...segment, revision: Type.Counter("That of this segment.") },
+      "The segment with the last change.",
+    ),
+  ),
+});
+
+/** Returns the parameters of a step of a switchover. */
+export function switchoverForm(config: Config) {
+  return queryForm({
+    ...commonParameters(config),
+    action: wordParameter("The step of the switchover.", closureActions, "undo"),
+    standby_id: nameParameter("The id of the cluster that takes over."),
+    number: numberParameter({
+      description: "For `complete`, `undo` and `open`, the number in the last answer.",
+      otherwise: 0,
+      min: 0,
+      max: Number.MAX_SAFE_INTEGER,
+    }),
+  });
+}
+
+/** Describes the routes of the source of a switchover. */
+export function switchoverDocs(form: ReturnType<typeof switchoverForm>) {
+  const answer = json(
+    "`switchover` is left out if the cluster has never been closed for writes.",
+    Type.Object({ switchover: Type.Optional(switchover) }),
+  );
+  return {
+    state: {
+      tags,
+      id: "getSwitchover",
+      summary: "Read the phase of the latest switchover away from this cluster",
+      responses: { ...commonProblems, 200: answer },
+    },
+    step: {
+      tags,
+      id: "stepSwitchover",
+      summary: "Close the cluster for writes, or open it again",
+      description:
+        "`flotilla switchover` makes these requests. After `close`, writes fail with `writes_closed`, and continuous backup names the final segment. `complete` records that the standby is promoted. `undo` makes running switchovers stop before their promotion. Send `open` only after it, and after taking the standby from them. `force_open` opens the cluster in any phase, even if the standby takes writes. Each request can be repeated.",
+      query: form,
+      required: ["action"],
+      example: { action: "undo", standby_id: "5bac58ad5c76" },
+      body: "",
+      responses: { ...refused, 200: answer },
+    },
+  } satisfies Record<string, RouteDocs>;
+}
+
 /** Describes the routes of a standby. */
 export function standbyDocs(forms: ReturnType<typeof restoreForms>) {
   const common = { tags, required: ["run"], example: { run: "7f3a9c" }, body: "" };
@@ -207,7 +264,14 @@ export function standbyDocs(forms: ReturnType<typeof restoreForms>) {
         ...commonProblems,
         200: json(
           "`standby` is left out if the cluster is none. `promoted` says that it was one.",
-          Type.Object({ standby: Type.Optional(standby), promoted: Type.Optional(Type.Boolean()) }),
+          Type.Object({
+            standby: Type.Optional(standby),
+            promoted: Type.Optional(Type.Boolean()),
+            promoted_with: Type.Optional(
+              Type.Object(segment, "The segment with which it has opened."),
+            ),
+            switchover: Type.Optional(switchover),
+          }),
         ),
       },
     },

@@ -15,7 +15,15 @@ import {
 import { anyValueBytesMax } from "../../../data/keyspace/limits.ts";
 import { readBody } from "../forms/body-reader.ts";
 import { callOf, type RouteDocs, type Routes } from "../kit/route-kit.ts";
-import { namespaceDocs, restoreDocs, restoreForms, standbyDocs } from "./docs.ts";
+import {
+  namespaceDocs,
+  restoreDocs,
+  restoreForms,
+  standbyDocs,
+  switchoverDocs,
+  switchoverForm,
+} from "./docs.ts";
+import type { Closure } from "../../../../storage/commands/closure.ts";
 
 /** Room in a body besides the largest value. All users and roles of a cluster fit into it. */
 const recordsBytesMax = 4 * 1024 * 1024;
@@ -60,6 +68,7 @@ export const restoreRoutes: Routes = (app, kit) => {
     return { complete: true };
   });
   standbyRoutes(app, kit);
+  switchoverRoutes(app, kit);
   app.post("/v1/restores/abandon", admin(docs.abandon), async (request) => {
     const { timeout } = forms.abandon.parseUrl(request);
     return { complete: await restores.abandon(await contextOf(request, timeout)) };
@@ -89,9 +98,12 @@ const standbyRoutes: Routes = (app, kit) => {
   const docs = standbyDocs(forms);
   app.get("/v1/restores/standby", admin(docs.state), async () => {
     const state = await restores.standby();
-    return state === null
-      ? { ...(isPromoted(restores.mark) && { promoted: true }) }
-      : { standby: jsonState(state) };
+    if (state !== null) {
+      return { standby: jsonState(state) };
+    }
+    const place = isPromoted(restores.mark) ? restores.mark?.standby : undefined;
+    const end = place && { chain: place.chain, segment: place.applied, stamp: place.stamp ?? "" };
+    return { ...(end && { promoted: true, promoted_with: end }), ...jsonClosure(restores.closure) };
   });
   app.post("/v1/restores/standby", admin(docs.step), async (request) => {
     const query = forms.standby.parseUrl(request);
@@ -121,6 +133,40 @@ const standbyRoutes: Routes = (app, kit) => {
     return jsonContents(await restores.contents(asked, callOf(request, timeout).context()));
   });
 };
+
+const switchoverRoutes: Routes = (app, kit) => {
+  const { restores } = kit.service;
+  const form = switchoverForm(kit.config);
+  const docs = switchoverDocs(form);
+  app.get("/v1/restores/switchover", admin(docs.state), async () =>
+    jsonClosure(await restores.readClosure()),
+  );
+  app.post("/v1/restores/switchover", admin(docs.step), async (request) => {
+    const { action, number, standby_id: id, timeout } = form.parseUrl(request);
+    const step = {
+      action,
+      number,
+      standbyId: action === "force_open" ? "" : given(id, "standby_id"),
+    };
+    await kit.gate.confirmAdministrator(request);
+    return jsonClosure(await restores.changeClosure(step, callOf(request, timeout).context()));
+  });
+};
+
+/** Returns the record of a switchover as the answers have it. */
+export function jsonClosure(closure: Closure | null) {
+  if (closure === null) {
+    return {};
+  }
+  const { phase, number, standbyId, final: it } = closure;
+  const final = it && {
+    chain: it.chain,
+    segment: it.number,
+    stamp: it.stamp,
+    revision: String(it.revision),
+  };
+  return { switchover: { phase, number, standby_id: standbyId, ...(final && { final }) } };
+}
 
 /** Returns a standby as the answers have it. */
 export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyState) {

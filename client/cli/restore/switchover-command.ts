@@ -1,0 +1,161 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import { openTarget } from "../../../storage/backup/open-target.ts";
+import type { Caller } from "../../caller.ts";
+import { askCluster } from "../../calls/cluster-view.ts";
+import { randomName } from "../../encoding.ts";
+import { hasCode } from "../../errors.ts";
+import { now, sleep } from "../../time.ts";
+import { type Document, parseDocument, paths, pathWith } from "../../wire.ts";
+import { targetOf } from "../backup/arguments.ts";
+import { Input, UsageError } from "../input.ts";
+import { note, report, timeText } from "../output.ts";
+import { callerFor, type Connection } from "../settings.ts";
+import { Follower } from "./follower.ts";
+import { roles } from "./follower-states.ts";
+import { asExit } from "./point.ts";
+import { post } from "./requests.ts";
+import { keysOf, optionsOf, sourceOf } from "./standby.ts";
+import { type Closing, type Standby, StandbyClient } from "./standby-steps.ts";
+import { type SourceSide, type StandbySide, Switchover } from "./switchover.ts";
+
+const path = `${paths.restores}/switchover`;
+const nothing = new Uint8Array(0);
+/** Number of segments that a standby may lack, and of intervals that the source may have missed. */
+const behindMax = 6;
+
+/** Closes a cluster for writes and promotes its standby, or undoes that. */
+export async function switchover(input: Input, connection: Connection): Promise<void> {
+  const opened = "The source takes writes.";
+  input.refuse(input.has("undo") ? ["dryRun"] : [], "does not go with --undo");
+  input.refuse(input.has("undo") ? [] : ["withoutStandby"], "needs --undo");
+  if (input.has("withoutStandby")) {
+    await post(connection.caller, pathWith(path, { action: "force_open" }), nothing);
+    return report(input, { phase: "open" }, opened);
+  }
+  const caller = await callerFor(standbyInputOf(input));
+  try {
+    const source = await sourceSideOf(connection);
+    const standby = await standbySideOf(input, caller, source.id);
+    let closedMs: number | null = null;
+    const change: SourceSide["change"] = (action, closing) => {
+      closedMs ??= action === "close" ? now() : null;
+      return source.change(action, closing);
+    };
+    const steps = new Switchover({
+      source: { ...source, change },
+      standby,
+      sleep: (ms) => sleep(ms, caller.closing),
+      note,
+    });
+    if (input.has("undo")) {
+      await steps.undo();
+      return report(input, { phase: "open" }, opened);
+    }
+    if (input.has("dryRun")) {
+      await steps.check();
+      const text = `The cluster ${standby.id} can take over. Nothing was changed.`;
+      return report(input, { standby_id: standby.id }, text);
+    }
+    const closing = await steps.run();
+    const time = closedMs === null ? "" : `, after ${timeText(now() - closedMs)}`;
+    report(input, closing, `The cluster ${standby.id} has every change and takes writes${time}.`);
+  } catch (error) {
+    throw asExit(error);
+  } finally {
+    await caller.close();
+  }
+}
+
+/** Returns the options for the standby. Without a context of its own, it shares the credentials. */
+function standbyInputOf(input: Input): Input {
+  const [endpoints, context] = [input.text("to"), input.text("toContext")];
+  if (!endpoints && !context) {
+    throw new UsageError("name the standby with --to or --to-context");
+  }
+  const shared = context ? ["timeout"] : ["timeout", "token", "ca", "cert", "key"];
+  const options = Object.fromEntries(shared.map((name) => [name, input.text(name)]));
+  const token = input.text("toToken") ?? options["token"];
+  return new Input([], { ...options, endpoints, context, token });
+}
+
+/** Resolves to the id of a cluster. Throws if it cannot take part in a switchover. */
+async function idOf(caller: Caller, role: string): Promise<string> {
+  const { cluster_id: id, feature_level: level } = await askCluster(caller);
+  if (!hasFeature(level, "switchover")) {
+    throw new Error(
+      `the ${role} needs feature level 6: upgrade all its nodes. Nothing was changed.`,
+    );
+  }
+  return id;
+}
+
+async function sourceSideOf({ caller, client }: Connection): Promise<SourceSide> {
+  const closingIn = (answer: Document) => answer["switchover"] as Closing;
+  return {
+    id: await idOf(caller, "source"),
+    read: async () => {
+      const { body } = await caller.call({ method: "GET", path, kind: "repeatable" });
+      return closingIn(parseDocument(body)) ?? null;
+    },
+    change: (action, { standby_id: id, number }) =>
+      post(caller, pathWith(path, { action, standby_id: id, number }), nothing).then(closingIn),
+    check: async () => {
+      const { continuous } = await client.backupStatus();
+      const ageMs = continuous?.pointAt ? continuous.ageMs : Infinity;
+      if (!continuous || ageMs > Math.max(10_000, behindMax * continuous.intervalMs)) {
+        const why = continuous ? (continuous.waiting ?? "it is behind") : "it is off";
+        throw new Error(
+          `the continuous backup of the source does not work: ${why}. Nothing was changed.`,
+        );
+      }
+    },
+  };
+}
+
+async function standbySideOf(input: Input, caller: Caller, sourceId: string): Promise<StandbySide> {
+  const keys = input.has("undo") ? [] : await keysOf(input);
+  const steps = new StandbyClient(optionsOf(input, caller, keys, roles.free));
+  const open = async ({ target }: Standby) => {
+    const isNamed = input.args[0] !== undefined;
+    const opened = await (isNamed ? targetOf(input, "read") : openTarget(target, note));
+    return sourceOf(input, opened, keys, sourceId);
+  };
+  // No token can have been revoked since the final segment, so all of them stay valid.
+  const finish = (query: object, outline: Uint8Array = nothing) =>
+    post(caller, pathWith(`${paths.restores}/finish`, { ...query, keep_tokens: true }), outline);
+  const check = () => finish({ run: randomName(), dry_run: true });
+  return {
+    id: await idOf(caller, "standby"),
+    read: async () => ({ standby: await steps.read(), promotedAt: steps.promotedAt }),
+    check: async (standby) => {
+      await check();
+      const plan = await (await open(standby)).planPromotion(standby, false);
+      const isClose = plan.type === "segments" && plan.last - standby.applied <= behindMax;
+      if (plan.type !== "current" && !isClose) {
+        throw new Error(
+          "the standby is far behind, so writes would pause for long: let `flotilla restore --follow` catch up first. Nothing was changed.",
+        );
+      }
+    },
+    promote: async (confirm) => {
+      await new Follower(optionsOf(input, caller, keys, roles.promotion)).promote({
+        ...{ source: open, allowsOlder: false, recoversAdministrator: false, check },
+        finish: async (run, outline) => {
+          const standby = await steps.read();
+          if (standby?.run !== run) {
+            throw new Error("another command has taken the standby over");
+          }
+          await confirm(standby);
+          await finish({ run }, outline);
+        },
+      });
+    },
+    release: async (standby) => {
+      await steps.claim(standby).catch((error: unknown) => {
+        if (!hasCode(error, "cluster_refuses")) {
+          throw error;
+        }
+      });
+    },
+  };
+}

@@ -1,0 +1,192 @@
+import { chainName } from "../../../storage/backup/chains.ts";
+import { describeFailure, Exit } from "../failure.ts";
+import { roles } from "./follower-states.ts";
+import { asExit } from "./point.ts";
+import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-steps.ts";
+
+/** The cluster that gives up its writes. Each read has all changes that were made before it. */
+export interface SourceSide {
+  readonly id: string;
+  readonly read: () => Promise<Closing | null>;
+  readonly change: (
+    action: "close" | "complete" | "undo" | "open",
+    closing: Pick<Closing, "standby_id" | "number">,
+  ) => Promise<Closing>;
+  /** Throws unless its continuous backup works. */
+  readonly check: () => Promise<void>;
+}
+
+/** The cluster that takes over. */
+export interface StandbySide {
+  readonly id: string;
+  readonly read: () => Promise<{ standby: Standby | null; promotedAt: SegmentEnd | null }>;
+  /** Throws if a promotion would fail or take long. */
+  readonly check: (standby: Standby) => Promise<void>;
+  /** Takes the standby over, applies all segments, awaits `confirm`, and opens it in that run. */
+  readonly promote: (confirm: (standby: Standby) => Promise<void>) => Promise<void>;
+  /** Ends the run that has the standby, unless another one has replaced it. */
+  readonly release: (standby: Standby) => Promise<void>;
+}
+
+/** All that a switchover needs of the world, so that a simulator can run it. */
+export interface SwitchoverOptions {
+  readonly source: SourceSide;
+  readonly standby: StandbySide;
+  readonly sleep: (ms: number) => Promise<void>;
+  readonly note: (text: string) => void;
+}
+
+/** The looks at the source while its final segment is stored, which take about 30 seconds. */
+const looks = { count: 300, pauseMs: 100 };
+const releasesMax = 20;
+
+/** Moves the writes from a cluster to its standby; see server/control/restore/README.md. */
+export class Switchover {
+  readonly #options: SwitchoverOptions;
+
+  constructor(options: SwitchoverOptions) {
+    this.#options = options;
+  }
+
+  /** Throws if the switchover must not begin or go on. Resolves to whether the standby is open. */
+  async check(): Promise<boolean> {
+    const { source, standby } = this.#options;
+    const closing = await this.#closing();
+    const { standby: found, promotedAt } = await standby.read();
+    if (closing?.phase === "switched" || (closing && promotedAt && reaches(promotedAt, closing))) {
+      return true;
+    }
+    if (found === null || !this.#follows(found)) {
+      throw new Error(
+        `the cluster ${standby.id} is no standby of the cluster ${source.id}. Nothing was changed.`,
+      );
+    }
+    if (closing === null || closing.phase === "opening") {
+      await source.check();
+      await standby.check(found);
+    }
+    return false;
+  }
+
+  /** Makes a switchover, or completes one. After a failure, it opens the source if that is safe. */
+  async run(): Promise<Closing> {
+    const { source, standby, note } = this.#options;
+    if (!(await this.check())) {
+      try {
+        await source.change("close", { standby_id: standby.id, number: 0 });
+        note("The source is closed for writes.");
+        const { chain, segment } = await this.#final();
+        note(`Its last change is in the segment ${chain}/${segment}.`);
+        await standby.promote((found) => this.#confirm(found));
+      } catch (error) {
+        const { code, text } = describeFailure(asExit(error));
+        const outcome = await this.undo().then(
+          () => "The switchover is undone: the source takes writes.",
+          () => unfinished,
+        );
+        throw new Exit(code, `${text.replace(/ ?Nothing was changed\./, "")}\n${outcome}`);
+      }
+    }
+    const complete = async () => source.change("complete", (await this.#closing()) ?? overtaken());
+    return complete().catch((error: unknown) => {
+      const { code, text } = describeFailure(error);
+      throw new Exit(
+        code,
+        `${text}\nThe standby takes writes. Run the command again to tell the source.`,
+      );
+    });
+  }
+
+  /** Opens the source again. Throws if the standby takes writes, or could ever begin to. */
+  async undo(): Promise<void> {
+    const { source, standby } = this.#options;
+    const found = await this.#closing();
+    if (found === null) {
+      return;
+    }
+    // From now on, no promotion passes `#confirm`. One that has passed it has the standby.
+    const closing = found.phase === "switched" ? tooLate() : await source.change("undo", found);
+    for (let tries = 0; closing.phase === "undoing"; tries++) {
+      const { standby: now, promotedAt } = await standby.read();
+      if (promotedAt !== null || now?.needs_records === false) {
+        tooLate();
+      } else if (now === null || !this.#follows(now)) {
+        throw new Error(
+          `the cluster ${standby.id} is no standby of this one any more. If it takes no writes, add --without-standby`,
+        );
+      } else if (now.run?.startsWith(roles.promotion) !== true) {
+        break;
+      } else if (tries === releasesMax) {
+        throw new Error("a promotion keeps taking the standby over: stop it first");
+      } else {
+        await standby.release(now);
+      }
+    }
+    await source.change("open", closing);
+  }
+
+  /** Resolves to null if the source takes writes. Throws if it is closed for another standby. */
+  async #closing(): Promise<Closing | null> {
+    const { source, standby } = this.#options;
+    const closing = await source.read();
+    if (closing === null || closing.phase === "open") {
+      return null;
+    }
+    if (closing.standby_id !== standby.id && closing.phase !== "opening") {
+      throw new Error(
+        `the source is closed for a switchover to the cluster ${closing.standby_id}, not to ${standby.id}. Nothing was changed.`,
+      );
+    }
+    return closing;
+  }
+
+  #follows({ chain }: Standby): boolean {
+    return chain.includes(chainName(this.#options.source.id, 0).slice(0, -1));
+  }
+
+  async #final(): Promise<SegmentEnd> {
+    for (let left = looks.count; left > 0; left--) {
+      const closing = await this.#closing();
+      if (closing?.phase !== "closing" && closing?.phase !== "closed") {
+        overtaken();
+      }
+      if (closing.phase === "closed" && closing.final !== undefined) {
+        return closing.final;
+      }
+      await this.#options.sleep(looks.pauseMs);
+    }
+    throw new Error("the source has not stored its last changes in time; see `flotilla status`");
+  }
+
+  /** Throws unless the standby, which this command has taken over, may open. */
+  async #confirm(standby: Standby): Promise<void> {
+    const closing = await this.#closing();
+    if (closing?.phase !== "closed") {
+      overtaken();
+    }
+    const { chain, applied: segment, stamp = "" } = standby;
+    if (!isWhole(standby) || !reaches({ chain, segment, stamp }, closing)) {
+      throw new Error(
+        `the target has brought the standby to ${chain}/${segment}, which is not the last segment of the source`,
+      );
+    }
+  }
+}
+
+const unfinished =
+  "The source may be closed for writes. Run the command again, or add --undo to go back.";
+
+/** Returns whether a state has the final segment. Later ones of a closed source have no change. */
+function reaches({ chain, segment, stamp }: SegmentEnd, { final }: Closing): boolean {
+  return final?.chain === chain && (segment > final.segment || stamp === final.stamp);
+}
+
+function overtaken(): never {
+  throw new Error("another command has undone or completed this switchover");
+}
+
+function tooLate(): never {
+  throw new Error(
+    "the standby has been promoted, and may have taken writes, so the source stays closed. Run the command without --undo to complete the switchover",
+  );
+}

@@ -1,0 +1,78 @@
+import { namespacesOf } from "../../../cluster/sharding/namespace-changes.ts";
+import { isDataShard, isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
+import type { Closure } from "../../../storage/commands/closure.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { ClosureRequest } from "../../base/api/restores.ts";
+import { ownContext } from "../../base/api/service.ts";
+import type { WritingContext } from "../../base/api/writes.ts";
+import { requireFeature } from "../../data/keyspace/shard-rules.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
+import { eachShard } from "../backup/continuous/survey.ts";
+import type { NamespaceLoader } from "./namespace-loader.ts";
+import { closureAfter, closureAfterGates } from "./next-closure.ts";
+
+/** Number of times that a change is tried while other requests change the record. */
+const triesMax = 20;
+
+/** Closes the source of a switchover for writes, and opens it again; see README.md. */
+export class Closures {
+  readonly #core: NodeCore;
+  readonly #namespaces: NamespaceLoader;
+
+  constructor(core: NodeCore, namespaces: NamespaceLoader) {
+    this.#core = core;
+    this.#namespaces = namespaces;
+  }
+
+  /** Returns the record with all changes that were made before the call. */
+  async read(): Promise<Closure | null> {
+    if (!(await this.#core.meta.confirm())) {
+      throw new ServiceError("no_leader", "the meta shard does not answer");
+    }
+    return this.#core.meta.closure;
+  }
+
+  /** Changes the record first, and then the shards. */
+  async change(request: ClosureRequest, context: WritingContext): Promise<Closure> {
+    const { meta, router } = this.#core;
+    requireFeature(router, "switchover", "a switchover");
+    const era = () => meta.recovery?.term ?? 0;
+    const closure = await this.#replace((now) => closureAfter(now, request, era()), context);
+    if (closure.phase !== "closing" && closure.phase !== "opening") {
+      return closure;
+    }
+    // The record keeps the shards and the namespaces as they are, so this map has them all.
+    const isClosed = closure.phase === "closing";
+    const gate = { type: "write_gate", number: closure.number, isClosed } as const;
+    const { map } = meta;
+    if (map === null) {
+      throw new ServiceError("starting", "this node does not know the cluster map yet");
+    }
+    const shards = map.shards.filter((it) => isDataShard(it) && !isUnfilled(it) && !it.retired);
+    context.writes?.note();
+    const own = ownContext(context.deadlineMs);
+    await eachShard(shards, ({ id }) => router.executeShard(id, gate, own));
+    const namespaces = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
+    await eachShard(namespaces, ({ id }) => this.#namespaces.load(id, gate, context));
+    return this.#replace((now) => closureAfterGates(now, closure), context);
+  }
+
+  async #replace(decide: (now: Closure | null) => Closure, { writes }: WritingContext) {
+    for (let tries = 0; tries < triesMax; tries++) {
+      const now = await this.read();
+      const closure = decide(now);
+      if (closure === now) {
+        return closure;
+      }
+      const proposal = this.#core.meta.propose({ type: "closure", closure });
+      const outcome = await (writes?.ofProposal(proposal) ?? proposal);
+      if (outcome.type === "refused") {
+        throw new ServiceError("cluster_refuses", outcome.reason);
+      }
+      if (outcome.type === "changed") {
+        return closure;
+      }
+    }
+    throw new ServiceError("overloaded", "other requests keep changing the switchover");
+  }
+}

@@ -1,0 +1,74 @@
+import { type Closure, isClosedForWrites } from "../../../storage/commands/closure.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { ClosureRequest, RestoreRequest } from "../../base/api/restores.ts";
+
+/** Returns the record after a request of `flotilla switchover`, or `now` if nothing changes. */
+export function closureAfter(
+  now: Closure | null,
+  { action, standbyId, number }: ClosureRequest,
+  era: number,
+): Closure {
+  const next = { step: (now?.step ?? 0) + 1, number: Math.max(now?.number ?? 0, era) + 1 };
+  if (action === "force_open") {
+    return { ...next, phase: "opening", standbyId: "", final: null };
+  }
+  if (action === "close" && (!isClosedForWrites(now) || now.phase === "opening")) {
+    return { ...next, phase: "closing", standbyId, final: null };
+  }
+  if (now === null || now.standbyId !== standbyId) {
+    throw refusal("this cluster has not been closed for that standby");
+  }
+  if (action === "close") {
+    // The new number keeps the undo from opening the shards. They have stayed closed so far.
+    return now.phase === "undoing" ? { ...now, ...next, phase: "closing" } : now;
+  }
+  const { from, to, after } = moves[action];
+  if (now.number === number && after.includes(now.phase)) {
+    return now;
+  }
+  if (now.number !== number || !from.includes(now.phase) || (to === "switched" && !now.final)) {
+    throw refusal("another `flotilla switchover` has gone on meanwhile; see `flotilla status`");
+  }
+  return { ...now, step: next.step, phase: to };
+}
+
+type Phases = readonly Closure["phase"][];
+
+/** The phases that each action leaves and reaches, and those that its repetition finds. */
+const moves: Readonly<
+  Record<"complete" | "undo" | "open", { from: Phases; to: Closure["phase"]; after: Phases }>
+> = {
+  complete: { from: ["closing", "closed", "undoing"], to: "switched", after: ["switched"] },
+  undo: { from: ["closing", "closed"], to: "undoing", after: ["undoing", "opening", "open"] },
+  open: { from: ["undoing"], to: "opening", after: ["opening", "open"] },
+};
+
+/** Returns the record after all shards have got the gate of `sent`. */
+export function closureAfterGates(now: Closure | null, sent: Closure): Closure {
+  const phase = sent.phase === "opening" ? "open" : "closed";
+  const isDue = sent.phase === "opening" || sent.phase === "closing";
+  return isDue && now?.step === sent.step ? { ...now, step: now.step + 1, phase } : (now ?? sent);
+}
+
+/**
+ * Returns whether a follower may keep the keys of a cluster, and apply a difference to them. Throws
+ * if the cluster has been switched over, but the follower's state does not descend from its own.
+ */
+export function followsSuccessor(
+  now: Closure | null,
+  { outline: [begin] }: RestoreRequest,
+): boolean {
+  if (now?.phase !== "switched" || begin?.type !== "begin") {
+    return false;
+  }
+  if (begin.clusterId !== now.standbyId || begin.revision <= (now.final?.revision ?? Infinity)) {
+    throw refusal(
+      `this cluster can follow only the cluster ${now.standbyId}, from its promotion on; nothing was changed`,
+    );
+  }
+  return true;
+}
+
+function refusal(detail: string): ServiceError {
+  return new ServiceError("cluster_refuses", detail);
+}

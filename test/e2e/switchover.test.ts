@@ -1,0 +1,351 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { cp, mkdtemp, rm } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
+import { test, type TestContext } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { Etcd3 } from "etcd3";
+import { Flotilla, NotDoneError } from "../../client/index.ts";
+import { accounts } from "../backup/drill.ts";
+import { flotillaWith } from "../backup/shell.ts";
+import { freePorts, startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+import { Prng } from "../support/prng.ts";
+import { root } from "../tiers.ts";
+
+const seed = Number(process.env["FLOTILLA_SWITCHOVER_SEED"] ?? 1);
+
+/** Starts two clusters with different shards, which share one target. */
+async function startPair(context: TestContext, nodes: number, interval: string) {
+  const folder = await mkdtemp(join(tmpdir(), "flotilla-switchover-"));
+  const target = join(folder, "backups");
+  const flags = [
+    `--backup-target=${target}`,
+    "--backup-continuous",
+    `--backup-segment-interval=${interval}`,
+  ];
+  const start = async (shards: number) => {
+    const port = await freePorts(nodes);
+    const options = {
+      nodes,
+      shards,
+      replicationFactor: nodes,
+      flags,
+      etcdBasePorts: { shop: port },
+    };
+    const started = await startCluster(context, options);
+    const client = new Flotilla({ endpoints: started.urls, timeout: limits.settleMs });
+    const etcd = new Etcd3({ hosts: `127.0.0.1:${port}` });
+    context.after(() => (etcd.close(), client.close()));
+    return { ...started, client, etcd, url: started.urls[0] ?? "", all: started.urls.join() };
+  };
+  const sides = await Promise.all([start(3), start(2)]);
+  type Side = (typeof sides)[number];
+  const run = flotillaWith(folder);
+  const flotilla = async (expected: number, side: Side, ...words: string[]) => {
+    const { code, stdout, stderr } = await run(...words, `--endpoints=${side.all}`);
+    assert.equal(code, expected, `${words.join(" ")}\n${stdout}${stderr}`);
+    return stdout + stderr;
+  };
+  const launch = (side: Side, ...words: string[]) => {
+    const env = { FLOTILLA_CONTEXTS: join(folder, "contexts.json") };
+    const all = ["client/cli/flotilla.mjs", ...words, `--endpoints=${side.all}`];
+    const child = spawn(process.execPath, all, { cwd: root, env });
+    context.after(() => child.kill("SIGKILL"));
+    const command = { said: "", kill: () => child.kill("SIGKILL"), ended: once(child, "close") };
+    [child.stdout, child.stderr].forEach((it) =>
+      it.on("data", (text) => (command.said += String(text))),
+    );
+    const says = (text: string) =>
+      eventually(
+        text,
+        limits.jobMs,
+        async () => command.said.includes(text) || Promise.reject(new Error(command.said)),
+      );
+    return Object.assign(command, { says });
+  };
+  /** Resolves when the target has the present state of a cluster. */
+  const archived = ({ client }: Side, at = new Date(Date.now() + 5)) =>
+    eventually("a newer point", limits.jobMs, async () => {
+      const { continuous } = await client.backupStatus();
+      return continuous?.pointAt && continuous.pointAt > at ? true : null;
+    });
+  const follow = async (side: Side, ...options: string[]) => {
+    const follower = launch(side, "restore", target, "--follow", ...options);
+    await follower.says("The standby has the state");
+    return follower;
+  };
+  // After the nodes have stopped, which would write into it.
+  context.after(() => rm(folder, { recursive: true, force: true }));
+  return { sides, folder, target, flotilla, launch, archived, follow };
+}
+
+/** Passes requests on to a node of this test. `onRequest` may hold one back. */
+async function startProxy(context: TestContext, url: string, onRequest: (line: string) => unknown) {
+  const server = createServer((request, response) => {
+    const pass = async () => {
+      const [{ method = "GET", url: path }, bytes] = [request, await buffer(request)];
+      await onRequest(`${method} ${path}`);
+      const body = method === "GET" ? null : bytes;
+      const answer = await fetch(url + path, {
+        method,
+        body,
+        headers: { "content-type": "application/octet-stream" },
+      });
+      response.writeHead(answer.status, {
+        "content-type": answer.headers.get("content-type") ?? "",
+      });
+      response.end(await answer.bytes());
+    };
+    pass().catch(() => response.destroy());
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => (server.closeAllConnections(), server.close()));
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+async function takesWrites({ url }: { url: string }): Promise<boolean> {
+  const answer = await fetch(`${url}/v1/kv/probe`, { method: "PUT", body: "1" });
+  await answer.arrayBuffer();
+  return answer.ok;
+}
+
+test("ten switchovers under bank transfers lose no write, and apply none twice", async (context) => {
+  const { sides, flotilla, launch, archived, follow } = await startPair(context, 3, "1s");
+  const random = new Prng(seed);
+  let [source, standby] = sides;
+  await Promise.all(accounts.map((key) => source.client.put(key, "100")));
+  await archived(source);
+  // An empty cluster takes writes until its follower has closed it.
+  let follower = await follow(standby);
+  const fates = new Map<string, "done" | "refused" | "unknown">();
+  const state = { isOver: false, lastMs: 0, pauseMs: 0 };
+  // Each teller tries both clusters, so it would find two that are open at once.
+  const teller = async (name: number) => {
+    const dice = new Prng(seed + name);
+    const clients = sides.map(({ urls }) => new Flotilla({ endpoints: urls, timeout: "1s" }));
+    for (let count = 0, side = 0; !state.isOver; count++, await delay(20)) {
+      const [from = "", to = ""] = dice.sample(accounts, 2);
+      const receipt = `receipt/${name}/${count}/${from}/${to}`;
+      const steps = [
+        [from, -1],
+        [to, 1],
+        [receipt, 1],
+      ] as const;
+      const success = steps.map(([key, by]) => ({ op: "increment", key, by }) as const);
+      try {
+        await (clients[side] as Flotilla).txn({ success });
+        fates.set(receipt, "done");
+        state.pauseMs = Math.max(state.pauseMs, performance.now() - state.lastMs);
+        state.lastMs = performance.now();
+      } catch (error) {
+        fates.set(receipt, error instanceof NotDoneError ? "refused" : "unknown");
+        side = 1 - side;
+      }
+    }
+    await Promise.all(clients.map((client) => client.close()));
+  };
+  const tellers = [1, 2, 3].map(teller);
+  context.after(() => ((state.isOver = true), Promise.all(tellers)));
+  const transferred = (sinceMs = performance.now()) =>
+    eventually("a transfer", limits.settleMs, async () => state.lastMs > sinceMs || null);
+  const killed = random.sample([...Array(10).keys()], 3);
+  const pauses: number[] = [];
+  for (let round = 0; round < 10; round++) {
+    follower = round === 0 ? follower : await follow(standby);
+    await archived(source).then(() => transferred());
+    if (killed.includes(round)) {
+      // The command dies when it has sent one of its changes, which then still arrives.
+      let left = random.between(1, 5);
+      const onRequest = (line: string) => {
+        const isChange = line.startsWith("POST") && !line.includes("dry_run");
+        if (isChange && --left === 0) {
+          context.diagnostic(`round ${round} is killed at ${line.slice(0, 60)}`);
+          command.kill();
+        }
+      };
+      const [from, to] = await Promise.all(
+        [source, standby].map(({ url }) => startProxy(context, url, onRequest)),
+      );
+      const command = launch({ ...source, all: from ?? "" }, "switchover", `--to=${to}`);
+      assert.deepEqual(await command.ended, [null, "SIGKILL"], command.said);
+      assert.ok(!((await takesWrites(standby)) && (await takesWrites(source))));
+    }
+    state.pauseMs = 0;
+    await flotilla(0, source, "switchover", `--to=${standby.all}`);
+    await transferred();
+    pauses.push(...(killed.includes(round) ? [] : [Math.round(state.pauseMs)]));
+    assert.deepEqual([await takesWrites(source), await takesWrites(standby)], [false, true]);
+    follower.kill();
+    [source, standby] = [standby, source];
+  }
+  state.isOver = true;
+  await Promise.all(tellers);
+  const entries = await Array.fromAsync(source.client.list({ consistency: "snapshot" }));
+  const found = new Map(entries.map((it) => [it.key, Number(it.text())]));
+  const balances = new Map(accounts.map((key) => [key, 100]));
+  for (const [receipt, fate] of fates) {
+    const times = found.get(receipt) ?? 0;
+    assert.ok(
+      { done: [1], refused: [0], unknown: [0, 1] }[fate].includes(times),
+      `${receipt} is ${fate}, and was applied ${times} times`,
+    );
+    const [from = "", to = ""] = receipt.match(/account\/\d+/g) ?? [];
+    balances.set(from, (balances.get(from) ?? 0) - times).set(to, (balances.get(to) ?? 0) + times);
+  }
+  assert.deepEqual(new Map(accounts.map((key) => [key, found.get(key)])), balances);
+  const counts = [...Map.groupBy(fates.values(), String)].map(
+    ([fate, all]) => `${all.length} ${fate}`,
+  );
+  context.diagnostic(`transfers: ${counts.join(", ")}; pauses in ms: ${pauses.join(", ")}`);
+});
+
+test("a switchover", async (context) => {
+  const { sides, target, flotilla, launch, archived, follow } = await startPair(
+    context,
+    1,
+    "300ms",
+  );
+  const [first, second] = sides;
+  const large = randomBytes(3 * 2 ** 20);
+  await first.client.namespaces.create("shop");
+  await first.etcd.put("price").value("1");
+  await Promise.all([first.client.put("film", large), first.client.put("gone", "1")]);
+  const send = async (side: typeof first, method: string, path: string, body?: string | Buffer) => {
+    const headers = typeof body === "string" ? { "content-type": "application/json" } : {};
+    const answer = await fetch(`${side.url}/v1/${path}`, { method, headers, body: body ?? null });
+    return `${answer.status} ${await answer.text()}`;
+  };
+  assert.match(await send(first, "PUT", "users/leaver", '{"roles":[]}'), /^20/);
+  await archived(first);
+
+  await context.test("checks before it closes", async () => {
+    assert.match(await flotilla(1, first, "switchover", `--to=${second.all}`), /is no standby/);
+    await follow(second);
+    assert.match(await flotilla(1, second, "switchover", `--to=${first.all}`), /is no standby/);
+    await flotilla(1, first, "switchover", `--to=${second.all}`, `${target}-missing`);
+    await flotilla(0, first, "switchover", `--to=${second.all}`, "--dry-run");
+    assert.equal(await send(first, "GET", "restores/switchover"), "200 {}");
+  });
+
+  const [held, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const to = await startProxy(context, second.url, (line) =>
+    line.includes("/finish") && !line.includes("dry_run")
+      ? (held.resolve(), release.promise)
+      : null,
+  );
+  const late = launch(first, "switchover", `--to=${to}`, "--timeout=2m");
+  await Promise.race([held.promise, late.ended.then(() => assert.fail(late.said))]);
+
+  await context.test(
+    "refuses every kind of write, also after a restart, and serves reads",
+    async () => {
+      await first.cluster.kill("n1");
+      await first.cluster.restart("n1");
+      await eventually("a read", limits.settleMs, () => first.client.get("gone"));
+      const writes = [
+        ["PUT", "kv/a"],
+        ["PUT", "kv/film", large],
+        ["DELETE", "kv/gone"],
+        ["POST", "locks/a", '{"owner": "me", "ttl": "1h"}'],
+        ["PUT", "ttl-groups/{a}b?ttl=1h"],
+        ["DELETE", "users/leaver"],
+      ] as const;
+      for (const [method, path, body] of writes) {
+        assert.match(await send(first, method, path, body), /^503 .*writes_closed/, path);
+      }
+      assert.match(await send(first, "DELETE", "namespaces/shop"), /^409 .*closed this cluster/);
+      assert.match(await flotilla(1, first, "shards", "add", "1"), /closed this cluster/);
+      await eventually("a read of etcd", limits.settleMs, () => first.etcd.get("price").string());
+      await assert.rejects(first.etcd.put("price").value("2").exec(), /nothing was done/);
+      assert.match(
+        await (await fetch(`${first.url}/metrics`)).text(),
+        /^flotilla_writes_closed 1/m,
+      );
+      const status = launch(first, "status");
+      await status.says("--undo");
+    },
+  );
+
+  await context.test("is undone for good, although its promotion is on its way", async () => {
+    await flotilla(0, first, "switchover", `--to=${second.all}`, "--undo");
+    await first.etcd.put("price").value("3");
+    release.resolve();
+    assert.notEqual((await late.ended)[0], 0, late.said);
+    assert.deepEqual([await takesWrites(first), await takesWrites(second)], [true, false]);
+  });
+
+  await context.test("brings the changes of the other cluster back", async () => {
+    await send(first, "POST", "locks/old", '{"owner": "me", "ttl": "1h"}').then((it) =>
+      assert.match(it, /^20/),
+    );
+    await flotilla(0, first, "switchover", `--to=${second.all}`);
+    assert.match(
+      await flotilla(1, first, "switchover", `--to=${second.all}`, "--undo"),
+      /promoted/,
+    );
+    assert.equal(await second.etcd.get("price").string(), "3");
+    await second.etcd.put("price").value("4");
+    await second.client.delete("gone");
+    assert.match(await send(second, "DELETE", "users/leaver"), /^20/);
+    await follow(first);
+    await archived(second);
+    await flotilla(0, second, "switchover", `--to=${first.all}`);
+    assert.equal(await first.etcd.get("price").string(), "4");
+    assert.equal(await first.client.get("gone"), null);
+    assert.ok(large.equals(await (await fetch(`${first.url}/v1/kv/film`)).bytes()));
+    assert.match(await send(first, "GET", "users/leaver"), /^404/);
+    assert.match(await send(first, "POST", "locks/old", '{"owner": "you", "ttl": "1h"}'), /^20/);
+    await first.etcd.put("price").value("5");
+  });
+
+  await context.test("can be given up without the standby", async () => {
+    await second.cluster.kill("n1");
+    await second.cluster.restart("n1");
+    await first.cluster.kill("n1");
+    await flotilla(0, second, "switchover", "--undo", "--without-standby");
+    assert.ok(await takesWrites(second));
+  });
+});
+
+test("a standby follows an old snapshot of its source only with --discard", async (context) => {
+  const { sides, folder, flotilla, archived, follow } = await startPair(context, 1, "300ms");
+  const [source, standby] = sides;
+  const whileStopped = async (work: () => Promise<unknown>) => {
+    await source.cluster.kill("n1");
+    await work();
+    await source.cluster.restart("n1");
+  };
+  const [data, snapshot] = [join(source.directory, "n1"), join(folder, "snapshot")];
+  await source.client.put("old", "1");
+  await archived(source);
+  await whileStopped(() => cp(data, snapshot, { recursive: true }));
+  await source.client.put("lost", "1");
+  await archived(source);
+  const follower = await follow(standby);
+  await whileStopped(() =>
+    rm(data, { recursive: true }).then(() => cp(snapshot, data, { recursive: true })),
+  );
+  await source.client.put("new", "1");
+  await follower.says("--discard");
+  await archived(source);
+  await flotilla(2, source, "switchover", `--to=${standby.all}`);
+  assert.ok(await takesWrites(source));
+  follower.kill();
+  const discard = /--discard (\S+\d)/.exec(follower.said)?.[1] ?? "";
+  await (await follow(standby, `--discard=${discard}`)).says("the difference was applied");
+  await archived(source);
+  assert.match(
+    await flotilla(0, standby, "promote"),
+    /Warning: the source has given a sign of life/,
+  );
+  const keys = await Array.fromAsync(standby.client.list({ keysOnly: true }), ({ key }) => key);
+  assert.deepEqual(keys, ["new", "old", "probe"]);
+});

@@ -1,0 +1,216 @@
+import { roles } from "../../../client/cli/restore/follower-states.ts";
+import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
+import type { Closing, Standby } from "../../../client/cli/restore/standby-steps.ts";
+import {
+  type SourceSide,
+  type StandbySide,
+  Switchover,
+} from "../../../client/cli/restore/switchover.ts";
+import { jsonClosure } from "../../../server/protocols/http/restore/routes.ts";
+import { BackupError } from "../../../storage/backup/failure.ts";
+import type { Closure } from "../../../storage/commands/closure.ts";
+import { check } from "../violation.ts";
+import { intervalMs, type ModelCluster } from "./model-cluster.ts";
+import { Site } from "./site.ts";
+
+/** A source, and the model of its standby: a mark with a run, and the state that it has loaded. */
+interface Pair {
+  readonly source: ModelCluster;
+  readonly next: ModelCluster;
+  standby: Standby;
+  content: string;
+  isOpen: boolean;
+}
+
+type Send = <T>(effect: () => T) => Promise<Awaited<T>>;
+
+const rounds = 3;
+
+/** Two clusters that switch there and back under faults, while a client writes wherever it can. */
+export class Switchovers {
+  readonly #site: Site;
+  readonly #note: (kind: string, detail?: string) => void;
+  readonly #rates: Record<"kill" | "late" | "slow" | "outage", number>;
+  #isCalm = false;
+  #count = 0;
+
+  constructor(seed: number, note: (kind: string, detail?: string) => void) {
+    const { random, time } = (this.#site = new Site(seed));
+    this.#note = note;
+    this.#rates = {
+      ...{ kill: random.pick([0, 0.02, 0.1]), late: random.pick([0, 0.1, 0.3]) },
+      ...{ slow: random.pick([0.05, 0.3]), outage: random.pick([0, 0, 0.02]) },
+    };
+    this.#site.gate = async (_kind, effect) => {
+      await time.pause(random.next() * 20);
+      if (this.#happens("outage")) {
+        throw new BackupError("target", "the target is down");
+      }
+      return effect();
+    };
+  }
+
+  async run(): Promise<void> {
+    const [site, { random }] = [this.#site, this.#site];
+    let [source, next] = [site.found(), site.found()];
+    source.put("k0", "0");
+    source.start();
+    for (let round = 0, hasCopy = false; round < rounds && !hasCopy; round++) {
+      this.#isCalm = true;
+      await site.run(4 * intervalMs);
+      const standby = { run: roles.follower, needs_records: true } as Standby;
+      const pair: Pair = { source, next, standby, content: "", isOpen: false };
+      await this.#settled(this.#load(pair));
+      const copy = source.copy();
+      this.#isCalm = false;
+      for (let step = 0; step < 12; step++) {
+        if (random.chance(0.4)) {
+          void this.#command(pair, random.chance(0.4) ? "undo" : "run").catch(() => {});
+        }
+        if (!hasCopy && random.chance(0.015)) {
+          hasCopy = true;
+          this.#note("switchovers: old copies");
+          copy.start().put("k0", "old copy");
+        } else if (random.chance(0.05)) {
+          source.stop();
+          source.start();
+        }
+        await this.#watch(pair, random.pick([30, 300, 3000]));
+      }
+      this.#isCalm = true;
+      await this.#end(pair, hasCopy);
+      if (pair.isOpen) {
+        source.stop();
+        this.#open(pair);
+        [source, next] = [next, source];
+      }
+    }
+  }
+
+  /** Waits for the commands and their late requests, and then lets an operator end the matter. */
+  async #end(pair: Pair, hasCopy: boolean): Promise<void> {
+    const { random } = this.#site;
+    await this.#watch(pair, 6 * intervalMs);
+    const action = pair.standby.needs_records && (hasCopy || random.chance(0.3)) ? "undo" : "run";
+    const failure = await this.#settled(this.#command(pair, action).then(() => null, String));
+    const hasEnded = action === "run" ? pair.isOpen : !pair.source.writeGate.isClosed;
+    check(failure === null && hasEnded, "a switchover ends", () => `${action}: ${failure}`);
+    this.#note(`switchovers: ${action === "run" ? "complete" : "undone"}`);
+    await this.#watch(pair, 100);
+  }
+
+  /** Lets time pass. A client writes whenever the source lets it. */
+  async #watch(pair: Pair, ms: number): Promise<void> {
+    const [site, { source }] = [this.#site, pair];
+    for (let part = 0; part < 6; part++) {
+      await site.run(ms / 6);
+      if (!source.writeGate.isClosed) {
+        source.put(`k${site.random.between(1, 6)}`, String(++this.#count));
+      }
+      if (!pair.standby.needs_records) {
+        check(source.writeGate.isClosed, "one cluster takes writes", () => "both are open");
+        const isSame = pair.content === source.content;
+        check(isSame, "a switchover loses nothing", () => `${pair.content}, not ${source.content}`);
+      }
+    }
+  }
+
+  async #settled<T>(work: Promise<T>): Promise<T> {
+    const [{ time }, state] = [this.#site, { isOver: false }];
+    void work.finally(() => (state.isOver = true)).catch(() => {});
+    await time.runUntil(time.now + 20 * intervalMs, () => state.isOver);
+    check(state.isOver, "a switchover ends", () => "the command hangs");
+    return work;
+  }
+
+  /** Does what the end of a promotion does to a cluster, which may have been a source before. */
+  #open({ next, content, standby }: Pair): void {
+    const { disk } = next;
+    disk.keys.clear();
+    disk.closure &&= { ...disk.closure, step: disk.closure.step + 1, phase: "open" };
+    next.writeGate.open();
+    next.restore(content, standby.revision ?? 0);
+    next.start();
+  }
+
+  /** Brings the standby to the newest point, unless another run has taken it meanwhile. */
+  async #load(pair: Pair, run = pair.standby.run): Promise<void> {
+    const { target, keys } = this.#site;
+    const { point, content } = await this.#site.restore("latest", null, pair.source.disk.id);
+    const place = await new StandbySource(target, "", keys).placeOf(point);
+    if (pair.standby.run === run && pair.standby.needs_records) {
+      [pair.standby, pair.content] = [{ ...pair.standby, ...place }, content];
+    }
+  }
+
+  /** Runs one command. If it is killed, it never ends. */
+  async #command(pair: Pair, action: "run" | "undo"): Promise<void> {
+    const { time, random } = this.#site;
+    const delay = () => time.pause(random.next() * (this.#happens("slow") ? 3000 : 10));
+    const send: Send = async <T>(effect: () => T): Promise<Awaited<T>> => {
+      if (this.#happens("late")) {
+        this.#note("switchovers: late requests");
+        const late = async () => (await time.pause(random.next() * 8000), effect());
+        void late().catch(() => {});
+      }
+      if (this.#happens("kill")) {
+        this.#note("switchovers: killed commands");
+        await new Promise(() => {});
+      }
+      await delay();
+      const result = await effect();
+      await delay();
+      return result;
+    };
+    const closures = pair.source.closures(async (effect) => (await delay(), effect()));
+    const closingOf = (it: Closure | null) => (jsonClosure(it).switchover ?? null) as Closing;
+    const source: SourceSide = {
+      id: pair.source.disk.id,
+      check: async () => {},
+      read: () => send(() => closures.read()).then(closingOf),
+      change: (step, { standby_id: standbyId, number }) =>
+        send(() => closures.change({ action: step, standbyId, number }, {} as never)).then(
+          closingOf,
+        ),
+    };
+    const sides = { source, standby: this.#standbyOf(pair, send) };
+    await new Switchover({ ...sides, sleep: (ms) => time.pause(ms), note() {} })[action]();
+  }
+
+  #standbyOf(pair: Pair, send: Send): StandbySide {
+    const claim = (previous: string | undefined, run: string) =>
+      send(() => {
+        pair.standby = pair.standby.run === previous ? { ...pair.standby, run } : pair.standby;
+      });
+    const own = (run: string): Standby =>
+      pair.standby.run === run ? pair.standby : refuse("another run has the standby");
+    return {
+      id: pair.next.disk.id,
+      check: async () => {},
+      read: () =>
+        send(() => {
+          const { chain, applied: segment, stamp = "" } = pair.standby;
+          return pair.isOpen
+            ? { standby: null, promotedAt: { chain, segment, stamp } }
+            : { standby: pair.standby, promotedAt: null };
+        }),
+      release: ({ run }) => claim(run, roles.free + ++this.#count),
+      promote: async (confirm) => {
+        const run = roles.promotion + ++this.#count;
+        await claim(await send(() => pair.standby.run), run);
+        await (pair.standby.needs_records && this.#load(pair, run));
+        await confirm(await send(() => own(run)));
+        await send(() => (pair.standby = { ...own(run), needs_records: false }));
+        await send(() => (own(run), (pair.isOpen = true)));
+      },
+    };
+  }
+
+  #happens(fault: "kill" | "late" | "slow" | "outage"): boolean {
+    return !this.#isCalm && this.#site.random.chance(this.#rates[fault]);
+  }
+}
+
+function refuse(reason: string): never {
+  throw new Error(reason);
+}
