@@ -76,6 +76,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   ],
   "scripts/": ["client/", "cluster/", "proto/", "server/", "storage/"],
   "deploy/helm/flotilla/guard/": [],
+  "deploy/helm/flotilla/follower/": ["deploy/helm/flotilla/guard/api.ts"],
   "test/": [""],
 };
 

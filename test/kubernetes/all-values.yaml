@@ -14,6 +14,11 @@ backups:
   existingClaim: backups
   environmentSecret: bucket
   keySecret: backup-key
+standby:
+  target: /var/backups/flotilla/source
+  existingClaim: source
+  keySecret: source-key
+  tokenSecret: follower
 readers:
   count: 2
   nodeSelector: { topology.kubernetes.io/zone: far }

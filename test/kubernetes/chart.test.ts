@@ -72,8 +72,8 @@ test("the chart knows the variables that nodes know", async () => {
 test("each section of the values is refused by its name if it is empty", { skip }, async () => {
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8")) as object;
   const sections = Object.entries(values).filter(([, value]) => typeof value === "object");
-  // The values of 0.3.0 lack this section, so its absence means its defaults.
-  for (const [name] of sections.filter(([each]) => each !== "serviceAccount")) {
+  // The values of earlier releases lack these sections, so their absence means their defaults.
+  for (const [name] of sections.filter(([each]) => !["serviceAccount", "standby"].includes(each))) {
     await assert.rejects(render("", `--set=${name}=null`), new RegExp(`\`${name}:\` is empty`));
   }
 });
@@ -83,6 +83,7 @@ test("values that 0.3.0 lacks may be absent, as with --reuse-values", { skip }, 
   await cp(chart, copy, { recursive: true });
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8"));
   ["serviceAccount", "fixedUser", "allowUnknownSettings"].forEach((name) => delete values[name]);
+  delete values.standby;
   delete values.rollout.waitSeconds;
   delete values.tls.hasLongNames;
   await writeFile(join(copy, "values.yaml"), JSON.stringify(values));
@@ -119,6 +120,10 @@ test("values that cannot work are refused", { skip }, async () => {
     ["memory=1G", /memory/],
     ["backups.continuous=true", /need backups.target/],
     ["backups.target=/var/backups/flotilla", /needs backups.existingClaim/],
+    ["standby.target=/var/backups/flotilla", /needs standby.existingClaim/],
+    ["standby.target=bucket/path", /standby.target/],
+    ["standby.target=s3://a/b,standby.discard=42", /standby.discard/],
+    ["standby.target=s3://a/b,backups.target=s3://a/b/", /must differ from standby.target/],
     ["tls.existingSecret=own", /needs tls.source=secret/],
     ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
     ["backups.keySecret=own", /need backups.target/],
@@ -220,6 +225,43 @@ test("the chart's authority can issue the certificate of a pod", { skip }, async
   const { certificate } = await authority.issue({ names: ["flotilla"], nodes: [], days: 1 });
   const issuer = new X509Certificate(authority.certificate);
   assert.ok(new X509Certificate(certificate).checkIssued(issuer));
+});
+
+test("the values of a standby reach its follower, and restart no node", { skip }, async () => {
+  const values = {
+    "token.existingSecret": "first",
+    "backups.environmentSecret": "bucket",
+    "networkPolicy.clients": [{ podSelector: {} }],
+    settings: { AWS_REGION: "near", FLOTILLA_SHARDS: 2 },
+  };
+  const standby = { target: "s3://a/b", keySecret: "key", cluster: "c", discard: "changes-c-1/4" };
+  const [plain, objects, far] = await Promise.all([
+    objectsOf(values),
+    objectsOf({ ...values, standby }),
+    objectsOf({ ...values, standby: { ...standby, environmentSecret: "far", tokenSecret: "own" } }),
+  ]);
+  assert.doesNotMatch(JSON.stringify(plain), /N-follower/);
+  assert.deepEqual(objects["StatefulSet/N"], plain["StatefulSet/N"]);
+  assert.match(JSON.stringify(objects["NetworkPolicy/N"]), /"N-follower"/);
+  const pod = objects["Deployment/N-follower"]?.spec.template.spec;
+  assert.partialDeepStrictEqual(pod, {
+    containers: [
+      {
+        args: ["restore", "s3://a/b", "--follow", "--cluster=c", "--discard=changes-c-1/4"],
+        envFrom: [{ secretRef: { name: "bucket" } }],
+        env: [{ name: "AWS_REGION", value: "near" }],
+      },
+    ],
+    volumes: [
+      { secret: { secretName: "first" } },
+      { secret: { secretName: "N-ca", items: [{ key: "ca.crt" }] } },
+      { secret: { secretName: "key" } },
+    ],
+  });
+  assert.doesNotMatch(JSON.stringify(pod), /FLOTILLA_SHARDS|after-promotion/);
+  const other = JSON.stringify(far["Deployment/N-follower"]);
+  assert.match(other, /"name":"far".*"secretName":"own"/);
+  assert.doesNotMatch(other, /AWS_REGION|"bucket"|"first"/);
 });
 
 test("another number of nodes restarts no pod", { skip }, async () => {

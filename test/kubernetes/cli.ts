@@ -20,10 +20,12 @@ npm run test:kubernetes -- scale --help
 Runs the Helm chart and the plain manifests on a Kubernetes of one machine. Needs root.
 
 --commit REV     builds the image from this commit instead of the working tree
---only NAME      runs only one scenario: chart or manifests
+--only NAME      runs only one scenario: chart, manifests or standby
 --steps PATTERN  runs only the steps whose name matches this regular expression
 --keep           only starts Kubernetes, and keeps it running
 --in DIRECTORY   runs the scenarios in a Kubernetes that --keep has started`;
+
+const scenarios = ["chart", "manifests", "standby"];
 
 function checkMachine(): void {
   const problems = [
@@ -89,7 +91,7 @@ async function main(): Promise<void> {
   const { values } = parseArgs({
     options: {
       commit: { type: "string" },
-      only: { type: "string", default: "chart|manifests" },
+      only: { type: "string", default: scenarios.join("|") },
       steps: { type: "string", default: "" },
       keep: { type: "boolean", default: false },
       in: { type: "string" },
@@ -100,8 +102,8 @@ async function main(): Promise<void> {
     console.log(usage);
     return;
   }
-  if (!/^(chart|manifests|chart\|manifests)$/.test(values.only)) {
-    throw new Error("--only needs chart or manifests");
+  if (!values.only.split("|").every((name) => scenarios.includes(name))) {
+    throw new Error("--only needs chart, manifests or standby");
   }
   checkMachine();
   if (values.in !== undefined) {

@@ -8,6 +8,7 @@ import { test } from "node:test";
 import { chartScenario } from "./chart-scenario.ts";
 import { manifestsScenario } from "./manifests-scenario.ts";
 import { Release } from "./release.ts";
+import { standbyScenario } from "./standby-scenario.ts";
 
 assert.equal(hostname(), "machine", "run `npm run test:kubernetes`, which isolates this program");
 
@@ -57,3 +58,6 @@ test("the chart loses no acknowledged write", (t) =>
 
 test("the manifests lose no acknowledged write", (t) =>
   inNamespace("manifests", (release) => manifestsScenario(t, release, steps)));
+
+test("the standby loses no acknowledged write", (t) =>
+  inNamespace("standby", (release) => standbyScenario(t, release)));

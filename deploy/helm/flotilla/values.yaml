@@ -61,6 +61,25 @@ backups:
   # A secret whose entry `backup-key` encrypts the backups.
   keySecret: ""
 
+# Makes an empty cluster a standby of another one, and runs its follower in the pod NAME-follower.
+standby:
+  # The target of the source's continuous backup: s3://bucket/path, or a folder below
+  # /var/backups/flotilla. The follower only reads it.
+  target: ""
+  # A claim with that folder, which the follower mounts at /var/backups/flotilla.
+  existingClaim: ""
+  # A secret with variables such as AWS_ACCESS_KEY_ID. Default: that of `backups`, and `settings`.
+  environmentSecret: ""
+  # A secret whose entry `backup-key` is the key of the source's backups.
+  keySecret: ""
+  # A secret whose entry `token` belongs to an administrator of this cluster. Default: the first
+  # token, which is valid only until another administrator has one.
+  tokenSecret: ""
+  # The options --cluster, --discard and --skip-size-check of `flotilla restore --follow`.
+  cluster: ""
+  discard: ""
+  skipSizeCheck: false
+
 # Nodes that receive every shard and never vote. Clients reach them at the service NAME-reader.
 readers:
   count: 0

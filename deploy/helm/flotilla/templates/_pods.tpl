@@ -1,3 +1,20 @@
+{{- define "flotilla.podBasics" -}}
+securityContext:
+  runAsNonRoot: true
+  {{- if ne (toString .Values.fixedUser) "false" }}
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  {{- end }}
+  seccompProfile: { type: RuntimeDefault }
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
 {{- define "flotilla.containerBasics" -}}
 image: {{ include "flotilla.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -21,7 +21,7 @@ spec:
               - key: app.kubernetes.io/name
                 operator: In
                 # A rollback to chart 0.3.0 runs a job with the last of these labels.
-                values: [{{ $name }}, {{ $name }}-reader, {{ $name }}-hook]
+                values: [{{ $name }}, {{ $name }}-reader, {{ if ($.Values.standby).target }}{{ $name }}-follower, {{ end }}{{ $name }}-hook]
         {{- toYaml . | nindent 8 }}
       {{- end }}
     # Only nodes may call the peer port. The last reader still needs it when it leaves.

@@ -52,20 +52,7 @@ spec:
       # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
       # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        {{- if ne (toString $values.fixedUser) "false" }}
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        {{- end }}
-        seccompProfile: { type: RuntimeDefault }
-      {{- with $values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
+      {{- include "flotilla.podBasics" $ | nindent 6 }}
       {{- range $field, $value := .placement }}
       {{- if $value }}
       {{ $field }}: {{ toJson $value }}
