@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
-import { chmod, chown, mkdir, rename, writeFile } from "node:fs/promises";
+import { chmod, mkdir, rename, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { type DaemonOptions, newMachine, startNode } from "../support/daemon.ts";
@@ -20,7 +20,7 @@ async function newFolders(context: TestContext) {
     const { ok } = await fetch(`${node.url}/v1/kv/key`, { method: "PUT", headers, body: "a" });
     node.child.kill("SIGTERM");
     assert.equal(await node.ended, 0);
-    return { isNew: ok, warns: node.output().includes("would not find the data directory") };
+    return { isNew: ok, warns: node.output().includes("not find the data directory") };
   }
   return { machine, at, visit };
 }
@@ -61,12 +61,22 @@ describe("a settings file without a data directory", () => {
     assert.deepEqual(await visit("a"), { isNew: false, warns: true });
   });
 
-  test("works in a folder that the node may not change, and warns", async (context) => {
-    const { at, visit } = await newFolders(context);
-    const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : null;
-    await (user ? chown(at("a"), user.uid, user.gid) : chmod(at("etc"), 0o555));
-    const result = await visit("a", true, { ...user, env: { TMPDIR: at("a") } });
-    await chmod(at("etc"), 0o755);
-    assert.deepEqual(result, { isNew: true, warns: true });
-  });
+  for (const hasHome of [true, false]) {
+    const name = `leads to one store from a read-only folder, ${hasHome ? "with" : "without"} a home`;
+    test(name, async (context) => {
+      const { at, visit } = await newFolders(context);
+      const user = process.getuid?.() === 0 ? { uid: 65_534, gid: 65_534 } : null;
+      await Promise.all(["home", "tmp"].map((folder) => mkdir(at(folder))));
+      await Promise.all(["a", "b", "home", "tmp"].map((folder) => chmod(at(folder), 0o777)));
+      await chmod(at("etc"), 0o555);
+      const env = { HOME: at(hasHome ? "home" : "etc"), XDG_STATE_HOME: "", TMPDIR: at("tmp") };
+      const results = [];
+      for (const folder of ["a", "b"]) {
+        results.push(await visit(folder, true, { ...user, env }));
+      }
+      await chmod(at("etc"), 0o755);
+      // A link in a temporary folder may not last.
+      assert.deepEqual(results, [{ isNew: true, warns: !hasHome }, found]);
+    });
+  }
 });

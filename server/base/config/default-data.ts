@@ -1,5 +1,6 @@
-import { existsSync, mkdirSync, readlinkSync, realpathSync, symlinkSync } from "node:fs";
-import { dirname, resolve } from "node:path";
+import { hash } from "node:crypto";
+import { existsSync, lstatSync, mkdirSync, readlinkSync, realpathSync, symlinkSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
 
 interface Settings {
   readonly data: string;
@@ -9,36 +10,91 @@ interface Settings {
 
 /**
  * Returns the data directory of a node without `--data`, given its relative path. The path begins
- * at the working directory, unless only the folder of the settings file has such a directory or a
- * link to one. No new directory is put beside the file, which may be in /run or /tmp.
+ * at the working directory, unless only the folder of the settings file has such a directory, or
+ * a link leads to one. No new directory is put beside the file, which may be in /run or /tmp.
  */
 export function defaultData(path: string, settingsFile: string | null): string {
-  const beside = resolve(dirname(settingsFile ?? "."), path);
-  const isElsewhere = !isPresent(path) && isPresent(beside) && targetOf(beside) !== resolve(path);
-  return isElsewhere ? beside : path;
+  if (settingsFile === null || isPresent(path)) {
+    return path;
+  }
+  const places = placesOf(path, settingsFile);
+  const found = places.find((place) => isTrusted(place) && isPresent(place.path));
+  if (found === undefined || targetOf(found.path) === resolve(path)) {
+    return path;
+  }
+  // Somebody may clean the user's folders while the node runs.
+  return found.ownFolder !== null && existsSync(found.path) ? realpathSync(found.path) : found.path;
 }
 
 /**
- * Lets a start from another folder find the default data directory, by a link beside the settings
- * file. Returns a warning if that is not possible, and otherwise null.
+ * Lets a start from another folder find the default data directory, by a link. Returns a warning
+ * if no lasting link can be made, and otherwise null.
  */
 export function linkDefaultData({ data, config, given }: Settings): string | null {
   if (config === null || given.has("data")) {
     return null;
   }
-  const [beside, used] = [resolve(dirname(config), data), resolve(data)];
-  try {
-    if (!isPresent(beside)) {
-      mkdirSync(dirname(beside), { recursive: true });
-      symlinkSync(used, beside);
-    }
-    if (realpathSync(beside) === realpathSync(used)) {
-      return null;
-    }
-  } catch {
-    // The folder of the file is closed to this user, or has a link that leads nowhere.
+  const used = resolve(data);
+  const advice = `add FLOTILLA_DATA=${used} to ${config}`;
+  const place = placesOf(data, config).find((each) => isOrBecomesLink(each, used));
+  if (place === undefined || !existsSync(place.path) || !isSame(place.path, used)) {
+    return `a start from another folder would not find the data directory: ${advice}`;
   }
-  return `a start from another folder would not find the data directory: add FLOTILLA_DATA=${used} to ${config}`;
+  return place.isLasting
+    ? null
+    : `without ${place.path}, a start from another folder would not find the data directory: ${advice}`;
+}
+
+/** A place for the link to a data directory. */
+interface Place {
+  readonly path: string;
+  /** Its folder, if that is not beside the settings file, and so must belong to this user alone. */
+  readonly ownFolder: string | null;
+  readonly isLasting: boolean;
+}
+
+/** Returns the place beside the settings file, and then those for a folder that is read-only. */
+function placesOf(path: string, settingsFile: string): readonly Place[] {
+  const { XDG_STATE_HOME: state, HOME: home, TMPDIR: temporary } = process.env;
+  const folder = dirname(settingsFile);
+  const name = hash("sha256", resolve(existsSync(folder) ? realpathSync(folder) : folder, path));
+  const own = (ownFolder: string, isLasting: boolean): Place => ({
+    ...{ ownFolder, isLasting },
+    path: resolve(ownFolder, name.slice(0, 32)),
+  });
+  const lasting = state || (home && join(home, ".local/state"));
+  return [
+    { path: resolve(folder, path), ownFolder: null, isLasting: true },
+    ...(lasting ? [own(join(lasting, "flotilla/data-links"), true)] : []),
+    own(join(temporary || "/var/tmp", `flotilla-data-links-${process.getuid?.() ?? "own"}`), false),
+  ];
+}
+
+/** Another user's link could lead the node to that user's data. */
+function isTrusted({ ownFolder }: Place): boolean {
+  if (ownFolder === null || process.getuid === undefined) {
+    return true;
+  }
+  const entry = existsSync(ownFolder) ? lstatSync(ownFolder) : null;
+  return entry?.uid === process.getuid() && (entry.mode & 0o077) === 0;
+}
+
+/** Links a free place to a directory. Returns whether the place is taken afterwards. */
+function isOrBecomesLink(place: Place, directory: string): boolean {
+  try {
+    mkdirSync(dirname(place.path), { recursive: true, mode: place.ownFolder ? 0o700 : 0o777 });
+    if (isTrusted(place) && !isPresent(place.path)) {
+      symlinkSync(directory, place.path);
+    }
+    return isTrusted(place);
+  } catch {
+    // The folder is closed to this user.
+    return false;
+  }
+}
+
+function isSame(path: string, other: string): boolean {
+  return existsSync(other) && realpathSync(path) === realpathSync(other);
 }
 
 /** A link counts even if its disk is missing, so that no new directory takes its place. */
