@@ -22,6 +22,7 @@ import { isRemoval, MembershipRefusal, rejoinText } from "./node/membership/refu
 import { enteringActivity } from "./node/process/activity.ts";
 import { withTokenFile, writeContact } from "./node/process/contact.ts";
 import { Outputs } from "./node/process/outputs.ts";
+import { FileProbe } from "./node/process/file-probe.ts";
 import { Reloader } from "./node/process/reload.ts";
 import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
 import type * as Supervised from "./node/process/supervised.ts";
@@ -48,6 +49,7 @@ const givenEnvironment = { ...process.env };
 /** A supervisor puts this flag before the settings. Its value is only for readers of `ps`. */
 const isSupervised = process.send !== undefined && /^--supervised=/.test(process.argv[2] ?? "");
 const flags = process.argv.slice(isSupervised ? 3 : 2);
+const fileProbe = new FileProbe(flags, givenEnvironment);
 
 /** The connection of a process to its supervisor. */
 type Supervision = typeof Supervised & Supervised.Assignment;
@@ -79,7 +81,7 @@ export async function main(keepCode: () => void): Promise<void> {
     return;
   }
   const { ProcessSupervisor } = await import("./node/process/supervisor.ts");
-  const readAgain = (): ConfigReading => readSettings({ ...givenEnvironment }, null);
+  const readAgain = () => readSettingsAgain({ ...givenEnvironment }, null);
   const supervisor = new ProcessSupervisor({
     config,
     file,
@@ -106,6 +108,17 @@ function readSettings(
     ...budgetsOf(reading.config, 1, memoryLimit()),
   };
   return { ...reading, config };
+}
+
+/** Reads the settings after SIGHUP. A file in a dead mount is an error, and blocks nothing. */
+async function readSettingsAgain(
+  env: Environment,
+  supervision: Supervision | null,
+): Promise<ConfigReading> {
+  const silent = await fileProbe.silentFile();
+  return silent === null
+    ? readSettings(env, supervision)
+    : { type: "errors", lines: [`${silent} does not answer: is its mount dead?`] };
 }
 
 /** Runs a node, and connects it to the signals, the outputs and the service manager. */
@@ -293,7 +306,7 @@ class Program {
     const log = this.#log;
     log.info({ signal: "SIGHUP" }, "reloading");
     const env = { ...givenEnvironment };
-    void this.#reloader.reload(readSettings(env, this.#supervision), env);
+    void this.#reloader.reload(readSettingsAgain(env, this.#supervision), env);
     this.#node.reloadCertificates();
     this.#outputs
       .openAudit()

@@ -7,6 +7,7 @@ import { describe, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { freePorts } from "../support/cluster.ts";
 import { type Daemon, type Machine, newMachine, startNode } from "../support/daemon.ts";
+import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 
 /** Returns a variable with which a thread of each process waits for ever, as in a dead mount. */
@@ -43,26 +44,78 @@ describe("with a thread that never returns", () => {
   });
 });
 
+/**
+ * Makes every access to a folder wait. Returns a function that ends this, or null if the machine
+ * cannot mount. Only a real mount can hang, so such a machine skips the test; `.ci/run` fails.
+ */
+function mountDead({ cleanUps }: Machine, folder: string): (() => void) | null {
+  let device: number | null;
+  try {
+    // No server reads from the device.
+    device = openSync("/dev/fuse", "r+");
+  } catch {
+    return null;
+  }
+  const unmount = (): void => {
+    if (device !== null) {
+      closeSync(device);
+      device = null;
+      spawnSync("umount", ["-lc", folder]);
+    }
+  };
+  cleanUps.push(async () => unmount());
+  const options = ["-ic", "-t", "fuse", "-o", "fd=3,rootmode=40000,user_id=0,group_id=0"];
+  const stdio = ["ignore", "ignore", "ignore", device] as const;
+  const { status } = spawnSync("mount", [...options, "dead", folder], { stdio: [...stdio] });
+  return status === 0 ? unmount : null;
+}
+
 test("a node whose backup folder is dead at its start serves, and stops", async (context) => {
   const machine = await newMachine(context);
   const folder = join(machine.folder, "backups");
   await mkdir(folder);
-  // Only a real mount can hang. A machine that cannot make one skips this test; `.ci/run` fails.
-  let device: number;
-  try {
-    device = openSync("/dev/fuse", "r+");
-  } catch {
-    return context.skip("needs root and FUSE");
-  }
-  // No server reads from the device, so every access to the folder waits.
-  machine.cleanUps.push(async () => (closeSync(device), spawnSync("umount", ["-lc", folder])));
-  const options = ["-ic", "-t", "fuse", "-o", "fd=3,rootmode=40000,user_id=0,group_id=0"];
-  const stdio = ["ignore", "ignore", "ignore", device] as const;
-  if (spawnSync("mount", [...options, "dead", folder], { stdio: [...stdio] }).status !== 0) {
-    return context.skip("needs the right to mount");
+  if (mountDead(machine, folder) === null) {
+    return context.skip("needs FUSE and the right to mount");
   }
   const node = await startNode(machine, [`--backup-target=${folder}/f`]);
   await node.ready();
   node.child.kill("SIGTERM");
   assert.equal(await endOf(node), 0, node.output());
 });
+
+for (const count of [1, 2]) {
+  test(`--processes=${count} serves through reloads with a dead key file`, async (context) => {
+    const [machine, port] = [await newMachine(context), await freePorts(4)];
+    const [folder, file] = [join(machine.folder, "keys"), join(machine.folder, "node.conf")];
+    await mkdir(folder);
+    await writeFile(join(folder, "secret"), "a".repeat(64));
+    await writeFile(file, "FLOTILLA_CLUSTER_SECRET_FILE=keys/secret\n");
+    const ports = [`--http-port=${port}`, `--peer-port=${port + 2}`];
+    const node = await startNode(machine, [`--processes=${count}`, `--config=${file}`, ...ports]);
+    await node.says(new RegExp(`(node started[^]*){${count}}`));
+    const unmount = mountDead(machine, folder);
+    if (unmount === null) {
+      return context.skip("needs FUSE and the right to mount");
+    }
+    // More reloads than a process has threads for its files.
+    for (let reloads = 1; reloads <= 20; reloads++) {
+      node.child.kill("SIGHUP");
+      await eventually(`reload ${reloads}`, limits.stepMs, async () => {
+        return node.output().split(": reloading").length > reloads * count || null;
+      });
+    }
+    await node.says(/none changed.*keys\/secret does not answer/);
+    const signal = AbortSignal.timeout(limits.settleMs);
+    const put = await fetch(`http://127.0.0.1:${port}/v1/kv/a`, {
+      method: "PUT",
+      body: "a",
+      signal,
+    });
+    assert.equal(put.status, 201);
+    unmount();
+    node.child.kill("SIGHUP");
+    await node.says(/reloaded the settings/);
+    node.child.kill("SIGTERM");
+    assert.equal(await endOf(node), 0, node.output());
+  });
+}

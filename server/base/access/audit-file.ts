@@ -22,6 +22,8 @@ export class AuditFile implements AuditOutput {
   #waiting: string[] = [];
   #waitingCharacters = 0;
   #writing: Promise<void> | null = null;
+  /** Creations take turns, because in a dead mount they would use up the database's threads. */
+  #creating = Promise.resolve();
   /** Whether the last write has left a part of a line. */
   #isTorn = false;
 
@@ -33,7 +35,9 @@ export class AuditFile implements AuditOutput {
 
   /** Creates the file if it is missing. Rejects if it cannot be written, except on a full disk. */
   async create(): Promise<void> {
-    await appendFile(this.#path, "", { mode }).catch((error: NodeJS.ErrnoException) => {
+    const append = (): Promise<void> => appendFile(this.#path, "", { mode });
+    this.#creating = this.#creating.then(append, append);
+    await this.#creating.catch((error: NodeJS.ErrnoException) => {
       if (error.code !== "ENOSPC" && error.code !== "EDQUOT") {
         throw error;
       }

@@ -33,6 +33,8 @@ export class CertificateFolder {
   #current: Certificate;
   #timer: Timer | null = null;
   #isWatching = false;
+  /** Reloads take turns, because in a dead mount they would use up the threads of the database. */
+  #reloading = Promise.resolve();
 
   private constructor(options: CertificateFolderOptions, content: string, current: Certificate) {
     this.#options = options;
@@ -83,7 +85,7 @@ export class CertificateFolder {
 
   /** Reads the files at once, and logs again if they cannot be used. Never rejects. */
   reload(): Promise<void> {
-    return this.#look(true);
+    return (this.#reloading = this.#reloading.then(() => this.#look(true)));
   }
 
   async #look(isForced = false): Promise<void> {

@@ -45,8 +45,9 @@ export class Reloader {
    * Applies a reading to the log. If any setting or file is wrong, nothing changes. `env` is the
    * environment that the reading has completed.
    */
-  async reload(reading: ConfigReading, env: Environment): Promise<void> {
+  async reload(coming: Promise<ConfigReading>, env: Environment): Promise<void> {
     const [number, outputs] = [++this.#reloads, this.#outputs];
+    const reading = await coming;
     const lines = reading.type === "errors" ? reading.lines : [];
     const problems = reading.type === "config" ? await this.#problemsOf(reading.config) : lines;
     if (number !== this.#reloads) {

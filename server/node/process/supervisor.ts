@@ -32,7 +32,7 @@ export interface SupervisorOptions {
   readonly numbers: readonly number[];
   /** The environment of the processes. */
   readonly env: Environment;
-  readonly readAgain: () => ConfigReading;
+  readonly readAgain: () => Promise<ConfigReading>;
 }
 
 /** The state of one process. */
@@ -120,7 +120,7 @@ export class ProcessSupervisor {
   start(): void {
     const { config, numbers } = this.#options;
     handleSignals(
-      () => this.#reload(),
+      () => void this.#reload(),
       (signal) => this.#log.info({ signal }, "ignoring a signal"),
     );
     this.#log.info({ processes: numbers.length, data: resolve(config.data) }, "starting");
@@ -330,13 +330,13 @@ export class ProcessSupervisor {
   }
 
   /** Each process checks the new settings itself, and reports the result. */
-  #reload(): void {
-    const reading = this.#options.readAgain();
+  async #reload(): Promise<void> {
+    this.#children().forEach((child) => child.reload());
+    const reading = await this.#options.readAgain();
     if (reading.type === "config") {
       this.#reloaded = reading.config;
       this.#outputs.configure({ level: reading.config.logLevel, format: reading.config.logFormat });
     }
-    this.#children().forEach((child) => child.reload());
     this.#makeDue(this.#numbersIn("failed"));
   }
 
