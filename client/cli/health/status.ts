@@ -85,8 +85,11 @@ async function untilHealthy(caller: Caller, timeoutMs: number): Promise<Examinat
   }
 }
 
-function obstaclesOf({ findings }: Examination): string {
-  const codes = findings.filter(({ severity }) => severity !== "risk").map(({ code }) => code);
+/** Returns the codes of the findings that a wait for health waits for, or "". */
+export function obstaclesOf({ findings }: Pick<Examination, "findings">): string {
+  const codes = findings
+    .filter(({ code, severity }) => severity !== "risk" && code !== "standby")
+    .map(({ code }) => code);
   return [...new Set(codes)].join(", ");
 }
 
