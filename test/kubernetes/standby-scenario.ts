@@ -23,12 +23,12 @@ export async function standbyScenario(t: TestContext, source: Release): Promise<
   await install(t, source, standby);
   const scene = new Scene(t, source, await source.client("flotilla-ca"), /^/);
   await scene.step("a follower with a wrong key says so, and is not ready", async () => {
-    await untilLogged(standby, /key[^]*The follower has ended/);
+    await untilLogged(standby, /\bkey\b.*\n[^]*The follower has ended/);
     assert.equal(await followerState(standby), "false 0");
   });
   await scene.step("with the right key, the cluster becomes a standby", async () => {
     await standby.helm(...(await standby.flagsFor({ "standby.keySecret": "key" })), "--wait");
-    assert.match(await standby.flotilla("status", "--wait=healthy"), /is a standby/);
+    assert.match(await standby.flotilla("status"), /is a standby/);
     await untilPoint(standby, Date.now());
   });
   await scene.step("an upgrade replaces the nodes of the standby, which goes on", async () => {

@@ -64,7 +64,8 @@ async function follow(): Promise<boolean> {
   setReady(false);
   const child = spawn("flotilla", process.argv.slice(2), {
     stdio: ["ignore", "pipe", "inherit"],
-    env: { ...process.env, TMPDIR: folder },
+    // The image has these variables for a node, and a follower would warn of them.
+    env: { ...process.env, TMPDIR: folder, FLOTILLA_DATA: "", FLOTILLA_HTTP_HOST: "" },
   });
   let hasFollowed = false;
   child.stdout.pipe(process.stdout, { end: false });
