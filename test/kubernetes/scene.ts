@@ -21,13 +21,13 @@ export class Scene {
   readonly writer: Writer;
   readonly #steps: RegExp;
 
-  /** Only the steps whose name matches `steps` are run. */
-  constructor(context: TestContext, release: Release, api: Api, steps: RegExp) {
+  /** Only the steps whose name matches `steps` are run. `first` is the number of the first key. */
+  constructor(context: TestContext, release: Release, api: Api, steps: RegExp, first = 0) {
     this.context = context;
     this.#steps = steps;
     this.release = release;
     this.api = api;
-    this.writer = new Writer(api);
+    this.writer = new Writer(api, first);
     context.after(() => this.writer.stop());
   }
 

@@ -51,7 +51,8 @@ export async function standbyScenario(t: TestContext, source: Release): Promise<
     await standby.helm(...(await standby.flagsFor({})), "--wait");
     assert.equal(await followerState(standby), "true 0");
   });
-  await afterPromotion(new Scene(t, standby, await standby.client(`${standby.name}-ca`), /^/));
+  const promoted = await standby.client(`${standby.name}-ca`);
+  await afterPromotion(new Scene(t, standby, promoted, /^/, scene.writer.acknowledged.length));
 }
 
 /** Starts a source with an administrator and encrypted backups, and a standby with a wrong key. */

@@ -27,8 +27,9 @@ export class Writer {
   #isStopping = false;
   #tally = { acknowledged: 0, failures: [] as string[], longestGapMs: 0 };
 
-  constructor(api: Api) {
-    this.#running = this.#run(api);
+  /** `first` is the number of its first key. */
+  constructor(api: Api, first = 0) {
+    this.#running = this.#run(api, first);
   }
 
   /** Waits for one more acknowledged write. Then returns the tally, and begins a new one. */
@@ -45,9 +46,9 @@ export class Writer {
     await this.#running;
   }
 
-  async #run(api: Api): Promise<void> {
+  async #run(api: Api, first: number): Promise<void> {
     let lastMs = performance.now();
-    for (let number = 0; !this.#isStopping; number += 1) {
+    for (let number = first; !this.#isStopping; number += 1) {
       try {
         const { status, body } = await api("PUT", `/v1/kv/written-${number}`, { number });
         assert.equal(status, 201, body);
