@@ -421,6 +421,13 @@ const changeCommands: readonly CommandDescription[] = [
     examples: ["flotilla recover apply 3fa9c1d2e4b7 || flotilla recover plan"],
     load: async () => (await import("./recovery/recover.ts")).apply,
   },
+  {
+    usage: "recover check",
+    summary: "read all large values, and list those that have lost a part",
+    group: "Changes of the cluster",
+    examples: ["flotilla recover check"],
+    load: async () => (await import("./recovery/recover.ts")).check,
+  },
 ];
 
 /** Descriptions of the commands that have two words, by the first word. */

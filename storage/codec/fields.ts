@@ -81,6 +81,14 @@ export function absent<T>(): Field<T | null> {
   );
 }
 
+/** Returns a field that takes no bytes, because the code of the form implies its value. */
+export function implied<T>(value: T): Field<T> {
+  return new Field(
+    () => {},
+    () => value,
+  );
+}
+
 /** Returns a field that is written like `field`. `check` converts what was read, or throws. */
 export function checked<Wide, T extends Wide>(
   field: Field<Wide>,

@@ -82,7 +82,8 @@ export type LargeResultTypes = { [Type in LargeCommand["type"]]: "done" | "uploa
 /** Reads the stage of an upload from its home, or a chunk from its shard. */
 export type LargeQuery =
   | (UploadName & { readonly type: "upload" })
-  | (ChunkName & { readonly type: "chunk" });
+  /** A probe gets empty bytes in place of the chunk. It needs the feature `mended_values`. */
+  | (ChunkName & { readonly type: "chunk"; readonly isProbe?: true | undefined });
 
 /** The result of a `LargeQuery`. `bytes` is null if the replica does not have the chunk. */
 export type LargeAnswer =
@@ -156,5 +157,13 @@ export const largeDescriptions: Descriptions<LargeCommand> = {
 /** The binary forms of the queries. */
 export const largeQueryForms: field.Forms<LargeQuery> = {
   upload: { code: 15, fields: upload },
-  chunk: { code: 16, fields: chunk },
+  chunk: {
+    code: 16,
+    fields: chunk as field.Fields<ChunkName & { isProbe?: true | undefined }>,
+    later: {
+      code: 30,
+      isNeeded: ({ isProbe }) => isProbe === true,
+      fields: { ...chunk, isProbe: field.implied<true | undefined>(true) },
+    },
+  },
 };

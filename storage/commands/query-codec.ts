@@ -16,12 +16,7 @@ const { bool, bytes, list, optional, uint } = field;
 
 const index = field.checked(uint, LogIndex);
 const scan = { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool };
-/** Returns a field that takes no bytes, because the code of the form implies its value. */
-const implied = <T>(value: T): Field<T> =>
-  new Field(
-    () => {},
-    () => value,
-  );
+const { implied } = field;
 const flag = new Field<true | undefined>(
   (writer, value) => writer.bool(value === true),
   (reader) => reader.bool() || undefined,

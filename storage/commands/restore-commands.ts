@@ -96,13 +96,21 @@ export interface RestoreLoadCommand {
    */
   readonly answers: readonly RestoredAnswer[];
   readonly keys: readonly RestoredKey[];
+  /**
+   * The ids of large values that have lost a chunk. A key with the same content replaces such a
+   * value, also without `overwrites`. Needs the feature `mended_values`.
+   */
+  readonly incomplete?: readonly string[] | undefined;
 }
 
 /**
  * Opens the upload of a large value from a backup, if a load would need its chunks. Returns
  * `restored`, which counts the key as written exactly then.
  */
-export interface RestoreUploadCommand extends Pick<RestoreLoadCommand, "attempt" | "overwrites"> {
+export interface RestoreUploadCommand extends Pick<
+  RestoreLoadCommand,
+  "attempt" | "overwrites" | "incomplete"
+> {
   readonly type: "restore_upload";
   readonly key: Uint8Array;
   readonly large: LargeValue;
@@ -352,6 +360,15 @@ const name = field.checked(bytes, (it) =>
 );
 const answer = struct({ name, resource: bytes, client: text, fingerprint: text, outcome: bytes });
 const mode = { attempt: field.nullable, overwrites: bool };
+const loadFields = {
+  ...mode,
+  groups: list(struct({ name: bytes, ...timeFields }), 3),
+  answers: list(answer, 5),
+  keys: list(keyField, 6),
+};
+const uploadFields = { ...mode, key: bytes, large: manifestField, contentType: contentTypeField };
+const incomplete = list(text) as field.Field<RestoreLoadCommand["incomplete"]>;
+const mends = (command: Pick<RestoreLoadCommand, "incomplete">) => command.incomplete !== undefined;
 
 /** The rows of the commands of data shards. */
 export const restoreDescriptions: Descriptions<RestoreCommand> = {
@@ -364,12 +381,8 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
   restore_load: {
     ...ofNodes,
     code: 21,
-    fields: {
-      ...mode,
-      groups: list(struct({ name: bytes, ...timeFields }), 3),
-      answers: list(answer, 5),
-      keys: list(keyField, 6),
-    },
+    fields: loadFields as field.Fields<Omit<RestoreLoadCommand, "type">>,
+    later: { code: 80, isNeeded: mends, fields: { ...loadFields, incomplete } },
     // More targets would change results. So the sender lists the groups of the keys in `groups`.
     targets: ({ groups, keys }) => [
       ...groups.map(({ name }) => name),
@@ -377,7 +390,7 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
     ],
     // A small load would otherwise slow down its own restore.
     share: () => "heavy",
-    feature: () => "restore",
+    feature: (command) => (mends(command) ? "mended_values" : "restore"),
     grows: always,
     deadline: ({ groups, keys }, shard) =>
       keys.some(({ key, time }) => time !== null && !shard.hasKey(key))
@@ -400,9 +413,10 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
   restore_upload: {
     ...ofNodes,
     code: 57,
-    fields: { ...mode, key: bytes, large: manifestField, contentType: contentTypeField },
+    fields: uploadFields as field.Fields<Omit<RestoreUploadCommand, "type">>,
+    later: { code: 81, isNeeded: mends, fields: { ...uploadFields, incomplete } },
     targets: ({ key }) => [key],
-    feature: () => "large_values",
+    feature: (command) => (mends(command) ? "mended_values" : "large_values"),
     grows: always,
     reads: ({ key }, sizes) => sizes.ofKey(key),
   },

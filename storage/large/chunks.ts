@@ -39,6 +39,10 @@ export class Chunks {
     return this.#store.get(stateTable.chunks, chunkKeyOf(name));
   }
 
+  has(name: ChunkName): boolean {
+    return this.#store.lengthOf(stateTable.chunkLabels, chunkKeyOf(name)) > 0;
+  }
+
   /** Returns about `count` of the chunks that follow `after`, in the order of their uploads. */
   async list(after: ChunkName | null, count: number): Promise<readonly ChunkName[]> {
     const start = after && chunkKeyOf({ id: after.id, index: after.index + 1 });

@@ -32,6 +32,9 @@ export class LargeTables {
   }
 
   query(query: LargeQuery): LargeAnswer {
+    if (query.type === "chunk" && query.isProbe === true) {
+      return { type: "chunk", bytes: this.chunks.has(query) ? new Uint8Array(0) : null };
+    }
     return query.type === "upload"
       ? { type: "upload", stage: this.uploads.stageOf(query) }
       : { type: "chunk", bytes: this.chunks.get(query) };

@@ -38,6 +38,7 @@ export interface ShardRestoreOptions {
 }
 
 type Content = Pick<RestoredKey, "value" | "contentType" | "large">;
+type Terms = Pick<RestoreLoadCommand, "overwrites" | "incomplete">;
 
 const progressField = field.versioned("the stage of a restore", 1, field.struct(progressFields));
 
@@ -164,8 +165,8 @@ export class ShardRestore {
     if (refusal !== null) {
       return refusal;
     }
-    const { key, large, overwrites } = command;
-    const isNeeded = this.#needsChunks({ ...command, value: new Uint8Array(0) }, overwrites);
+    const { key, large } = command;
+    const isNeeded = this.#needsChunks({ ...command, value: new Uint8Array(0) }, command);
     if (isNeeded) {
       this.#options.large.uploads.begin({ key, id: large.id, chunks: chunksOf(large) });
     }
@@ -253,36 +254,42 @@ export class ShardRestore {
   }
 
   /** Returns whether a load would store a value that the key does not have. */
-  #needsChunks(restored: Content & Pick<RestoredKey, "key">, overwrites: boolean): boolean {
+  #needsChunks(restored: Content & Pick<RestoredKey, "key">, terms: Terms): boolean {
     const { record } = this.#options.keys.find(restored.key);
-    return record === null || (overwrites && !hasContent(record, restored));
+    return record === null || (hasContent(record, restored) ? isIncomplete(record, terms) : terms.overwrites);
   }
 
   /** Returns whether a key cannot be loaded, because the upload of its large value is not open. */
-  #isLost(restored: RestoredKey, overwrites: boolean): boolean {
+  #isLost(restored: RestoredKey, terms: Terms): boolean {
     const { key, large } = restored;
     return (
       large !== undefined &&
-      this.#needsChunks(restored, overwrites) &&
+      this.#needsChunks(restored, terms) &&
       !this.#options.large.uploads.admits(key, large)
     );
   }
 
-  #loadKeys({ keys, overwrites }: RestoreLoadCommand) {
+  #loadKeys(command: RestoreLoadCommand) {
+    const { keys, overwrites } = command;
     const counts = { written: 0, unchanged: 0, conflicts: 0, ungrouped: 0 };
     let readBytes = 0;
     for (const each of keys) {
       if (readBytes >= restoreReadBytesMax) {
         break;
       }
-      if (this.#isLost(each, overwrites)) {
+      if (this.#isLost(each, command)) {
         return { ...counts, isLost: true };
       }
       const found = this.#options.keys.find(each.key);
       const { record } = found;
       readBytes += record?.value.length ?? 0;
+      const mends = record !== null && isIncomplete(record, command) && hasContent(record, each);
       if (record === null || (overwrites && !this.#isEqual(record, each))) {
-        counts.ungrouped += Number(!this.#write(found, each));
+        counts.ungrouped += Number(!this.#write(found, each, mends));
+        counts.written += 1;
+      } else if (mends) {
+        const [{ value, contentType, large }, revision] = [each, this.#options.nextRevision()];
+        this.#options.keys.put(found, { value, contentType, large, ttlMs: "keep", revision });
         counts.written += 1;
       } else if (hasContent(record, each)) {
         counts.unchanged += 1;
@@ -305,7 +312,7 @@ export class ShardRestore {
   }
 
   /** Writes a key. Returns false if its TTL group is full or ending. */
-  #write(found: FoundKey, restored: RestoredKey): boolean {
+  #write(found: FoundKey, restored: RestoredKey, mends: boolean): boolean {
     const { keys, groups, nextRevision } = this.#options;
     const { key, value, contentType, version: firstVersion, time, group } = restored;
     if (group !== null && time !== null) {
@@ -316,7 +323,7 @@ export class ShardRestore {
     const revision = nextRevision();
     // If only the time to live differs, the chunks of the backup were not sent.
     const { record } = found;
-    const { large } = record !== null && hasContent(record, restored) ? record : restored;
+    const { large } = record !== null && !mends && hasContent(record, restored) ? record : restored;
     keys.put(found, { value, contentType, large, ttlMs, revision, firstVersion });
     if (!joins && time !== null) {
       keys.checkpoint(key, revision, { remainingMs: time.remainingMs, clockMs: null });
@@ -338,6 +345,10 @@ export class ShardRestore {
     this.#progress = progress;
     store.put(store.find(stateTable.restoreStage, soleRow), progressField.write, progress);
   }
+}
+
+function isIncomplete({ large }: Content, { incomplete }: Terms): boolean {
+  return large !== undefined && incomplete?.includes(large.id) === true;
 }
 
 /** Returns whether two versions of a key have the same value and the same content type. */

@@ -122,6 +122,40 @@ test("two of three machines are lost, return, and are replaced", async (context)
   await operatorOf(urls[1] ?? "", token).checkKeys();
 });
 
+test("a recovery lists the large values that have lost a part", notInGate, async (context) => {
+  const { cluster, urls, directory } = await startCluster(context, {
+    shards: 6,
+    replicationFactor: 1,
+    onExit: () => {},
+  });
+  const operator = operatorOf(urls[0] ?? "", "none");
+  const client = new Flotilla({ endpoints: [urls[0] ?? ""] });
+  context.after(() => client.close());
+  const value = Buffer.alloc(10 * 1024 * 1024, "v");
+  for (const key of keys.slice(0, 4)) {
+    await client.put(key, value);
+  }
+  const backup = join(directory, "backup");
+  assert.ok((await operator.flotilla("backup", backup)).isOk);
+  await cluster.kill("n3");
+  await until("the plan has the lost shards", async () =>
+    (await operator.flotilla("recover", "plan")).text.includes("recover apply"),
+  );
+
+  const text = await operator.recover();
+  const left = await Array.fromAsync(client.list({ keysOnly: true }), ({ key }) => key);
+  assert.ok(left.length > 0);
+  assert.deepEqual(text.match(/(?<=^INCOMPLETE: ").*(?="$)/gm), left);
+  const checked = await operator.flotilla("recover", "check", "-o", "json");
+  assert.deepEqual([checked.isOk, JSON.parse(checked.text)], [false, { incomplete_keys: left }]);
+  const partial = await operator.flotilla("backup", join(directory, "partial"));
+  assert.ok(!partial.isOk && left.every((key) => partial.text.includes(key)), partial.text);
+  const restored = await operator.flotilla("restore", backup, "--prefix", "key-");
+  assert.match(restored.text, /Restored 4 keys/);
+  const after = await operator.flotilla("recover", "check");
+  assert.ok(after.isOk, after.text);
+});
+
 test("two of five disks are wiped", notInGate, async (context) => {
   const { cluster, urls, directory, lines } = await startCluster(context, { nodes: 5 });
   const operator = operatorOf(urls[0] ?? "", "none");

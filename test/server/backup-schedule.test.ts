@@ -81,6 +81,17 @@ test("failed attempts delete nothing else, and are repeated ever more rarely", a
   assert.equal(world.ledger.failuresInRow, 0);
 });
 
+test("of the attempts that lack lost keys, only the last one stays, and none counts", async () => {
+  const world = new World();
+  await world.run(2.9 * hour);
+  const good = [...world.files.keys()];
+  world.fault = "loss";
+  await world.run(hour);
+  assert.deepEqual([...world.files.keys()], [...good, world.written.at(-1)]);
+  assert.equal(world.ledger.failure?.reason, "a key is lost");
+  assert.ok(world.ledger.failuresInRow > 2);
+});
+
 test("a target that hangs is reported, and gets one call from each node", async () => {
   const world = new World();
   world.fault = "hang";

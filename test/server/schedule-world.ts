@@ -1,7 +1,11 @@
 import { Readable } from "node:stream";
 import { NodeId } from "../../cluster/types.ts";
 import { BackupMonitor } from "../../server/control/backup/schedule/monitor.ts";
-import type { BackupStore, StoredBackup } from "../../server/control/backup/schedule/store.ts";
+import {
+  type BackupStore,
+  type StoredBackup,
+  PartlyStored,
+} from "../../server/control/backup/schedule/store.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
 import { changeLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import { founding } from "../storage/meta-harness.ts";
@@ -33,7 +37,7 @@ export class World {
   /** The target of each node at its next start. Nothing can be read from or written to /broken. */
   readonly targets = ["/b", "/b", "/b"];
   writeMs = 2000;
-  fault: "write" | "verify" | "delete" | "hang" | null = null;
+  fault: "write" | "verify" | "delete" | "hang" | "loss" | null = null;
   obstacle: string | null = null;
   /** Index of the node that reaches the target, but not the other nodes. */
   cutOff = -1;
@@ -137,6 +141,9 @@ export class World {
         for (const endMs = this.#nowMs + this.writeMs; this.#nowMs < endMs; onProgress()) {
           await step("write");
           signal.throwIfAborted();
+        }
+        if (this.fault === "loss") {
+          throw new PartlyStored("a key is lost");
         }
         this.files.set(name, {
           name,

@@ -1,10 +1,17 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import type { LostShard, RecoveryPlan } from "../../calls/recovery.ts";
+import { hasCode } from "../../errors.ts";
+import { describeFailure, exitCodes } from "../failure.ts";
 import { type Input, UsageError } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
 import { formatOf, print, printJson, report, tableText } from "../output.ts";
 import type { Connection } from "../settings.ts";
+
+/** Time for which `apply` looks for incomplete large values. */
+const checkMs = 30_000;
+const mending =
+  "These large values have lost a part. Store them again, delete them, or run: flotilla restore BACKUP --prefix KEY";
 
 /** Shows which shards have lost their majority, and what a recovery would do. */
 export async function plan(input: Input, { client }: Connection): Promise<void> {
@@ -108,5 +115,55 @@ export async function apply(input: Input, { client }: Connection): Promise<void>
   if (result.stillClosed !== undefined) {
     lines.push(`Clients are still refused: ${result.stillClosed}.`);
   }
-  report(input, jsonOf(recoveryResultSchema, result), lines.join("\n"));
+  const keys: string[] = [];
+  const signal = AbortSignal.timeout(checkMs);
+  const obstacle = await findIncomplete(client, keys, signal).then(
+    () => null,
+    (error: unknown) => (signal.aborted ? "that takes longer" : describeFailure(error).text),
+  );
+  lines.push(...linesOf(keys));
+  if (obstacle !== null) {
+    lines.push(`Run flotilla recover check. Not all large values were checked: ${obstacle}`);
+  }
+  const found = { incomplete_keys: keys, is_checked: obstacle === null };
+  report(input, { ...jsonOf(recoveryResultSchema, result), ...found }, lines.join("\n"));
+}
+
+/** Lists the large values that have lost a part, and fails if there are any. */
+export async function check(input: Input, { client }: Connection): Promise<void> {
+  const keys: string[] = [];
+  await findIncomplete(client, keys);
+  report(
+    input,
+    { incomplete_keys: keys },
+    linesOf(keys).join("\n") || "No large value has lost a part.",
+  );
+  process.exitCode = keys.length > 0 ? exitCodes.error : process.exitCode;
+}
+
+function linesOf(keys: readonly string[]): string[] {
+  const shown = keys.map((key) => `INCOMPLETE: ${JSON.stringify(key)}`);
+  return keys.length > 0 ? [...shown, mending] : [];
+}
+
+/** Reads each large value, and adds the keys of the incomplete ones to `keys`. */
+async function findIncomplete(
+  client: Connection["client"],
+  keys: string[],
+  signal?: AbortSignal,
+): Promise<void> {
+  for await (const entry of client.list({ keysOnly: true, signal })) {
+    try {
+      for await (const _piece of (entry.large && (await client.download(entry, { signal }))) ??
+        []) {
+        // Only a failure matters.
+      }
+    } catch (error) {
+      if (hasCode(error, "value_incomplete")) {
+        keys.push(entry.key);
+      } else if (!hasCode(error, "value_gone")) {
+        throw error;
+      }
+    }
+  }
 }

@@ -19,7 +19,7 @@ import type { NodeCore, NodeEnv } from "../../routing/node-core.ts";
 import { formOf, type PeerCall } from "../../routing/peer-calls.ts";
 import { CutReader } from "./cut-reader.ts";
 import { type Cut, type CutOptions, makeCut } from "./cut.ts";
-import { backupFailed, Unreadable } from "./failures.ts";
+import { backupFailed, chunksLost, isChunkLoss, Unreadable } from "./failures.ts";
 import { Holder } from "./holder.ts";
 import { answerField, type BackupAnswer, type BackupRequest, requestField } from "./protocol.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
@@ -48,6 +48,8 @@ export class Backups implements BackupSource {
   #run: Run | null = null;
   /** Whether a holder has failed to read since the last complete backup of this node. */
   #hasMetDamage = false;
+  /** The id of the last recovery before that backup. A later one may have lost chunks. */
+  #checkedRecovery: string | undefined;
 
   constructor(core: NodeCore, isDiskExhausted: () => boolean) {
     const { env, replicas, majorities, leaderOf } = core;
@@ -81,7 +83,7 @@ export class Backups implements BackupSource {
         }
       }
     } catch (error) {
-      this.#hasMetDamage ||= error instanceof Unreadable;
+      this.#hasMetDamage ||= error instanceof Unreadable || isChunkLoss(error);
       ending.abort(error);
       throw error;
     } finally {
@@ -141,8 +143,10 @@ export class Backups implements BackupSource {
     let counts = noRecords;
     const ring = new Ring(cut.map);
     const lost: string[] = [];
+    const recovery = this.#core.meta.recovery?.id;
     const expectsDamage =
       this.#hasMetDamage ||
+      recovery !== this.#checkedRecovery ||
       [...this.#core.replicas.multiRaft.replicas()].some(({ isDamaged }) => isDamaged);
     for await (const block of run.reader.blocks((key) => ring.shardOf(key), expectsDamage)) {
       if (isFailure(block.bytes)) {
@@ -152,14 +156,19 @@ export class Backups implements BackupSource {
       counts = sumOf(counts, block.counts);
       yield block.bytes;
     }
-    if (lost.length > 0) {
+    const { incomplete } = run.reader;
+    if (lost.length + incomplete.length > 0) {
+      this.#hasMetDamage ||= incomplete.length > 0;
       // Only a reader that expects this takes the records; see storage/backup/partial.ts.
-      const detail = `damage on the disk has destroyed ${lost.join(", ")}`;
+      const detail = [
+        ...(lost.length > 0 ? [`damage on the disk has destroyed ${lost.join(", ")}`] : []),
+        ...(incomplete.length > 0 ? [chunksLost(incomplete).message] : []),
+      ].join("; ");
       this.#end(run, "failed", `backup ${id} has failed: ${detail}`);
       yield Buffer.concat([encodeFailure(detail), blockOf({ type: "end", ...counts })]);
-      throw new ServiceError("damaged", detail);
+      throw new ServiceError(lost.length > 0 ? "damaged" : "value_incomplete", detail);
     }
-    this.#hasMetDamage = false;
+    [this.#hasMetDamage, this.#checkedRecovery] = [false, recovery];
     this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });
   }

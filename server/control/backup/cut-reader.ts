@@ -2,7 +2,7 @@ import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { RecordBlock } from "../../../storage/backup/shard-records.ts";
 import { pause, type Timer } from "../../base/runtime/timers.ts";
 import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
-import { chunkLost, errorOf, Unreadable } from "./failures.ts";
+import { chunksLost, errorOf, isChunkLoss, Unreadable } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
 import { noRecords } from "../../../storage/backup/counts.ts";
 import { blockOf, encodeFailure, frameBytesAt } from "../../../storage/backup/records.ts";
@@ -20,6 +20,8 @@ const chunksAhead = 4;
 
 /** Reads the states of a cut from their holders, and keeps them alive until `close`. */
 export class CutReader {
+  /** The keys that `blocks` has left out, because no shard has one of their chunks. */
+  readonly incomplete: string[] = [];
   readonly #options: CutOptions;
   readonly #cut: Cut;
   readonly #ending: AbortController;
@@ -46,7 +48,8 @@ export class CutReader {
    *
    * @param shardOf returns the shard in which a chunk is expected
    * @param expectsDamage whether each large value is read twice. A stream cannot take back a value
-   * that it has begun, so only then is a damaged one replaced by a failure that names it.
+   * that it has begun, so only then is a damaged one replaced by a failure that names it, and an
+   * incomplete one left out.
    */
   async *blocks(
     shardOf: (chunkKey: Uint8Array) => ShardId,
@@ -56,12 +59,18 @@ export class CutReader {
     for await (const whole of this.#pull()) {
       const block: RecordBlock = isLeftOut ? withoutFirstKey(whole) : whole;
       const { bytes, counts, upload } = block;
-      isLeftOut = upload !== null && expectsDamage && !(await this.#isReadable(upload, shardOf));
+      const flaw = upload !== null && expectsDamage ? await this.#flawOf(upload, shardOf) : null;
+      isLeftOut = flaw !== null;
       if (upload !== null && isLeftOut) {
         const before = bytes.subarray(0, -blockOf({ type: "upload", ...upload }).length);
-        const loss = `the large value ${JSON.stringify(Buffer.from(upload.key).toString())}`;
+        const key = Buffer.from(upload.key).toString();
         yield* before.length > 0 ? [{ bytes: before, counts, upload: null }] : [];
-        yield { bytes: encodeFailure(loss), counts: noRecords, upload: null };
+        if (flaw === "incomplete") {
+          this.incomplete.push(key);
+        } else {
+          const loss = `the large value ${JSON.stringify(key)}`;
+          yield { bytes: encodeFailure(loss), counts: noRecords, upload: null };
+        }
       } else if (bytes.length > 0) {
         yield block;
         if (upload !== null) {
@@ -94,18 +103,18 @@ export class CutReader {
     }
   }
 
-  async #isReadable(
+  async #flawOf(
     upload: NonNullable<RecordBlock["upload"]>,
     shardOf: (chunkKey: Uint8Array) => ShardId,
-  ): Promise<boolean> {
+  ): Promise<"damaged" | "incomplete" | null> {
     try {
       for await (const _chunk of this.#chunks(upload, shardOf)) {
         // Only a failure matters.
       }
-      return true;
+      return null;
     } catch (error) {
-      if (error instanceof Unreadable) {
-        return false;
+      if (error instanceof Unreadable || isChunkLoss(error)) {
+        return isChunkLoss(error) ? "incomplete" : "damaged";
       }
       throw error;
     }
@@ -140,7 +149,7 @@ export class CutReader {
         return { bytes, counts: noRecords, upload: null };
       }
     }
-    throw chunkLost(name.key);
+    throw chunksLost([Buffer.from(name.key).toString()]);
   }
 
   /** Repeats a request while its holder is silent. Throws unless the answer has this type. */

@@ -24,12 +24,23 @@ export function backupFailed(detail: string): ServiceError {
   return new ServiceError("backup_failed", detail, { retryAfterMs });
 }
 
-/** Returns the error of a backup that has found a large value without one of its chunks. */
-export function chunkLost(key: Uint8Array): ServiceError {
+/** Number of keys that the error of lost chunks names. */
+const namedMax = 100;
+
+/** Returns the error of a backup that has found large values without all their chunks. */
+export function chunksLost(keys: readonly string[]): ServiceError {
+  const names = keys.slice(0, namedMax).map((key) => JSON.stringify(key));
+  const rest = keys.length - names.length;
+  const more = rest > 0 ? ` and ${rest} more, which \`flotilla recover check\` lists` : "";
   return new ServiceError(
     "value_incomplete",
-    `the large value of the key ${JSON.stringify(Buffer.from(key).toString())} has lost a part, so the backup would not be complete: store the value again, or delete the key`,
+    `the large values of these keys have lost a part: ${names.join(", ")}${more}. Store them again, restore them with --prefix, or delete them`,
   );
+}
+
+/** Returns whether an error is that of `chunksLost`. */
+export function isChunkLoss(error: unknown): boolean {
+  return error instanceof ServiceError && error.code === "value_incomplete";
 }
 
 /** Returns the error of a backup that has given up after this setback. */

@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { startsWith, textOf } from "../../../storage/disk/key-ranges.ts";
@@ -39,6 +40,7 @@ export class PrefixRestore {
   readonly #marks: Marks;
   readonly #uploads: UploadFence;
   readonly #restored: Bursts;
+  #era = 0;
   /** The last restore that the audit log has from this node, and when it wrote. */
   #reported = { name: "", atMs: -Infinity };
 
@@ -54,6 +56,7 @@ export class PrefixRestore {
     this.#restored.tick();
     if (era !== null) {
       this.#uploads.follow(era);
+      this.#era = era;
     }
   }
 
@@ -75,11 +78,15 @@ export class PrefixRestore {
       startsWith(group, prefix),
     );
     const work = new ShardWork(router, context);
+    // Only a recovery loses chunks.
+    const mayMend = this.#era > 0 && hasFeature(router.table.featureLevel, "mended_values");
+    const ids = mayMend ? await work.incomplete(records) : [];
+    const incomplete = ids.length > 0 ? ids : undefined;
     if (request.isDryRun) {
-      return work.compare(loads);
+      return work.compare(loads, incomplete);
     }
     this.#uploads.check(loads);
-    const counts = await work.load(loads, { attempt: null, overwrites });
+    const counts = await work.load(loads, { attempt: null, overwrites, incomplete });
     this.#report(request, counts.written, context);
     return counts;
   }

@@ -1,4 +1,5 @@
 import type { ShardId } from "../../../cluster/types.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
 import type { Command, CommandResult } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
@@ -20,10 +21,14 @@ import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { RestoreBatch, RestoreBatches } from "./batches.ts";
+import { chunksOf, type LargeValue } from "../../../storage/commands/manifest.ts";
 import { chunkKeyOf } from "../../../storage/commands/large-commands.ts";
 
 /** The part of the router that a restore uses. */
-export type RestoreRouter = Pick<Router, "table" | "execute" | "executeShard" | "queryShard">;
+export type RestoreRouter = Pick<
+  Router,
+  "table" | "execute" | "query" | "executeShard" | "queryShard"
+>;
 
 /** The stage of a data shard, and the id of its last arc move. */
 export type ShardProgress = RestoreProgress & {
@@ -32,7 +37,7 @@ export type ShardProgress = RestoreProgress & {
 };
 
 type Attempt = Pick<RestoreMark, "attempt" | "revision">;
-type Terms = Pick<RestoreLoadCommand, "attempt" | "overwrites">;
+type Terms = Pick<RestoreLoadCommand, "attempt" | "overwrites" | "incomplete">;
 
 /** Maximum number of shards on which one request works at the same time. */
 const shardsAtOnce = 16;
@@ -44,6 +49,7 @@ const discardedMax = { limit: 1000, bytesMax: 256 * 1024 };
 const droppedMax = 250;
 /** Number of chunks after which a restore restarts the time of their upload. */
 const chunksPerKeep = 8;
+const linearizable = { type: "linearizable" } as const;
 const noName = new Uint8Array(0);
 
 /** The work of one request on the data shards. */
@@ -173,7 +179,9 @@ export class ShardWork {
     return count(loads, async (shard, load, counts) => {
       const { groups, answers } = load;
       const keys =
-        isLive && !terms.overwrites ? await this.#withoutKept(shard, load, counts) : load.keys;
+        isLive && !terms.overwrites
+          ? await this.#withoutKept(shard, load, terms, counts)
+          : load.keys;
       let command: RestoreLoadCommand = { type: "restore_load", ...terms, groups, answers, keys };
       do {
         const sent = isLive ? withJoinedGroups(command) : command;
@@ -189,10 +197,15 @@ export class ShardWork {
   }
 
   /** Counts and leaves out the existing keys with a TTL group, so that they create no group. */
-  async #withoutKept(shard: ShardId, { keys }: RestoreBatch, counts: RestoreCounts) {
+  async #withoutKept(
+    shard: ShardId,
+    { keys }: RestoreBatch,
+    { incomplete }: Terms,
+    counts: RestoreCounts,
+  ) {
     const members = keys.filter(({ group }) => group !== null);
     const kept = new Set<RestoredKey>();
-    for await (const [restored, fate] of this.#fates(shard, members)) {
+    for await (const [restored, fate] of this.#fates(shard, members, incomplete)) {
       if (fate !== "written") {
         kept.add(restored);
         counts[fate] += 1;
@@ -237,20 +250,55 @@ export class ShardWork {
   }
 
   /** Counts like `load` without `overwrites`, but changes nothing. */
-  compare(loads: RestoreBatches): Promise<RestoreCounts> {
+  compare(loads: RestoreBatches, incomplete?: readonly string[]): Promise<RestoreCounts> {
     // One shard at a time, because the existing values can be large.
     const slots = new Slots(1);
     return count(loads, (shard, load, counts) =>
       slots.run(async () => {
-        for await (const [, fate] of this.#fates(shard, load.keys)) {
+        for await (const [, fate] of this.#fates(shard, load.keys, incomplete)) {
           counts[fate] += 1;
         }
       }),
     );
   }
 
+  /** Returns the ids of the large values that equal one of these records, but lack a chunk. */
+  async incomplete(records: readonly BackupRecord[]): Promise<string[]> {
+    const found = [];
+    for (const each of records) {
+      if ((each.type === "upload" || each.type === "key") && each.large !== undefined) {
+        const { key } = each;
+        const query = { type: "get_many", keys: [key], bytesMax: comparedBytesMax } as const;
+        const [record] = (await this.#query(this.#router.table.ring.shardOf(key), query)).records;
+        const isSame = record && hasContent(record, { ...each, value: noName });
+        if (isSame && record.large !== undefined && !(await this.#hasChunks(key, record.large))) {
+          found.push(record.large.id);
+        }
+      }
+    }
+    return found;
+  }
+
+  async #hasChunks(key: Uint8Array, large: LargeValue): Promise<boolean> {
+    const indexes = Array.from({ length: chunksOf(large) }, (_, index) => index);
+    let isWhole = true;
+    await eachOf(indexes, async (index) => {
+      const name = { type: "chunk", key, id: large.id, index, isProbe: true } as const;
+      if (isWhole) {
+        const { value } = await this.#router.query(
+          chunkKeyOf(name),
+          name,
+          linearizable,
+          this.#context,
+        );
+        isWhole &&= value.type === "chunk" && value.bytes !== null;
+      }
+    });
+    return isWhole;
+  }
+
   /** Yields each key with the count in which a load without `overwrites` would have it. */
-  async *#fates(shard: ShardId, all: readonly RestoredKey[]) {
+  async *#fates(shard: ShardId, all: readonly RestoredKey[], incomplete: readonly string[] = []) {
     for (let rest = all; rest.length > 0;) {
       const keys = rest.map(({ key }) => key);
       const query = { type: "get_many", keys, bytesMax: restoreReadBytesMax } as const;
@@ -262,7 +310,9 @@ export class ShardWork {
       for (const [at, restored] of rest.slice(0, records.length).entries()) {
         const record = records[at] ?? null;
         const isSame = record !== null && hasContent(record, restored);
-        yield [restored, record === null ? "written" : isSame ? "unchanged" : "conflicts"] as const;
+        const isWritten =
+          record === null || (isSame && incomplete.includes(record.large?.id ?? ""));
+        yield [restored, isWritten ? "written" : isSame ? "unchanged" : "conflicts"] as const;
       }
       rest = rest.slice(records.length);
     }
@@ -282,8 +332,7 @@ export class ShardWork {
   }
 
   async #query<Type extends Query["type"]>(shard: ShardId, query: Query & { type: Type }) {
-    const consistency = { type: "linearizable" } as const;
-    const { value } = await this.#router.queryShard(shard, query, consistency, this.#context);
+    const { value } = await this.#router.queryShard(shard, query, linearizable, this.#context);
     // A shard answers each query with a result of the same type.
     return value as QueryResultOf<Type>;
   }

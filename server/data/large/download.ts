@@ -109,7 +109,7 @@ export class Download {
     this.#options.work?.onLarge("lost", 1);
     return new ServiceError(
       "value_incomplete",
-      `the bytes from position ${index * large.chunkBytes} on are missing, because a shard has lost writes; store the value again, or delete the key and restore it from a backup`,
+      `the bytes from position ${index * large.chunkBytes} on are missing, because a shard has lost writes; store the value again, or restore it from a backup`,
     );
   }
 }

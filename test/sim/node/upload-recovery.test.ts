@@ -3,10 +3,13 @@ import { hash } from "node:crypto";
 import { test } from "node:test";
 import { Revision, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
+import { storeIn } from "../../../server/control/backup/schedule/target-store.ts";
+import { acceptingLoss } from "../../../storage/backup/partial.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { Operator } from "../recovery/operator.ts";
 import { withCall } from "./calls.ts";
 import { arrange, freeze, lose, on, recover } from "./going-back.ts";
+import { recordsIn } from "./memory-archive.ts";
 import { ask, ended } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes, namesOn, startReady } from "./transaction-operations.ts";
@@ -94,21 +97,11 @@ test("a restore by prefix stores no large value that has lost chunks in a recove
       const terms = { backupId: "b1", prefix: key, overwrites: false, isDryRun: false };
       return restorer.loadPrefix({ ...terms, records }, context);
     });
-  const whole = Buffer.concat(chunks);
   const sendChunks = async (id: string): Promise<BackupRecord> => {
-    const large = {
-      id,
-      sizeBytes: whole.length,
-      chunkBytes,
-      sha256: hash("sha256", whole, "buffer"),
-    };
-    await load({ type: "upload", key, large, contentType: "" });
-    await load(
-      ...chunks.map((bytes, index) => ({ type: "chunk", key, id, index, bytes }) as const),
-    );
-    const revisions = { version: 1, createRevision: Revision(1), modRevision: Revision(1) };
-    const time = { ttlMs: null, remainingMs: null, group: null };
-    return { type: "key", key, value: bytes(""), contentType: "", large, ...time, ...revisions };
+    const [begin = [], parts = [], last = []] = recordsOf(name, id);
+    await load(...begin);
+    await load(...parts);
+    return last[0] as BackupRecord;
   };
   const first = await sendChunks("a".repeat(32));
   await recover(cluster, await lose(cluster));
@@ -116,6 +109,75 @@ test("a restore by prefix stores no large value that has lost chunks in a recove
   assert.equal((await load(await sendChunks("b".repeat(32)))).written, 1);
   assert.deepEqual(await new Operator(cluster).backup("n2"), [`${name}=`]);
 });
+
+/** Returns the records of a backup for a large value. */
+function recordsOf(name: string, id: string): BackupRecord[][] {
+  const [key, whole] = [bytes(name), Buffer.concat(chunks)];
+  const large = {
+    id,
+    sizeBytes: whole.length,
+    chunkBytes,
+    sha256: hash("sha256", whole, "buffer"),
+  };
+  const revisions = { version: 1, createRevision: Revision(1), modRevision: Revision(1) };
+  const time = { ttlMs: null, remainingMs: null, group: null };
+  return [
+    [{ type: "upload", key, large, contentType: "" }],
+    chunks.map((bytes, index) => ({ type: "chunk", key, id, index, bytes })),
+    [{ type: "key", key, value: bytes(""), contentType: "", large, ...time, ...revisions }],
+  ];
+}
+
+for (const overwrites of [false, true]) {
+  const how = overwrites ? "with" : "without";
+  test(`a backup names a value without a chunk, and a restore ${how} overwrites mends it`, async () => {
+    const { cluster, name } = await start();
+    const load = (records: BackupRecord[] = [], isDryRun = false) =>
+      on(cluster, "n2", ({ restorer }, context) =>
+        restorer.loadPrefix(
+          { backupId: "b1", prefix: bytes(name), overwrites, isDryRun, records },
+          context,
+        ),
+      );
+    const restore = async (id: string) => {
+      const [begin, parts, key] = recordsOf(name, id.repeat(32));
+      const { written: expected } = await load(key, true);
+      await ((await load(begin)).written === 1 && load(parts));
+      return [expected, (await load(key)).written];
+    };
+    const work = { signal: new AbortController().signal, onProgress: () => {} };
+    await restore("a");
+    const [, other = ""] = namesOn(cluster, home, 2);
+    await new Operator(cluster).put("n2", other, "intact");
+    await recover(cluster, await lose(cluster));
+
+    const losses: string[] = [];
+    const records = await on(cluster, "n2", ({ backups }) =>
+      recordsIn(acceptingLoss(backups.take(work.signal), (loss) => losses.push(loss))),
+    );
+    const keys = records.flatMap((it) => (it.type === "key" ? String(Buffer.from(it.key)) : []));
+    assert.deepEqual(keys, [other]);
+    assert.match(losses.join(), new RegExp(`lost a part: "${name}"`));
+    await assert.rejects(
+      on(cluster, "n2", ({ backups }) => recordsIn(backups.take(work.signal))),
+      new RegExp(name),
+    );
+    await assert.rejects(
+      on(cluster, "n2", ({ backups }) =>
+        storeIn(cluster.target, null).write("scheduled", backups.take(work.signal), work),
+      ),
+      new RegExp(`scheduled has only the other keys.*${name}`),
+    );
+    assert.deepEqual(
+      cluster.target.paths().filter((path) => path.includes("manifest")),
+      ["scheduled/manifest.partial.json"],
+    );
+
+    assert.deepEqual(await restore("b"), [1, 1]);
+    assert.deepEqual(await new Operator(cluster).backup("n2"), [`${name}=`, `${other}=intact`]);
+    assert.deepEqual(await restore("c"), [0, 0]);
+  });
+}
 
 test("a home that lacks a move of the map cannot declare an upload unknown", async () => {
   const cluster = await startReady(3, { shards: 1 });

@@ -14,7 +14,7 @@ import type { Log } from "../../../base/runtime/log.ts";
 import { EarlyBackups, type EarlyBackupsOptions } from "./early-backups.ts";
 import { backupName, backupNumber, expired, numberOf } from "./retention.ts";
 import { SharingCheck } from "./sharing-check.ts";
-import type { Work } from "./store.ts";
+import { type Work, PartlyStored } from "./store.ts";
 import { Task } from "./task.ts";
 
 /** The settings and dependencies of a schedule. */
@@ -124,7 +124,10 @@ export class Schedule {
     }
     if (this.#taking === null && running !== null && this.#isOwn(running)) {
       this.#early.onAttempt(scheduled);
-      this.#taking = { attempt: running, task: this.#start((work) => this.#take(running, work)) };
+      this.#taking = {
+        attempt: running,
+        task: this.#start((work) => this.#take(running, ledger, work)),
+      };
     }
   }
 
@@ -235,10 +238,20 @@ export class Schedule {
     return task;
   }
 
-  async #take({ name, node, atMs }: BackupAttempt, work: Work): Promise<RecordedBackup> {
+  async #take(
+    { name, node, atMs }: BackupAttempt,
+    ledger: BackupLedger,
+    work: Work,
+  ): Promise<RecordedBackup> {
     const { store, log, namespaces, onOmitted } = this.#options;
     const expected = namespaces();
-    const stored = await store.write(name, this.#options.take(work.signal), work);
+    const stored = await store
+      .write(name, this.#options.take(work.signal), work)
+      .catch(async (error: unknown) => {
+        // Each further attempt stores the intact keys again, which would fill the target.
+        await (error instanceof PartlyStored && this.#deleteFailed(ledger, work));
+        throw error;
+      });
     try {
       const { bytes, keys } = await store.verify(name, work);
       const target = store.targetOf(name);
@@ -252,6 +265,18 @@ export class Schedule {
         .delete(name, { ...work, signal: new AbortController().signal })
         .catch((error: unknown) => log.warn({ name, error }, "a failed backup was not deleted"));
       throw error;
+    }
+  }
+
+  /** Deletes the earlier attempts that have no manifest. If that fails, retention does it later. */
+  async #deleteFailed({ failedNames }: BackupLedger, work: Work): Promise<void> {
+    const { store, log } = this.#options;
+    try {
+      for (const { name, state } of await store.list((it) => failedNames.includes(it), work)) {
+        await (state === "incomplete" && store.delete(name, work));
+      }
+    } catch (error) {
+      log.warn({ error }, "a failed backup was not deleted");
     }
   }
 

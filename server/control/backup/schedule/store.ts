@@ -5,7 +5,10 @@ import type { Inventory } from "../../../../storage/backup/inventory.ts";
 export interface BackupStore {
   /** Returns the text that names a backup in `flotilla restore`. */
   targetOf(name: string): string;
-  /** Stores a stream of encoded records as a backup. Resolves to the names of its namespaces. */
+  /**
+   * Stores a stream of encoded records as a backup. Resolves to the names of its namespaces.
+   * Rejects with `PartlyStored` if the stream lacks keys.
+   */
   write(name: string, stream: AsyncIterable<Uint8Array>, work: Work): Promise<readonly string[]>;
   /** Reads every byte of a backup. Rejects if the backup cannot be restored. */
   verify(name: string, work: Work): Promise<{ readonly bytes: number; readonly keys: number }>;
@@ -17,6 +20,11 @@ export interface BackupStore {
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */
   delete(name: string, work: Work): Promise<void>;
+}
+
+/** Says that the files of a backup have all but some lost keys. They do not count as a backup. */
+export class PartlyStored extends Error {
+  override readonly name = "PartlyStored";
 }
 
 /** Connects an operation of the store to the attempt that waits for it. */

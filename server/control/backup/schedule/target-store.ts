@@ -8,11 +8,12 @@ import { type BackupKey, readKeyFile } from "../../../../storage/backup/encrypti
 import { type Inventory, takeInventory } from "../../../../storage/backup/inventory.ts";
 import { storedBytesOf } from "../../../../storage/backup/manifest.ts";
 import { openTarget, parseTarget } from "../../../../storage/backup/open-target.ts";
+import { acceptingLoss } from "../../../../storage/backup/partial.ts";
 import { readBackup } from "../../../../storage/backup/read.ts";
 import type { Target } from "../../../../storage/backup/target.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
-import type { BackupStore, StoredBackup } from "./store.ts";
+import { type BackupStore, type StoredBackup, PartlyStored } from "./store.ts";
 
 /** A store, with the target and the key that continuous backup shares. */
 export type TargetStore = BackupStore & { readonly parent: Target; readonly key: BackupKey | null };
@@ -42,12 +43,21 @@ export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
     async write(name, stream, { signal, onProgress }) {
       const namespaces: string[] = [];
       const onNamespace = (each: string): void => void namespaces.push(each);
-      await writeBackup(parent.below(name), stream, {
-        key,
-        signal,
-        onKeys: onProgress,
-        onNamespace,
-      });
+      const [target, lost] = [parent.below(name), [] as string[]];
+      await writeBackup(
+        target,
+        acceptingLoss(stream, (text) => lost.push(text)),
+        {
+          isPartial: () => lost.length > 0,
+          key,
+          signal,
+          onKeys: onProgress,
+          onNamespace,
+        },
+      );
+      if (lost.length > 0) {
+        throw new PartlyStored(`${target.name} has only the other keys, because ${lost.join()}`);
+      }
       return namespaces;
     },
     async verify(name, { signal, onProgress }) {
