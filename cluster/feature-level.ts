@@ -124,6 +124,14 @@ export const featureLevels = {
   closing_marks: 6,
   /** The cluster map records that a restore or an import has begun to load a namespace. */
   noted_loads: 6,
+  /** The feed has kept answers. A restore can replace and delete them while it loads. */
+  fed_answers: 6,
+  /** A restore by prefix finds and replaces the large values that have lost a chunk. */
+  mended_values: 6,
+  /** The cluster map names the nodes that write continuous backup. All nodes then keep feeds. */
+  archivers: 6,
+  /** Each load of a namespace has an attempt, and deletes what earlier ones have left. */
+  restarted_loads: 6,
   /** One of two voters goes on alone when the other is quarantined, and then restores it. */
   pair_repair: 6,
   /** A standby keeps the stamp of its last segment, and notes that its source has lost changes. */

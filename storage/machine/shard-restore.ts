@@ -197,8 +197,7 @@ export class ShardRestore {
 
   discard(command: RestoreDiscardCommand): ResultOf<"restore_discard"> {
     const { keys, idempotency, features, nextRevision } = this.#options;
-    const isOfStandby =
-      this.isLoading && command.keys.length === 0 && features.has("standby_descent");
+    const isOfStandby = this.isLoading && command.keys.length === 0 && features.has("fed_answers");
     const mayDiscard = this.#progress.stage === "closed" || isOfStandby;
     if (command.attempt !== this.#progress.attempt || !mayDiscard) {
       return { type: "restore_superseded" };
@@ -256,7 +255,10 @@ export class ShardRestore {
   /** Returns whether a load would store a value that the key does not have. */
   #needsChunks(restored: Content & Pick<RestoredKey, "key">, terms: Terms): boolean {
     const { record } = this.#options.keys.find(restored.key);
-    return record === null || (hasContent(record, restored) ? isIncomplete(record, terms) : terms.overwrites);
+    return (
+      record === null ||
+      (hasContent(record, restored) ? isIncomplete(record, terms) : terms.overwrites)
+    );
   }
 
   /** Returns whether a key cannot be loaded, because the upload of its large value is not open. */

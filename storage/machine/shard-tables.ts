@@ -116,7 +116,7 @@ function dataTablesOf(
   });
   const queues: Queues = new Queues({ store, keys, locks, owns, nextRevision });
   const onAnswer = ({ name: key, ...answer }: RestoredAnswer, before: Revision): void => {
-    if (feed.isOn && features.has("standby_descent")) {
+    if (feed.isOn && features.has("fed_answers")) {
       // A segment may already end at the revision before the command.
       const revision = store.revision > before ? store.revision : nextRevision();
       feed.add({ type: "answer", key, revision, ...answer });

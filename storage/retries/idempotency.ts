@@ -121,7 +121,7 @@ export class Idempotency {
 
   /** Keeps an answer from a backup; see `RestoreLoadCommand.answers`. */
   restore(answer: RestoredAnswer, isLoading: boolean): void {
-    if (isLoading && this.#options.features.has("standby_descent")) {
+    if (isLoading && this.#options.features.has("fed_answers")) {
       this.#answers.replace(answer.name, answer.outcome.length > 0 ? answer : null);
     } else {
       this.#answers.restore(answer);

@@ -141,8 +141,7 @@ export class RestoreBatches {
 
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
-    const mayDelete =
-      this.#attempt !== null && hasFeature(this.#table.featureLevel, "standby_descent");
+    const mayDelete = this.#attempt !== null && hasFeature(this.#table.featureLevel, "fed_answers");
     if (name.length !== nameBytes || !(outcome.length === 0 ? mayDelete : isOutcome(outcome))) {
       throw malformed("a kept answer is malformed");
     }

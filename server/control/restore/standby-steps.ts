@@ -82,7 +82,7 @@ export class StandbySteps {
       const shards = new ShardWork(router, context);
       await shards.stage(mark, "loading");
       // A difference may take writes back, whose retries must not be told that they were applied.
-      if (place?.applied === 0 && hasFeature(router.table.featureLevel, "standby_descent")) {
+      if (place?.applied === 0 && hasFeature(router.table.featureLevel, "fed_answers")) {
         await shards.discardAnswers(mark);
       }
       if (hasFeature(router.table.featureLevel, "standby_steps")) {
