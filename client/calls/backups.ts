@@ -42,7 +42,7 @@ export interface BackupStatus {
   readonly lastFailure: (BackupEvent & { readonly reason: string }) | null;
   /** Number of attempts that have failed since the last success of the schedule. */
   readonly failuresInRow: number;
-  /** Absent if the node that has answered lacks `--backup-continuous`. */
+  /** Absent if continuous backup is off. */
   readonly continuous?: {
     /** The newest moment whose state can be restored. Null while none is confirmed. */
     readonly pointAt: Date | null;

@@ -25,7 +25,7 @@ const continuousSchema = Type.Object(
       Type.Nullable(Type.Integer(), "The branch of its history that the cluster writes."),
     ),
   },
-  "Continuous backup. Absent if this node lacks --backup-continuous.",
+  "Continuous backup. Absent if it is off.",
 );
 
 const periodsSchema = Type.Object(

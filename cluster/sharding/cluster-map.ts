@@ -38,6 +38,17 @@ export interface ClusterMap {
   readonly lastNamespaceId?: number;
   /** Zones in which leaders should be, the most preferred first. Absent instead of empty. */
   readonly leaderZones?: readonly string[];
+  /** Continuous backup is on while any node has the setting. Absent instead of empty. */
+  readonly archivers?: readonly ArchiverRecord[];
+}
+
+/** A node with `--backup-continuous`, and the settings that nodes without it adopt. */
+export interface ArchiverRecord {
+  readonly id: NodeId;
+  readonly keepMs: number;
+  readonly intervalMs: number;
+  readonly feedBytes: number;
+  readonly isEncrypted: boolean;
 }
 
 /** One member of the cluster. */
@@ -160,5 +171,8 @@ export type MapChange =
   | { readonly type: "setReplicationFactor"; readonly replicationFactor: number }
   /** Replaces the zones in which leaders should be. An empty list ends the preference. */
   | { readonly type: "setLeaderZones"; readonly zones: readonly string[] }
+  /** Adds an archiver, or replaces the one with the same id. It goes when its node is removed. */
+  | { readonly type: "putArchiver"; readonly archiver: ArchiverRecord }
+  | { readonly type: "removeArchiver"; readonly id: NodeId }
   /** Raises the feature level. Propose it only when every node of the map understands the level. */
   | { readonly type: "raiseFeatureLevel"; readonly featureLevel: FeatureLevel };

@@ -2,6 +2,7 @@ import { unreachable } from "../assert.ts";
 import { hasFeature } from "../feature-level.ts";
 import { ShardId } from "../types.ts";
 import type {
+  ArchiverRecord,
   ClusterMap,
   FoundingSettings,
   MapChange,
@@ -73,12 +74,19 @@ export function changeMap(map: ClusterMap, change: MapChange): MapResult {
   if (typeof changed === "string") {
     return refused(changed);
   }
-  const { lastShardId = 0, leaderZones = [], ...rest } = { ...map, ...changed };
+  const {
+    lastShardId = 0,
+    leaderZones = [],
+    archivers: all = [],
+    ...rest
+  } = { ...map, ...changed };
+  const archivers = all.filter(({ id }) => rest.nodes.some((node) => node.id === id));
   const highest = rest.shards.findLast(isDataShard)?.id ?? 0;
   const merged = {
     ...rest,
     ...(lastShardId > highest && { lastShardId }),
     ...(leaderZones.length > 0 && { leaderZones }),
+    ...(archivers.length > 0 && { archivers }),
   };
   const next = { ...merged, shards: withReaders(merged), epoch: map.epoch + 1 };
   const hasNewTokens = change.type === "putShard" || change.type === "removeShard";
@@ -146,6 +154,10 @@ function applyChange(map: ClusterMap, change: MapChange): Partial<ClusterMap> | 
       return { replicationFactor: change.replicationFactor };
     case "setLeaderZones":
       return { leaderZones: change.zones };
+    case "putArchiver":
+      return { archivers: put(map.archivers ?? [], change.archiver) };
+    case "removeArchiver":
+      return { archivers: (map.archivers ?? []).filter(({ id }) => id !== change.id) };
     case "raiseFeatureLevel":
       return change.featureLevel > map.featureLevel
         ? { featureLevel: change.featureLevel }
@@ -170,7 +182,10 @@ function withReplicas(
   });
 }
 
-function put<T extends NodeRecord | ShardRecord>(list: readonly T[], item: T): readonly T[] {
+function put<T extends NodeRecord | ShardRecord | ArchiverRecord>(
+  list: readonly T[],
+  item: T,
+): readonly T[] {
   return sortedById([...list.filter((other) => other.id !== item.id), item]);
 }
 

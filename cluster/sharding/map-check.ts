@@ -51,7 +51,31 @@ export function whatIsWrongBesideTokens(map: ClusterMap): string | null {
 
 /** Does the same as `whatIsWrong`, but ignores the shards. So it can check a map without any. */
 export function whatIsWrongWithMembers(map: ClusterMap): string | null {
-  return wrongHead(map) ?? wrongNodes(map.nodes) ?? wrongMachines(map) ?? wrongLeaderZones(map);
+  return (
+    wrongHead(map) ??
+    wrongNodes(map.nodes) ??
+    wrongMachines(map) ??
+    wrongLeaderZones(map) ??
+    wrongArchivers(map)
+  );
+}
+
+function wrongArchivers({ archivers, featureLevel }: ClusterMap): string | null {
+  if (archivers === undefined) {
+    return null;
+  }
+  if (!hasFeature(featureLevel, "archivers")) {
+    return `archivers need feature level ${featureLevels.archivers}, not ${featureLevel}`;
+  }
+  const isValid = archivers.every(({ keepMs, intervalMs, feedBytes }) =>
+    [keepMs, intervalMs, feedBytes].every((it) => isCount(it, Number.MAX_SAFE_INTEGER)),
+  );
+  return isValid && archivers.length > 0
+    ? wrongOrder(
+        "archiver",
+        archivers.map(({ id }) => id),
+      )
+    : "the list of archivers is empty, or has a setting that is no positive integer";
 }
 
 function wrongMachines({ nodes, featureLevel }: ClusterMap): string | null {

@@ -1,7 +1,14 @@
 import { assert } from "../assert.ts";
 import { type FeatureLevel, firstFeatureLevel, newestFeatureLevel } from "../feature-level.ts";
 import { isNodeId, NodeId, ShardId } from "../types.ts";
-import type { ClusterMap, MapResult, NodeRecord, NodeState, ShardRecord } from "./cluster-map.ts";
+import type {
+  ArchiverRecord,
+  ClusterMap,
+  MapResult,
+  NodeRecord,
+  NodeState,
+  ShardRecord,
+} from "./cluster-map.ts";
 import { whatIsWrong } from "./map-check.ts";
 import type { NamespaceRecord } from "./namespaces.ts";
 import { noRoutingRules } from "./routing.ts";
@@ -40,6 +47,9 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     lastShardId: map.lastShardId,
     lastNamespaceId: map.lastNamespaceId,
     leaderZones: map.leaderZones,
+    archivers: map.archivers?.map(({ id, keepMs, intervalMs, feedBytes, isEncrypted }) => {
+      return { id, keepMs, intervalMs, feedBytes, isEncrypted };
+    }),
   };
   const start = JSON.stringify({ ...head, nodes }).slice(0, -1);
   const text = `${start},"shards":[${shards.join()}],"routing":[]}`;
@@ -99,7 +109,8 @@ function parseMap(value: unknown): ClusterMap {
     "shards",
     "routing",
   ];
-  const fields = record(value, "map", names, ["lastShardId", "lastNamespaceId", "leaderZones"]);
+  const optional = ["lastShardId", "lastNamespaceId", "leaderZones", "archivers"];
+  const fields = record(value, "map", names, optional);
   if (fields.get("version") !== formatVersion) {
     throw new Malformed(`format version ${JSON.stringify(fields.get("version"))} is not known`);
   }
@@ -121,6 +132,25 @@ function parseMap(value: unknown): ClusterMap {
     ...(fields.has("leaderZones") && {
       leaderZones: list(fields.get("leaderZones"), "leaderZones").map((it) => string(it, "zone")),
     }),
+    ...(fields.has("archivers") && {
+      archivers: list(fields.get("archivers"), "archivers").map(parseArchiver),
+    }),
+  };
+}
+
+function parseArchiver(value: unknown): ArchiverRecord {
+  const names = ["id", "keepMs", "intervalMs", "feedBytes", "isEncrypted"];
+  const fields = record(value, "record of an archiver", names);
+  const isEncrypted = fields.get("isEncrypted");
+  if (typeof isEncrypted !== "boolean") {
+    throw new Malformed("isEncrypted is true or false");
+  }
+  return {
+    id: nodeId(fields.get("id")),
+    keepMs: number(fields.get("keepMs"), "keepMs"),
+    intervalMs: number(fields.get("intervalMs"), "intervalMs"),
+    feedBytes: number(fields.get("feedBytes"), "feedBytes"),
+    isEncrypted,
   };
 }
 

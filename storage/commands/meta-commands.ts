@@ -1,4 +1,5 @@
 import type {
+  ArchiverRecord,
   ClusterMap,
   MapChange,
   NodeRecord,
@@ -130,6 +131,16 @@ const change = field.union<MapChange>("change of the map", {
   setRouting: { code: 6, fields: { routing: routingField } },
   setReplicationFactor: { code: 7, fields: { replicationFactor: uint } },
   setLeaderZones: { code: 67, fields: { zones: list(text) } },
+  putArchiver: {
+    code: 69,
+    fields: {
+      archiver: struct<ArchiverRecord>({
+        ...{ id: nodeIdField, keepMs: uint, intervalMs: uint },
+        ...{ feedBytes: uint, isEncrypted: field.bool },
+      }),
+    },
+  },
+  removeArchiver: { code: 70, fields: { id: nodeIdField } },
   raiseFeatureLevel: { code: 8, fields: { featureLevel: new Field(uint.write, readFeatureLevel) } },
 });
 

@@ -118,6 +118,13 @@ const mapChange: fc.Arbitrary<MapChange> = fc.oneof(
     routing: fc.array(rule, { maxLength: 3 }),
   }),
   fc.record({ type: fc.constant("setLeaderZones" as const), zones: fc.array(anyText) }),
+  fc.record({
+    type: fc.constant("putArchiver" as const),
+    archiver: fc.record({
+      ...{ id: anyNodeId, keepMs: anyCount, intervalMs: anyCount },
+      ...{ feedBytes: anyCount, isEncrypted: fc.boolean() },
+    }),
+  }),
   fc.record({ type: fc.constant("setReplicationFactor" as const), replicationFactor: anyCount }),
   fc.record({
     type: fc.constant("raiseFeatureLevel" as const),

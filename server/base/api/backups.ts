@@ -47,7 +47,7 @@ export interface BackupStatus {
   readonly failure: Aged<BackupFailure> | null;
   /** Number of attempts that have failed since the last verified scheduled backup. */
   readonly failuresInRow: number;
-  /** Null if this node lacks `--backup-continuous`. */
+  /** Null if continuous backup is off. */
   readonly continuous: ContinuousStatus | null;
 }
 

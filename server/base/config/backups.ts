@@ -1,4 +1,6 @@
 import { resolve, sep } from "node:path";
+import type { ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
+import type { NodeId } from "../../../cluster/types.ts";
 import { mistakeIn, parseTarget } from "../../../storage/backup/open-target.ts";
 import { unfitForChains } from "../../../storage/backup/target.ts";
 import {
@@ -78,6 +80,20 @@ export const backupSettings = {
     max: "7d",
   }),
 } satisfies SettingsTable;
+
+/** Returns the settings of continuous backup as the cluster map has them, or null if it is off. */
+export function archiverOf(
+  config: ValuesOf<typeof backupSettings> & { readonly nodeId: NodeId },
+): ArchiverRecord | null {
+  const archiver = {
+    id: config.nodeId,
+    keepMs: Math.ceil(config.backupContinuousDays * 86_400_000),
+    intervalMs: Math.ceil(config.backupSegmentInterval),
+    feedBytes: Math.ceil(config.backupFeedBytes),
+    isEncrypted: config.backupKeyFile !== null,
+  };
+  return config.backupContinuous ? archiver : null;
+}
 
 /** Returns whether each rule about these settings holds, and the error if not. */
 export function backupRules(

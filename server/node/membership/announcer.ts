@@ -1,6 +1,16 @@
-import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-level.ts";
+import { isDeepStrictEqual } from "node:util";
+import {
+  type FeatureLevel,
+  firstFeatureLevel,
+  hasFeature,
+} from "../../../cluster/feature-level.ts";
 import type { PeerStatus } from "../../../cluster/multiraft/transport.ts";
-import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
+import type {
+  ArchiverRecord,
+  ClusterMap,
+  MapChange,
+  NodeRecord,
+} from "../../../cluster/sharding/cluster-map.ts";
 import { firstProcessOf, onMachine } from "../../../cluster/sharding/machines.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
@@ -16,6 +26,8 @@ export interface AnnouncerOptions {
   readonly map: () => ClusterMap | null;
   /** Returns the correct entry for this node in the cluster map. */
   readonly own: () => Omit<NodeRecord, "state" | "role">;
+  /** The settings of continuous backup, or null if this node lacks them. */
+  readonly archiver: ArchiverRecord | null;
   /** Returns the first map of a new cluster, or null. All founding nodes return the same map. */
   readonly foundingMap: () => ClusterMap | null;
   /** Returns whether this node leads the meta shard. */
@@ -28,6 +40,7 @@ export interface AnnouncerOptions {
 /**
  * Keeps the cluster map up to date. It writes the first map of a new cluster, and it corrects the
  * addresses of this node, so a container that restarts with a new address needs no manual change.
+ * It also records whether this node has continuous backup.
  * It never replaces the record of another instance: only an admission does that.
  *
  * On the leader of the meta shard, it also gives new nodes a replica of the meta shard, and raises
@@ -114,11 +127,20 @@ export class Announcer {
     // A further process that is started by hand is still beside its process 1.
     const kept = firstProcessOf(known, current.nodes) === null ? undefined : known.machine;
     const node = onMachine({ ...known, ...wanted }, wanted.machine ?? kept, current.featureLevel);
-    if (isSame(known, node)) {
-      this.#agreed = current;
+    const change: MapChange | null = isSame(known, node)
+      ? this.#archiverChange(current, known.id)
+      : { type: "putNode", node };
+    this.#agreed = change === null ? current : null;
+    return change && { type: "change", change, ifEpoch: current.epoch };
+  }
+
+  #archiverChange({ archivers, featureLevel }: ClusterMap, id: NodeId): MapChange | null {
+    const { archiver } = this.#options;
+    const known = archivers?.find((each) => each.id === id) ?? null;
+    if (!hasFeature(featureLevel, "archivers") || isDeepStrictEqual(known, archiver)) {
       return null;
     }
-    return { type: "change", change: { type: "putNode", node }, ifEpoch: current.epoch };
+    return archiver ? { type: "putArchiver", archiver } : { type: "removeArchiver", id };
   }
 
   /**

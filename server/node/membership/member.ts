@@ -13,6 +13,7 @@ import { Split } from "../../control/recovery/split.ts";
 import { loyaltyMs } from "../../routing/lease-limit.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { JoinRequests } from "./join-requests.ts";
+import { archiverOf } from "../../base/config/backups.ts";
 import { Announcer } from "./announcer.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { FirstStart } from "./first-start.ts";
@@ -107,6 +108,7 @@ export class Member {
       clock,
       map,
       own: () => this.#record(),
+      archiver: archiverOf(config),
       foundingMap: () => this.#firstMap(),
       leadsMeta: meta.isLedHere,
       ownLevel: config.featureLevel,

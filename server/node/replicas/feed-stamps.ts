@@ -1,12 +1,13 @@
+import type { ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { FeedStamp } from "../../../storage/commands/entry-payload.ts";
 import type { ArchiveMarks } from "../../base/api/backups.ts";
-import type { Config } from "../../base/config/config.ts";
 
 /** The dependencies of `FeedStamps`. */
 export interface FeedStampsOptions {
-  readonly config: Pick<Config, "backupContinuous" | "backupFeedBytes" | "backupSegmentInterval">;
+  /** Returns the settings of continuous backup, or null if it is off in the cluster. */
+  readonly settings: () => ArchiverRecord | null;
   /** Returns the size of each feed on this node. */
   readonly sizes: () => ReadonlyMap<ShardId, number>;
   /** Returns whether all nodes understand stamps. */
@@ -36,8 +37,9 @@ export class FeedStamps {
   }
 
   of(shard: ShardId): FeedStamp | undefined {
-    const { config, isAllowed, isDiskLow, wallClock } = this.#options;
-    if (!config.backupContinuous || shard === metaShard) {
+    const { isAllowed, isDiskLow, wallClock } = this.#options;
+    const settings = this.#options.settings();
+    if (settings === null || shard === metaShard) {
       return undefined;
     }
     this.#measure();
@@ -49,12 +51,12 @@ export class FeedStamps {
     const { revision, namespaces } = this.archived;
     const own = isNamespace(shard) ? namespaces.find((it) => it.shard === shard) : { revision };
     // A busy shard may use what the others do not need, and each gets half of an equal share.
-    const free = config.backupFeedBytes - this.#bytes + (ownBytes ?? 0);
-    const share = Math.max(free, config.backupFeedBytes / 2 / Math.max(1, this.#sizes.size));
+    const free = settings.feedBytes - this.#bytes + (ownBytes ?? 0);
+    const share = Math.max(free, settings.feedBytes / 2 / Math.max(1, this.#sizes.size));
     return {
       atMs: Math.floor(wallClock()),
       archived: own?.revision ?? 0,
-      keepMs: segmentsKept * config.backupSegmentInterval,
+      keepMs: segmentsKept * settings.intervalMs,
       bytesMax: Math.floor(isDiskLow(shard) ? Math.min(share, lowBytesMax) : share),
     };
   }

@@ -30,6 +30,8 @@ import type { Config } from "../../base/config/config.ts";
 import type { Shortage } from "../../routing/failures.ts";
 import type { Replicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
+import type { ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
+import { archiverOf } from "../../base/config/backups.ts";
 import { FeedStamps } from "./feed-stamps.ts";
 
 /** The durable storage of the Raft groups. */
@@ -149,8 +151,13 @@ export class LocalReplicas implements Replicas {
       const hasFeed = machine instanceof KvStateMachine || machine instanceof NamespaceMachine;
       return hasFeed && machine.feed.exists ? [[shard, machine.feed.head.bytes] as const] : [];
     };
+    const own = archiverOf(this.#options.config);
+    let adopted: ArchiverRecord | null = null;
     return new FeedStamps({
       ...this.#options,
+      // The last map counts while the replica of the meta shard is being repaired.
+      settings: () =>
+        own ?? (adopted = this.#meta?.map ? (this.#meta.map.archivers?.[0] ?? null) : adopted),
       sizes: () => new Map([...this.multiRaft.replicas()].flatMap(sizeOf)),
       isAllowed: () => hasFeature(this.#meta?.map?.featureLevel ?? firstFeatureLevel, "feed"),
       isDiskLow: (shard) =>

@@ -36,10 +36,10 @@ export async function takeBase(cluster: ScriptedCluster, name = "base"): Promise
 }
 
 /** Resolves when the target restores all changes so far. */
-export function stored(cluster: ScriptedCluster): Promise<void> {
+export function stored(cluster: ScriptedCluster, node = "n1"): Promise<void> {
   const sinceMs = cluster.time.now;
   return cluster.until(() => {
-    const status = cluster.node("n1").archiver.status();
+    const status = cluster.node(node).archiver.status();
     return status?.hasPoint === true && status.ageMs < cluster.time.now - sinceMs - 1;
   }, 9000);
 }

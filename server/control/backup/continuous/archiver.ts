@@ -1,4 +1,5 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
+import type { ArchiverRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { metaShard } from "../../../../cluster/types.ts";
 import { jumpMs } from "../../../../storage/backup/lineage.ts";
 import * as field from "../../../../storage/codec/fields.ts";
@@ -9,11 +10,13 @@ import type {
   ContinuousBackup,
   ContinuousStatus,
 } from "../../../base/api/backups.ts";
+import { archiverOf } from "../../../base/config/backups.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts";
 import { Task } from "../schedule/task.ts";
 import { ChainHolder } from "./chain-holder.ts";
+import { Deputy } from "./deputy.ts";
 import { FeedSource, Gap } from "./feed-reader.ts";
 import type { TargetArchive } from "./target-archive.ts";
 import { awaitsFinal } from "../../../../storage/commands/closure.ts";
@@ -36,7 +39,9 @@ interface ArchiveReport extends ArchiveMarks {
 
 const { list, nullable, optional, struct, text, uint } = field;
 
-/** A request that is not empty asks for a round at once. Release 0.3.0 ignores that. */
+/** The bytes that a request for the report can have. Release 0.3.0 ignores them. */
+const wishes = { hurry: 0, appoint: 1 };
+
 const reportCall: PeerCall<Uint8Array, ArchiveReport> = {
   kind: "archive",
   request: bytesForm,
@@ -58,17 +63,20 @@ const holdMsMax = 3_600_000;
 /** The longest wait of a node that stops for its last segment, and the pause between two looks. */
 const finishMs = { max: 5000, look: 20 };
 
-/** Runs continuous backup on the leader of the meta shard, and follows it on the other nodes. */
+/** Runs continuous backup on the leader of the meta shard or its deputy; other nodes follow it. */
 export class Archiver implements ContinuousBackup {
   readonly #core: NodeCore;
   readonly #options: ArchiverOptions;
   readonly #feeds: FeedSource;
   readonly #startedMs: number;
+  readonly #own: ArchiverRecord | null;
+  readonly #deputy: Deputy;
   #holder: ChainHolder | null = null;
   #round: Task<void> | null = null;
   /** No round begins while one hangs, because a dead mount would use up the database's threads. */
   #isBusy = false;
-  #isFinishing = false;
+  /** Whether the next question asks for a round at once. */
+  #isHurried = false;
   #dueMs = -Infinity;
   #marks: ArchiveMarks = { revision: 0, namespaces: [] };
   /** The moments of `ArchiveReport`, on this node's clock. */
@@ -87,22 +95,37 @@ export class Archiver implements ContinuousBackup {
     this.#options = options;
     this.#feeds = feeds;
     this.#startedMs = core.env.clock();
-    core.peers.serve(reportCall, (request) => {
-      if (request.length > 0 && this.#holder !== null) {
+    this.#own = archiverOf(core.env.config);
+    this.#deputy = new Deputy(core);
+    core.peers.serve(reportCall, (request, from) => {
+      if (request.includes(wishes.appoint)) {
+        this.#deputy.accept(from);
+      }
+      if (request.includes(wishes.hurry) && (this.#holder !== null || core.meta.isLedHere())) {
         this.#hurry();
       }
       return this.#report();
     });
   }
 
+  /** The settings of this node, or else of another. Null if continuous backup is off. */
+  get #settings(): ArchiverRecord | null {
+    return this.#own ?? this.#core.meta.newestMap?.archivers?.[0] ?? null;
+  }
+
+  readonly #isHolder = (): boolean =>
+    this.#own !== null && (this.#core.meta.isLedHere() || this.#deputy.isAppointed);
+
   status(): ContinuousStatus | null {
-    const { config, clock } = this.#core.env;
+    const [{ clock }, settings] = [this.#core.env, this.#settings];
+    if (settings === null) {
+      return null;
+    }
     const ageMs = clock() - (this.#pointMs > -Infinity ? this.#pointMs : this.#startedMs);
-    const { backupContinuousDays: days, backupSegmentInterval: intervalMs } = config;
-    const settings = { days, intervalMs, isEncrypted: config.backupKeyFile !== null };
+    const { keepMs, intervalMs, isEncrypted } = settings;
     const state = { hasPoint: this.#hasPoint, ageMs, obstacle: this.#obstacle };
     const counts = { gaps: this.#gaps.count, branch: branchIn(this.#core.meta.backups) };
-    return config.backupContinuous ? { ...settings, ...state, ...counts } : null;
+    return { days: keepMs / 86_400_000, intervalMs, isEncrypted, ...state, ...counts };
   }
 
   needsBase(): boolean {
@@ -111,9 +134,9 @@ export class Archiver implements ContinuousBackup {
 
   /** Returns whether a segment may still need a large value that was replaced at this time. */
   needsValueOf(replacedMs: number): boolean {
-    const { config, clock } = this.#core.env;
+    const { clock } = this.#core.env;
     return (
-      config.backupContinuous && this.#storedMs < replacedMs && clock() - replacedMs < holdMsMax
+      this.#settings !== null && this.#storedMs < replacedMs && clock() - replacedMs < holdMsMax
     );
   }
 
@@ -121,18 +144,19 @@ export class Archiver implements ContinuousBackup {
   tick(): void {
     const { env, meta } = this.#core;
     const [{ map }, { storeOf }] = [meta, this.#options];
-    if (!env.config.backupContinuous || map === null || storeOf === null) {
+    if (this.#settings === null || map === null || (this.#own !== null && storeOf === null)) {
       return;
     }
     if (!hasFeature(map.featureLevel, "feed")) {
       this.#obstacle = "it needs feature level 4: upgrade all nodes first";
       return;
     }
-    if (meta.isLedHere() !== (this.#holder !== null)) {
+    if (this.#isHolder() !== (this.#holder !== null)) {
       this.stop();
-      this.#holder = meta.isLedHere()
-        ? new ChainHolder(this.#core, this.#feeds, storeOf(map.clusterId))
-        : null;
+      this.#holder =
+        this.#isHolder() && storeOf !== null
+          ? new ChainHolder(this.#core, this.#feeds, storeOf(map.clusterId), this.#isHolder)
+          : null;
       this.#dueMs = -Infinity;
     }
     const result = this.#round?.poll(env.config.backupTimeout);
@@ -160,7 +184,6 @@ export class Archiver implements ContinuousBackup {
   async finish(deadlineMs: number): Promise<void> {
     const { clock, timers, log } = this.#core.env;
     const sinceMs = clock();
-    this.#isFinishing = true;
     while (this.#storedMs < sinceMs && this.#mayAdvance()) {
       if (clock() >= Math.min(deadlineMs, sinceMs + finishMs.max)) {
         const reason = this.#obstacle ?? "the time is up";
@@ -176,8 +199,8 @@ export class Archiver implements ContinuousBackup {
     const { env, meta, router, replicas, leaderOf } = this.#core;
     const { multiRaft } = replicas;
     if (
-      !env.config.backupContinuous ||
-      this.#options.storeOf === null ||
+      this.#settings === null ||
+      (this.#own !== null && this.#options.storeOf === null) ||
       !meta.map?.nodes.some(({ id }) => id === env.nodeId) ||
       !hasFeature(meta.map.featureLevel, "feed") ||
       isRestoring(meta.restore)
@@ -194,6 +217,7 @@ export class Archiver implements ContinuousBackup {
 
   /** Makes the next round or question due, but keeps the pause after a failure or a gap. */
   #hurry(): void {
+    this.#isHurried = this.#holder === null;
     if (this.#holder === null || this.#obstacle === null) {
       this.#dueMs = -Infinity;
     }
@@ -201,7 +225,7 @@ export class Archiver implements ContinuousBackup {
 
   /** Gives up the segment that this node is writing. */
   stop(): void {
-    this.#round?.cancel("this node no longer leads shard 0");
+    this.#round?.cancel("this node no longer holds the chain");
     this.#round = null;
   }
 
@@ -279,11 +303,12 @@ export class Archiver implements ContinuousBackup {
   }
 
   #report(): ArchiveReport {
-    const { clock, config, nodeId } = this.#core.env;
+    const { clock, nodeId } = this.#core.env;
     const ageOf = (atMs: number) => (atMs > -Infinity ? Math.ceil(clock() - atMs) : null);
-    const obstacle = config.backupContinuous
-      ? this.#obstacle
-      : `${nodeId} leads shard 0, and lacks --backup-continuous`;
+    const obstacle =
+      this.#settings !== null
+        ? this.#obstacle
+        : `${nodeId} leads shard 0, and lacks --backup-continuous`;
     return {
       ...this.#marks,
       storedAgeMs: ageOf(this.#storedMs),
@@ -293,15 +318,24 @@ export class Archiver implements ContinuousBackup {
   }
 
   async #ask(): Promise<void> {
-    const { env, peers, leaderOf } = this.#core;
-    const [leader, askedMs] = [leaderOf(metaShard), env.clock()];
-    this.#dueMs = askedMs + Math.min(askMs, env.config.backupSegmentInterval);
-    const request = new Uint8Array(this.#isFinishing ? 1 : 0);
-    const report = leader && (await peers.ask(reportCall, leader, request, { timeoutMs: askMs }));
+    const { env, meta, peers, leaderOf } = this.#core;
+    const [appoints, askedMs] = [meta.isLedHere(), env.clock()];
+    const node = appoints ? this.#deputy.choose() : leaderOf(metaShard);
+    this.#dueMs = askedMs + Math.min(askMs, this.#settings?.intervalMs ?? askMs);
+    const request = Uint8Array.from([
+      ...(this.#isHurried ? [wishes.hurry] : []),
+      ...(appoints ? [wishes.appoint] : []),
+    ]);
+    this.#isHurried = false;
+    const report = node && (await peers.ask(reportCall, node, request, { timeoutMs: askMs }));
     if (this.#holder === null) {
-      this.#obstacle = report ? report.obstacle : "the leader of shard 0 does not answer";
+      const silence = appoints
+        ? "no node with --backup-continuous answers"
+        : "the leader of shard 0 does not answer";
+      this.#obstacle = report ? report.obstacle : silence;
     }
-    if (report) {
+    if (node && report) {
+      this.#deputy.heard(node);
       const { storedAgeMs, pointAgeMs } = report;
       this.#learn(report, askedMs - (storedAgeMs ?? Infinity));
       this.#hasPoint = pointAgeMs !== null;

@@ -48,7 +48,7 @@ interface OwnBackups {
   readonly manual: Base | null;
 }
 
-/** Continues the chain of a cluster, as long as this node leads the meta shard. */
+/** Continues the chain of a cluster, while this node leads the meta shard or is a deputy. */
 export class ChainHolder {
   /** Why the end of the chain cannot be restored from its base. Only a new base ends that. */
   damage: string | null = null;
@@ -56,6 +56,7 @@ export class ChainHolder {
   readonly #feeds: FeedSource;
   readonly #store: TargetArchive;
   readonly #signer: Signer;
+  readonly #isHolder: () => boolean;
   /** The highest number of a chain in the target. Null if the target must be read again. */
   #newestChain: number | null = null;
   #descent: Descent | null = null;
@@ -73,7 +74,8 @@ export class ChainHolder {
   /** The monotonic time at which the last span ends. Null if another holder has ended it. */
   #lookedMs: number | null = null;
 
-  constructor(core: NodeCore, feeds: FeedSource, store: TargetArchive) {
+  constructor(core: NodeCore, feeds: FeedSource, store: TargetArchive, isHolder: () => boolean) {
+    this.#isHolder = isHolder;
     this.#core = core;
     this.#feeds = feeds;
     this.#store = store;
@@ -124,7 +126,7 @@ export class ChainHolder {
    */
   async advance(work: Work): Promise<void> {
     const { meta } = this.#core;
-    if (!(await meta.confirm()) || !meta.isLedHere()) {
+    if (!(await meta.confirm()) || !this.#isHolder()) {
       throw new Error("shard 0 has no majority");
     }
     if (isRestoring(meta.restore)) {

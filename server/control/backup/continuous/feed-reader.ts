@@ -49,7 +49,7 @@ export class Gap extends Error {
 /** Returns the gap for a shard whose feed lacks changes. */
 export function gapIn(shard: ShardId): Gap {
   return new Gap(
-    `shard ${shard} no longer has all changes since the last segment. They have exceeded --backup-feed-bytes or the free disk space, a node without --backup-continuous has led the shard, or it has been restored or recovered`,
+    `shard ${shard} no longer has all changes since the last segment. They have exceeded --backup-feed-bytes or the free disk space, continuous backup was off on its leader, or it has been restored or recovered`,
   );
 }
 
