@@ -214,7 +214,7 @@ export const rules = {
     find: ofNamespaces((name, { isLoading }) =>
       when(isLoading, [
         `The namespace ${name} refuses clients, and backups leave it out: a restore or an import has not ended.`,
-        `If that was interrupted, run \`flotilla namespace delete ${name}\`, and start it again.`,
+        `If that was interrupted, run the same command again, or give up with \`flotilla namespace delete ${name}\`.`,
       ]),
     ),
   },

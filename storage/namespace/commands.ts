@@ -10,6 +10,8 @@ type CommandOf<Type> = Extract<NamespaceCommand, { type: Type }>;
 
 /** Number of changes that one `sweep` looks at. */
 const sweptChangesMax = 500;
+/** Number of keys that one `load_clear` removes. */
+const clearedKeysMax = 250;
 
 /** Applies a command to the tables of a namespace. */
 export function applyCommand(tables: NamespaceTables, command: NamespaceCommand): NamespaceOutcome {
@@ -87,13 +89,13 @@ function apply(
       return counters.isLoading ? load(tables, command) : "loading";
     case "load_drop":
       return counters.isLoading ? drop(tables, command) : "loading";
+    case "load_clear":
+      return counters.isLoading ? clear(tables, command) : "loading";
     case "load_end":
     case "import_end":
       return endLoad(tables, command);
     case "load_fenced":
-      return counters.isLoading && history.admits(command.attempt)
-        ? command.step && apply(tables, command.step)
-        : "loading";
+      return fenced(tables, command);
     default:
       return unreachable(command);
   }
@@ -160,6 +162,26 @@ function drop({ history, leases }: NamespaceTables, { keys }: CommandOf<"load_dr
     if (lease !== 0n && history.countOfLease(lease) === 0) {
       leases.end(lease);
     }
+  }
+  return null;
+}
+
+function fenced(
+  tables: NamespaceTables,
+  { attempt, step }: CommandOf<"load_fenced">,
+): NamespaceRefusal | null {
+  const { history } = tables;
+  // The repetition of an end finds the namespace open.
+  const mayRun =
+    history.counters.isLoading || step?.type === "load_end" || step?.type === "import_end";
+  return mayRun && history.admits(attempt) ? step && apply(tables, step) : "loading";
+}
+
+function clear(tables: NamespaceTables, command: CommandOf<"load_clear">): null {
+  const [{ history, leases }, all] = [tables, { start: noValue, end: null }];
+  drop(tables, { type: "load_drop", keys: history.list(all, clearedKeysMax) });
+  if (history.count(all) === 0) {
+    command.leases.forEach((id) => leases.get(id) !== null && leases.end(id));
   }
   return null;
 }

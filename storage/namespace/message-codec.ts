@@ -148,6 +148,17 @@ const stepForms: field.Forms<FencedStep> = {
     fields: { leases: list(struct(lease)), kvs: list(keyValue), quotaBytes: optional(uint) },
   },
   load_drop: { code: 11, fields: { keys: list(bytes) } },
+  load_clear: { code: 15, fields: { leases: list(int64) } },
+  load_end: {
+    code: 10,
+    fields: { revision: uint } as Fields<{ revision: number; keys?: number | undefined }>,
+    later: {
+      code: 14,
+      isNeeded: ({ keys }) => keys !== undefined,
+      fields: { revision: uint, keys: uint as Field<number | undefined> },
+    },
+  },
+  import_end: { code: 13, fields: { revision: uint } },
 };
 
 const command = field.union<NamespaceCommand>("command of a namespace", {
@@ -160,17 +171,7 @@ const command = field.union<NamespaceCommand>("command of a namespace", {
   sweep: { code: 7, fields: { upTo: uint } },
   load_begin: { code: 8, fields: {} },
   ...stepForms,
-  load_end: {
-    code: 10,
-    fields: { revision: uint } as Fields<{ revision: number; keys?: number | undefined }>,
-    later: {
-      code: 14,
-      isNeeded: ({ keys }) => keys !== undefined,
-      fields: { revision: uint, keys: uint as Field<number | undefined> },
-    },
-  },
   write_gate: { code: 20, fields: gateFields },
-  import_end: { code: 13, fields: { revision: uint } },
   load_fenced: {
     code: 12,
     fields: { attempt: uint, step: optional(field.union("step of a load", stepForms)) },
@@ -226,7 +227,15 @@ const query = field.union<NamespaceQuery>("query of a namespace", {
   growth: { code: 5, fields: { ...range, from: position, last: uint } },
   events: { code: 6, fields: { ...range, from: position, wantPrevious: bool } },
   lease: { code: 7, fields: { id: int64, keysFrom: optional(bytes) } },
-  leases: { code: 8, fields: {} },
+  leases: {
+    code: 8,
+    fields: {} as Fields<{ isOfLoad?: true | undefined }>,
+    later: {
+      code: 11,
+      isNeeded: ({ isOfLoad }) => isOfLoad === true,
+      fields: { isOfLoad: field.implied<true | undefined>(true) },
+    },
+  },
   renew: { code: 9, fields: { ids: list(int64) } },
   loaded: { code: 10, fields: { start: bytes } },
 });

@@ -29,17 +29,13 @@ export type NamespaceCommand =
   | GateCommand
   | { readonly type: "load_begin" }
   | FencedStep
-  /** With `keys`, it is refused unless the namespace has so many. That needs `counted_loads`. */
-  | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
-  /** Like `load_end`, but `revision` may have had deletions. Needs the feature `import_gaps`. */
-  | { readonly type: "import_end"; readonly revision: number }
   /**
    * Applies `step`, if there is one, unless the namespace has seen a later attempt or is not being
    * loaded. Needs the feature `standby_steps`.
    */
   | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null };
 
-/** The commands with which a standby changes the keys of a namespace. */
+/** The commands of a load. Its end can be fenced from the feature `restarted_loads` on. */
 export type FencedStep =
   | {
       readonly type: "load";
@@ -49,7 +45,13 @@ export type FencedStep =
       readonly quotaBytes: number | null;
     }
   /** Removes loaded keys, and the leases that lose their last key. Needs the feature `standby`. */
-  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] };
+  | { readonly type: "load_drop"; readonly keys: readonly Uint8Array[] }
+  /** Removes some loaded keys, and these leases if none is left. Needs `restarted_loads`. */
+  | { readonly type: "load_clear"; readonly leases: readonly bigint[] }
+  /** With `keys`, it is refused unless the namespace has so many. That needs `counted_loads`. */
+  | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
+  /** Like `load_end`, but `revision` may have had deletions. Needs the feature `import_gaps`. */
+  | { readonly type: "import_end"; readonly revision: number };
 
 /** A command, with the id by which the shard recognises a retry. */
 export interface NamespaceEnvelope {
@@ -108,7 +110,8 @@ export type NamespaceQuery =
   | { readonly type: "lease"; readonly id: bigint; readonly keysFrom: Uint8Array | null }
   /** Renews leases in the memory of the leader. Needs the feature `leader_renewals`. */
   | { readonly type: "renew"; readonly ids: readonly bigint[] }
-  | { readonly type: "leases" }
+  /** With `isOfLoad`, it also works during a load. That needs the feature `restarted_loads`. */
+  | { readonly type: "leases"; readonly isOfLoad?: true | undefined }
   /** Like `page`, but while the namespace is being loaded. Needs the feature `standby_steps`. */
   | { readonly type: "loaded"; readonly start: Uint8Array };
 

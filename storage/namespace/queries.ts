@@ -35,7 +35,8 @@ export function statusOf({ history, deletion }: NamespaceTables): NamespaceStatu
 /** Answers a query from the current state. */
 export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): NamespaceAnswer {
   const { history, leases } = tables;
-  if (history.counters.isLoading && query.type !== "status" && query.type !== "loaded") {
+  const isOfLoad = query.type === "loaded" || (query.type === "leases" && query.isOfLoad === true);
+  if (history.counters.isLoading && query.type !== "status" && !isOfLoad) {
     return rejection("loading");
   }
   if (mustWait(tables, query)) {

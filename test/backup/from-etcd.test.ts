@@ -169,7 +169,10 @@ test("a running etcd moves into Flotilla, and on through a backup", { skip }, as
       etcd.call("kv/compaction", (await etcd.put("twice", "third")).header),
     );
     const said = await from(compacting, 1, "--namespace", "half");
-    assert.match(said, /has compacted the revision.*\n.*flotilla namespace delete half/);
+    assert.match(
+      said,
+      /has compacted the revision.*\n.*half is incomplete.*run the same command again/,
+    );
     assert.partialDeepStrictEqual(await namespace("GET", "half"), { state: "loading" });
     assert.match(await flotilla(1, "status"), /^Problem: The namespace half refuses clients/m);
   });

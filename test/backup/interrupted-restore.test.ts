@@ -79,11 +79,9 @@ test("an interrupted restore says what it has left, and its advice helps", async
 
   await context.test("a namespace", async () => {
     const line = "restore backups/b --namespace shop --as copy";
-    assert.match(await interrupt(line, /step=begin/, "SIGINT"), /If the namespace copy refuses/);
+    assert.match(await interrupt(line, /step=begin/, "SIGINT"), /The namespace copy may refuse/);
     const said = await interrupt(line, /step=end/, "SIGHUP");
-    const [, deletion] =
-      /interrupted.*`flotilla (namespace delete copy)`/.exec(said) ?? assert.fail(said);
-    await flotilla(`${deletion} --yes`);
+    assert.match(said, /interrupted.*To start over, run the same command again/);
     await flotilla(line);
   });
 });

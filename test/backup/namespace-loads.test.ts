@@ -186,5 +186,5 @@ test("an import ends with the step that keeps watches from its last revision", a
   const head = { type: "namespace", ...settings, revision: 5, keys: 0 } as const;
   const work = new NamespaceWork(loader as never, {} as never);
   await work.step({ step: "end", run: null, shard: 7, records: [head] }, null);
-  assert.deepEqual(steps.at(-1), { type: "import_end", revision: 5 });
+  assert.partialDeepStrictEqual(steps.at(-1), { step: { type: "import_end", revision: 5 } });
 });

@@ -20,6 +20,8 @@ export class NamespaceSender {
   #keys = 0;
   /** Keeps this sender out of a later namespace of the same name. */
   #shard: number | undefined;
+  /** The number with which this load replaces an unfinished one. It needs feature level 6. */
+  #attempt: number | undefined;
 
   /** `run` names the restore of a whole cluster to which the namespace belongs. */
   constructor(caller: Caller, head: NamespaceHead, run?: string) {
@@ -33,14 +35,29 @@ export class NamespaceSender {
     return this.#shard !== undefined;
   }
 
-  /** Throws if `begin` would be refused. Changes nothing. */
-  async check(): Promise<void> {
-    await this.#post("check", this.#head);
+  /** Returns the advice for a failed load of a single namespace that may have begun. */
+  advice(again = "run the same command again"): string {
+    const { name } = this.#head;
+    const state = this.hasBegun
+      ? `The namespace ${name} is incomplete, and refuses clients.`
+      : `The namespace ${name} may refuse clients now.`;
+    return this.#attempt === undefined
+      ? `${state} Delete it with \`flotilla namespace delete ${name}\`${this.hasBegun ? "" : " if it does"}, and ${again}.`
+      : `${state} To start over, ${again}.`;
   }
 
-  /** Creates the namespace if it does not exist, and closes it to clients. */
+  /** Throws if `begin` would be refused. Changes nothing. */
+  async check(): Promise<void> {
+    const { attempt } = await this.#post("check", this.#head);
+    this.#attempt = attempt === undefined ? undefined : Number(attempt);
+  }
+
+  /** Creates the namespace if needed, closes it to clients, and clears an earlier load. */
   async begin(): Promise<void> {
-    this.#shard = Number((await this.#post("begin", this.#head))["shard"]);
+    do {
+      const { shard } = await this.#post("begin", this.#head);
+      this.#shard = shard === undefined ? undefined : Number(shard);
+    } while (this.#shard === undefined && this.#attempt !== undefined);
   }
 
   async add(item: NamespaceItem | DropRecord): Promise<void> {
@@ -73,11 +90,7 @@ export class NamespaceSender {
   }
 
   #pathOf(step: string): string {
-    return pathWith(`${paths.restores}/namespace`, { step, run: this.#run, shard: this.#shard });
+    const query = { step, run: this.#run, shard: this.#shard, attempt: this.#attempt };
+    return pathWith(`${paths.restores}/namespace`, query);
   }
-}
-
-/** Returns the advice for a load of a single namespace that has begun and failed. */
-export function unfinishedAdvice(name: string, again = "run the same command again"): string {
-  return `The namespace ${name} is incomplete, and refuses clients. Delete it with \`flotilla namespace delete ${name}\`, and ${again}.`;
 }

@@ -10,7 +10,7 @@ import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
 import { counted, report } from "../output.ts";
-import { NamespaceSender, unfinishedAdvice } from "./namespace-sender.ts";
+import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./unfinished.ts";
@@ -53,17 +53,15 @@ export async function restoreNamespace(
   await sender.check();
   if (!isDryRun) {
     const again = sameCommand(input, backup);
-    const advice = unfinishedAdvice(name, again);
-    const unsure = `If the namespace ${name} refuses clients now, delete it. Then ${again}.`;
     await explainingInterruption(
-      () => (sender.hasBegun ? advice : unsure),
+      () => sender.advice(again),
       async () => {
         await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
         revision = revisionNow();
         await sender.end(revision);
       },
     ).catch((error: unknown) => {
-      throw sender.hasBegun ? advised(error, advice) : error;
+      throw sender.hasBegun ? advised(error, sender.advice(again)) : error;
     });
   }
   await noteKeptSettings(caller, { ...head, name });

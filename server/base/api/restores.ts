@@ -113,6 +113,11 @@ export interface NamespaceLoadRequest {
   readonly run: string | null;
   /** For `load` and `end`, the result of `begin`. */
   readonly shard: number;
+  /**
+   * The epoch of the cluster map after `check`, which numbers a load without `run`. Such a load
+   * replaces an unfinished one. Needs the feature `restarted_loads`.
+   */
+  readonly attempt?: number | null;
   /** The record `namespace`. For `load`, leases and keys follow. */
   readonly records: readonly BackupRecord[];
 }
@@ -169,7 +174,10 @@ export interface Restores<Context> {
   abandon(context: Context): Promise<boolean>;
   /** Like `load`, but while clients work. */
   loadPrefix(request: PrefixRestoreRequest, context: Context): Promise<RestoreCounts>;
-  /** Fills a new or empty namespace. Resolves to its shard, or to null if there is none yet. */
+  /**
+   * Fills a new or empty namespace. Resolves to its shard, or to null if there is none yet, or if
+   * `begin` must be repeated, because records of an earlier load are left.
+   */
   loadNamespace(request: NamespaceLoadRequest, context: Context): Promise<number | null>;
 }
 

@@ -19,6 +19,9 @@ export interface NamespaceLoader {
     start: Uint8Array,
     context: RequestContext,
   ) => ReturnType<Namespace["loaded"]>;
+  readonly leases: (shard: ShardId, context: RequestContext) => Promise<readonly bigint[]>;
+  /** Returns the epoch of the cluster map. */
+  readonly epoch: () => number;
   /** Returns the revision to which a restore or a recovery has raised this cluster last. */
   readonly lastJump: () => number;
   /** Returns whether the namespaces understand the commands of a feature. */
@@ -44,6 +47,7 @@ export function namespaceLoaderOf(
   };
   return {
     admin,
+    epoch: () => meta.map?.epoch ?? 0,
     lastJump: () => Math.max(meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0),
     has: (feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
     wasRevived: (id) =>
@@ -53,6 +57,10 @@ export function namespaceLoaderOf(
       open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),
     loaded: (shard, start, context) =>
       open(shard, context).then(({ namespace, call }) => namespace.loaded(start, call)),
+    leases: (shard, context) =>
+      open(shard, context).then(
+        async ({ namespace, call }) => (await namespace.loadedLeases(call)).ids,
+      ),
     status: (shard, context) =>
       open(shard, context).then(({ namespace, call }) => namespace.status(true, call)),
   };

@@ -11,6 +11,7 @@ import {
   type NamespaceRefusal,
   Refused,
 } from "../../../storage/namespace/requests.ts";
+import type { FencedStep } from "../../../storage/namespace/messages.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
 import { Writes, type WritingContext } from "../../base/api/writes.ts";
@@ -22,6 +23,8 @@ import type { NamespaceLoader } from "./namespace-loader.ts";
 const recreatedName = "default";
 /** An attempt that no restore reaches. A namespace that has seen it is never opened by one. */
 const barred = Number.MAX_SAFE_INTEGER;
+/** Number of commands with which one request clears a namespace, and of the leases in each. */
+const clearedMax = { commands: 20, leases: 2000 };
 
 /** Says what happens to a namespace that a recovery has taken back into its load. */
 export function fateOfIncomplete(name: string | undefined): string {
@@ -43,30 +46,36 @@ export class NamespaceWork {
   /**
    * Makes one step of the load of a namespace. Resolves to its shard, if it has one.
    *
-   * @param attempt that of a standby, whose namespaces refuse earlier ones
+   * @param ofStandby the attempt of a standby, whose namespaces refuse earlier ones
    */
   async step(
-    { step, run, shard, records }: NamespaceLoadRequest,
-    attempt: number | null,
+    { step, run, shard, attempt = null, records }: NamespaceLoadRequest,
+    ofStandby: number | null,
   ): Promise<ShardId | null> {
     const head = checkedHead(records[0]);
     if (step !== "load" && records.length > 1) {
       throw new ServiceError("bad_request", "only the step load takes leases and keys");
     }
     const found = await this.#find(head.name);
+    const mayRestart = run === null && this.#loader.has("restarted_loads");
+    if (attempt !== null && (!mayRestart || attempt > this.#loader.epoch())) {
+      throw new ServiceError("bad_request", "attempt must be the answer of the step check");
+    }
     // Only an import brings no settings, and only an import must fit into the quota.
     const quotaBytes = head.quotaBytes === 0 ? (found?.namespace.quotaBytes ?? null) : null;
     const drops = records.filter((record) => record.type === "drop");
     const items = records.slice(1).filter(({ type }) => type !== "drop");
-    const loads = [...dropStepsOf(drops), ...loadStepsOf(head, items, quotaBytes)].map(
-      (step): LoadStep => (attempt === null ? step : { type: "load_fenced", attempt, step }),
-    );
+    const loads = [...dropStepsOf(drops), ...loadStepsOf(head, items, quotaBytes)];
     if (step === "check" || step === "begin") {
       // A whole restore has checked the namespaces before, and continues its own loads.
       if (found !== undefined && run === null) {
-        await this.#refuseUsed(found);
+        await this.#refuseUsed(found, step === "check" ? mayRestart : attempt !== null);
       }
-      return step === "begin" ? this.#begin(head, found, run !== null) : (found?.id ?? null);
+      if (step === "check") {
+        return found?.id ?? null;
+      }
+      const id = await this.#begin(head, found, run !== null);
+      return attempt === null || (await this.#clear(head, id, attempt)) ? id : null;
     }
     if (found === undefined || found.id !== shard) {
       throw refusal(`the namespace ${head.name} was deleted, or its load has not begun`);
@@ -80,10 +89,38 @@ export class NamespaceWork {
         head.quotaBytes === 0 ? { type: "import_end", revision } : this.#endOf(above, head.keys),
       );
     }
+    const fence = mayRestart ? (attempt === null ? 0 : 2 * attempt + 1) : ofStandby;
     for (const load of loads) {
-      await this.#load(head, found.id, load);
+      await this.#load(
+        head,
+        found.id,
+        fence === null ? load : { type: "load_fenced", attempt: fence, step: load },
+      );
     }
     return found.id;
+  }
+
+  /**
+   * Shuts out earlier loads, and deletes some of their records. Resolves to whether none is left.
+   * The records of this load have the next higher fence, so a late repetition cannot delete them.
+   */
+  async #clear(head: NamespaceHead, shard: ShardId, attempt: number): Promise<boolean> {
+    // The next load then gets a higher number.
+    await this.#writes.of(this.#loader.admin.noteLoad(shard, this.#context.deadlineMs, attempt));
+    let leases: readonly bigint[] = [];
+    for (let count = 0; count < clearedMax.commands; count++) {
+      const step = { type: "load_clear", leases: leases.slice(0, clearedMax.leases) } as const;
+      await this.#load(head, shard, { type: "load_fenced", attempt: 2 * attempt, step });
+      const status = await this.#loader.status(shard, this.#context);
+      if (!hasData(status)) {
+        return true;
+      }
+      leases = leases.slice(clearedMax.leases);
+      if (status.keys === 0 && leases.length === 0) {
+        leases = await this.#loader.leases(shard, this.#context);
+      }
+    }
+    return false;
   }
 
   /** Makes the namespaces that are being loaded refuse earlier attempts. */
@@ -232,7 +269,7 @@ export class NamespaceWork {
     return states;
   }
 
-  #endOf(revision: number, keys: number): LoadStep {
+  #endOf(revision: number, keys: number): FencedStep {
     return { type: "load_end", revision, ...(this.#loader.has("counted_loads") && { keys }) };
   }
 
@@ -260,11 +297,14 @@ export class NamespaceWork {
     return true;
   }
 
-  /** A repeated `begin` finds a namespace that is being loaded, but has nothing yet. */
-  async #refuseUsed({ id, namespace: { name, isOpen } }: NamespaceShardRecord): Promise<void> {
+  /** Unless it `restarts`, a load accepts an unfinished one only while that has nothing yet. */
+  async #refuseUsed(
+    { id, namespace: { name, isOpen } }: NamespaceShardRecord,
+    restarts: boolean,
+  ): Promise<void> {
     const status = isOpen ? await this.#loader.status(id, this.#context) : null;
     const remedy = `delete it with \`flotilla namespace delete ${name}\``;
-    if (status?.isLoading === true && hasData(status)) {
+    if (status?.isLoading === true && hasData(status) && !restarts) {
       throw refusal(`the namespace ${name} is being loaded. If that was interrupted, ${remedy}`);
     }
     if (status?.isLoading === false && isUsed(status)) {
@@ -345,7 +385,10 @@ export class NamespaceWork {
 function explain(reason: NamespaceRefusal, step: LoadStep, name: string): string {
   const { leases, touchedKeys } = namespaceLimits;
   const texts: Partial<Record<NamespaceRefusal, string>> = {
-    loading: step.type === "load_begin" ? "has been written to" : "is not being loaded",
+    loading:
+      step.type === "load_begin"
+        ? "has been written to"
+        : `is not being loaded, or another load has taken it over. If none runs and it stays closed, run \`flotilla namespace delete ${name}\``,
     no_space: `would exceed its quota: the import needs a larger one, from \`flotilla namespace create ${name} --quota SIZE\``,
     too_many_keys: `accepts ${touchedKeys} keys for one lease: spread the keys over more leases`,
     too_many_leases: `accepts ${leases} leases: revoke some`,

@@ -119,14 +119,10 @@ export type LoadStep =
   | GateCommand
   /** Closes the namespace to clients. Refused with `loading` if it has ever had a change. */
   | { readonly type: "load_begin" }
-  /** Stores up to 2 MiB of records with their revisions, or removes keys that were loaded. */
+  /** Stores up to 2 MiB of records with their revisions, removes some, or opens the namespace. */
   | FencedStep
   /** Refused with `loading` after a step of a later attempt. */
-  | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null }
-  /** Opens the namespace at this revision, or above its keys. All earlier ones are compacted. */
-  | { readonly type: "load_end"; readonly revision: number; readonly keys?: number | undefined }
-  /** Like `load_end`, but a watch cannot begin at `revision`, whose deletions are unknown. */
-  | { readonly type: "import_end"; readonly revision: number };
+  | { readonly type: "load_fenced"; readonly attempt: number; readonly step: FencedStep | null };
 
 /**
  * One namespace, as a protocol uses it. Methods reject with `Refused` or a `ServiceError`. Each
@@ -164,6 +160,8 @@ export interface Namespace {
   load(step: LoadStep, call: StepCall): Promise<AtRevision>;
   /** Reads the first keys from `start` on, also during a load. The caller checks the rights. */
   loaded(start: Uint8Array, call: StepCall): Promise<AnswerTo<"loaded">>;
+  /** Like `leases`, but also during a load. The caller checks the rights. */
+  loadedLeases(call: StepCall): Promise<AnswerTo<"leases">>;
 }
 
 /** The namespaces of the cluster. */

@@ -293,6 +293,10 @@ export class OpenNamespace implements Namespace {
     return this.#shard.ask({ type: "loaded", start }, confirmed, call.step());
   }
 
+  loadedLeases(call: StepCall): Promise<AnswerTo<"leases">> {
+    return this.#shard.ask({ type: "leases", isOfLoad: true }, confirmed, call.step());
+  }
+
   async #read(
     request: KeyRequest,
     context: RequestContext,

@@ -93,6 +93,7 @@ export class NamespaceRights {
       case "load_begin":
       case "load":
       case "load_drop":
+      case "load_clear":
       case "load_fenced":
       case "load_end":
       case "import_end":

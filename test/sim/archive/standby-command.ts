@@ -148,7 +148,13 @@ function routesOf(node: ClusterNode): Map<string, Handler> {
       routes.set(`${method} ${path}`, handler);
     const parsers = { removeAllContentTypeParsers() {}, addContentTypeParser() {} };
     const gate = { confirmAdministrator: async () => {} };
-    const kit = { config, gate, service: { restores: node.restorer }, keyspace: node.keyspace };
+    const service = {
+      restores: node.restorer,
+      get map() {
+        return node.meta.map;
+      },
+    };
+    const kit = { config, gate, service, keyspace: node.keyspace };
     restoreRoutes({ ...parsers, get: add("GET"), post: add("POST") } as never, kit as never);
     handlers.set(node, routes);
   }

@@ -12,7 +12,7 @@ import { Exit, exitCodes } from "../../failure.ts";
 import type { Input } from "../../input.ts";
 import { counted, formatOf, note, printJson, sizeText } from "../../output.ts";
 import { startProgress } from "../../progress.ts";
-import { NamespaceSender, unfinishedAdvice } from "../../restore/namespace-sender.ts";
+import { NamespaceSender } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";
 import { type EtcdKey, Snapshot } from "./snapshot.ts";
 
@@ -82,7 +82,7 @@ export class NamespaceImport {
 
   /** Says after a failure what was stored, and how to continue. */
   state(): string {
-    return this.#sender?.hasBegun === true ? unfinishedAdvice(this.#name) : "Nothing was stored.";
+    return this.#sender?.hasBegun === true ? this.#sender.advice() : "Nothing was stored.";
   }
 
   /** Reads all keys and leases, and throws unless the namespace can hold them. */

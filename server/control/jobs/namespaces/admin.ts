@@ -108,10 +108,12 @@ export class NamespaceRequests implements NamespaceOperations {
   }
 
   /** Records that a load begins. Needs the feature `noted_loads`. */
-  noteLoad(id: ShardId, deadlineMs: number): Promise<void> {
+  noteLoad(id: ShardId, deadlineMs: number, aboveEpoch = 0): Promise<void> {
     return Writes.during((writes) =>
       this.#change(deadlineMs, writes, (map) => {
-        const isDue = namespacesOf(map).some((it) => it.id === id && !it.namespace.hasLoad);
+        const isDue = namespacesOf(map).some(
+          (it) => it.id === id && (!it.namespace.hasLoad || map.epoch <= aboveEpoch),
+        );
         return Promise.resolve(isDue ? { type: "noteLoad", id } : null);
       }),
     );

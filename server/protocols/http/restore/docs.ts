@@ -65,6 +65,22 @@ const minRevision = numberParameter({
   max: minRevisionMax,
 });
 
+const namespaceLoad = {
+  step: wordParameter("The step of the load.", namespaceSteps, "check"),
+  shard: numberParameter({
+    description: "For `load` and `end`, the answer of `begin`.",
+    otherwise: 0,
+    min: 0,
+    max: 2 ** 31,
+  }),
+  attempt: numberParameter({
+    description: "For the other steps, the answer of `check`, if it has one.",
+    otherwise: null,
+    min: 1,
+    max: 2 ** 50,
+  }),
+};
+
 /** Returns the query parameters of the routes that restore. */
 export function restoreForms(config: Config) {
   const load = {
@@ -119,13 +135,7 @@ export function restoreForms(config: Config) {
     abandon: queryForm(commonParameters(config)),
     namespace: queryForm({
       ...load,
-      step: wordParameter("The step of the load.", namespaceSteps, "check"),
-      shard: numberParameter({
-        description: "For `load` and `end`, the answer of `begin`.",
-        otherwise: 0,
-        min: 0,
-        max: 2 ** 31,
-      }),
+      ...namespaceLoad,
     }),
     prefix: queryForm({
       ...commonParameters(config),
@@ -164,7 +174,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
     id: "loadNamespace",
     summary: "Fill a new or empty namespace with leases and keys that keep their revisions",
     description:
-      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. Unless the quota is 0, it also passes the cluster's last restore and recovery. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
+      "`flotilla restore` and `flotilla import` make these requests. Each body begins with the record `namespace`; see docs/backup-format.md. `check` changes nothing. `begin` creates the namespace, with the settings of the record unless its quota is 0, and closes it to clients. An existing namespace keeps its settings, except in the restore of a whole cluster. With `attempt`, `begin` deletes the records of an unfinished load, whose requests are then refused. Repeat it until its answer has `shard`. `load` stores the leases and keys that follow. If the quota in the record is 0, they must fit into that of the namespace. `end` checks the number of keys, and opens the namespace at the revision of the record, or above those of its keys. Unless the quota is 0, it also passes the cluster's last restore and recovery. The restore of a whole cluster gives its `run`, and makes no `end`. Each request can be repeated.",
     query: forms.namespace,
     example: { step: "check" },
     body: "",
@@ -174,6 +184,7 @@ export function namespaceDocs(forms: ReturnType<typeof restoreForms>): RouteDocs
         "The step is done.",
         Type.Object({
           shard: Type.Optional(Type.Integer("The shard of the namespace.")),
+          attempt: Type.Optional(Type.Integer("The number of the load. Needs feature level 6.")),
         }),
       ),
     },

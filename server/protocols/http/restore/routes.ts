@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { FastifyRequest } from "fastify";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
@@ -85,10 +86,12 @@ export const restoreRoutes: Routes = (app, kit) => {
     return jsonCounts(await restores.loadPrefix(restore, await contextOf(request, query.timeout)));
   });
   app.post("/v1/restores/namespace", admin(namespaceDocs(forms)), async (request) => {
-    const { timeout, step, run, shard } = forms.namespace.parseUrl(request);
-    const load = { step, run, shard, records: recordsOf(request) };
+    const { timeout, step, run, shard, attempt } = forms.namespace.parseUrl(request);
+    const load = { step, run, shard, attempt, records: recordsOf(request) };
     const found = await restores.loadNamespace(load, await contextOf(request, timeout));
-    return found === null ? {} : { shard: found };
+    const map = step === "check" && run === null ? kit.service.map : null;
+    const mayRestart = map !== null && hasFeature(map.featureLevel, "restarted_loads");
+    return { ...(found !== null && { shard: found }), ...(mayRestart && { attempt: map.epoch }) };
   });
 };
 
