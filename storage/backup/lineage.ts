@@ -9,6 +9,11 @@ export interface Lineage {
   readonly branch: number;
   /** The last segment that its branch shares with an earlier one. */
   readonly fork: SegmentPlace | null;
+  /**
+   * The last segments of earlier chains whose changes the cluster had when this chain began. It may
+   * not know which of them was stored. Absent below feature level 6, and if there are none.
+   */
+  readonly continues?: readonly (SegmentPlace & { readonly stamp: string })[];
   /** The ends that the other histories had when this one began; see `markOf`. */
   readonly after: readonly string[];
   readonly interval_ms: number;

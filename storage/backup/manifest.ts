@@ -208,6 +208,9 @@ function listOf(check: Check): Check {
 const isLineage = has({
   ...{ stamp: isLine, branch: isCount, interval_ms: isCount, since_ms: isCount },
   fork: (value) => value === null || has({ chain: isCount, number: isCount })(value),
+  continues: (value) =>
+    value === undefined ||
+    listOf(has({ chain: isCount, number: isCount, stamp: matches(/^/) }))(value),
   changes: (value) => value === null || isCount(value),
   after: listOf(isLine),
   bases: listOf(has({ folder: matches(/^/), id: isLine, segment: isCount, at_ms: isCount })),

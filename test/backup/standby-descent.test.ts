@@ -43,6 +43,11 @@ const faults: Record<string, (scene: Scene) => unknown> = {
     scene.site.target.lose(chain);
     putBack(scene);
   },
+  "a busy old copy finds no chain": (scene) => {
+    scene.site.target.lose(chain);
+    Array.from({ length: 50 }, () => scene.copy.put("a", "2"));
+    putBack(scene);
+  },
   "a busy old copy finds only the beginning of the chain": (scene) => {
     const { site, copy, early } = scene;
     const late = site.target.paths().filter((it) => !early.has(it) || it.includes("alive"));
@@ -81,6 +86,15 @@ test("the name of a branch chooses it, also after the standby's chain has expire
   assert.equal((await source("1ccccccccccc-2").plan(standby)).type, "gap");
   site.target.lose(chain);
   assert.equal((await source("1ccccccccccc-2").plan(standby)).type, "gap");
+});
+
+test("a standby crosses the gap of a restarted source that finds no chain", async () => {
+  const { site, cluster, source, standby } = await begin();
+  cluster.stop();
+  site.target.lose(chain);
+  cluster.start();
+  await site.run(8 * intervalMs);
+  assert.equal((await source().plan(standby)).type, "gap");
 });
 
 test("a standby crosses a gap by itself, also after its chain has expired", async () => {

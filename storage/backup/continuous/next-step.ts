@@ -11,6 +11,7 @@ import {
 import { type Chain, chainIn, listChains, readHead, readSign, segmentManifest } from "../chains.ts";
 import type { BackupKey } from "../encryption.ts";
 import { BackupError } from "../failure.ts";
+import { comparePlaces, type SegmentPlace } from "../lineage.ts";
 import type { Manifest } from "../manifest.ts";
 import type { Target } from "../target.ts";
 import type { SurveyOptions } from "../timeline.ts";
@@ -265,7 +266,7 @@ async function stepAlong(
 function doubtOfDescent(
   { chains }: ClusterHistory,
   chain: Chain,
-  { applied, revision = 0 }: ChainPosition,
+  { applied, applying = applied, revision = 0, stamp }: ChainPosition,
 ): string | null {
   // A copy begins a branch only if it finds the segments that it lacks.
   const head = chains.find((it) => it.chain.name === chain.name)?.head;
@@ -273,6 +274,14 @@ function doubtOfDescent(
     return `the target knows ${chain.name} only up to the segment ${head.number}, and ${applied} was applied`;
   }
   const [next] = chains.flatMap((it) => (it.chain.number > chain.number ? it.stretches : []));
+  const isReached = (end: SegmentPlace & { readonly stamp: string }): boolean => {
+    const order = comparePlaces(end, { chain: chain.number, number: applied });
+    // The follower knows only the stamp of the segment `applying`.
+    return order > 0 || (order === 0 && (!stamp || applying > applied || end.stamp === stamp));
+  };
+  if (next?.start.lineage?.continues?.some(isReached) === false) {
+    return `${next.chain.name} continues a state before the segment ${chain.name}/${applied}, which was applied`;
+  }
   return next !== undefined && next.start.revision < revision
     ? `${next.chain.name} begins at the revision ${next.start.revision}, and ${revision} was applied`
     : null;

@@ -286,7 +286,18 @@ export class ChainHolder {
     const { fork = null, after = [] } = end?.manifest.lineage ?? {};
     const isRestored = (meta.restore?.revision ?? 0) > (end?.manifest.revision ?? 0);
     const branch = ancestor?.branch ?? firstBranch;
-    return { ...empty, branch, fork, after: isRestored ? await marks() : after };
+    const continues = [...(ancestor ? [ancestor] : []), ...(meta.backups.segments?.pending ?? [])]
+      .filter(({ chain }) => chain < this.#nextPlace().chain)
+      .map(({ chain, number, stamp }) => ({ chain, number, stamp }));
+    const mayName =
+      continues.length > 0 && hasFeature(meta.map?.featureLevel ?? 0, "standby_descent");
+    return {
+      ...empty,
+      branch,
+      fork,
+      ...(mayName && { continues }),
+      after: isRestored ? await marks() : after,
+    };
   }
 
   #afterLook(before: Lineage, segment: number, { takenAtMs, clockMs }: ClusterSurvey): Lineage {
