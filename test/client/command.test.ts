@@ -50,6 +50,8 @@ test("The command", async (context) => {
   const refusals = new Map([
     ["promote [target]", /this cluster is no standby/],
     ["history <key>", /has no continuous backup/],
+    // e2e/switchover.test.ts runs this one with two clusters.
+    ["switchover [target]", /there is no context west/],
   ]);
   // Three seconds after `undrain`, replicas return to n2, so `can-stop` and `transfer` come first.
   const undrain = commands.filter(({ usage }) => usage === "undrain [node]");

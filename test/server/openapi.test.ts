@@ -65,6 +65,8 @@ describe("the API's description", () => {
         "POST /v1/recovery/plans/{id}/apply",
         "GET /v1/watch",
         "GET /v1/restores/standby",
+        "GET /v1/restores/switchover",
+        "POST /v1/restores/switchover",
         ...[
           "",
           "/records",

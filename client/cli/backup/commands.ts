@@ -103,7 +103,7 @@ export const backupCommands = [
       "--without-standby": "with --undo: open it although the standby may take writes, too",
       ...keyFileOption,
     },
-    examples: ["flotilla switchover --to standby:8080"],
+    examples: ["flotilla switchover --to-context west"],
     load: async () => (await import("../restore/switchover-command.ts")).switchover,
   },
   {

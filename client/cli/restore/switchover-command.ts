@@ -22,6 +22,8 @@ const path = `${paths.restores}/switchover`;
 const nothing = new Uint8Array(0);
 /** Number of segments that a standby may lack, and of intervals that the source may have missed. */
 const behindMax = 6;
+/** A standby with a younger state may lack more, because its segments are short. */
+const lagMsMax = 60_000;
 
 /** Closes a cluster for writes and promotes its standby, or undoes that. */
 export async function switchover(input: Input, connection: Connection): Promise<void> {
@@ -130,10 +132,11 @@ async function standbySideOf(input: Input, caller: Caller, sourceId: string): Pr
     check: async (standby) => {
       await check();
       const plan = await (await open(standby)).planPromotion(standby, false);
-      const isClose = plan.type === "segments" && plan.last - standby.applied <= behindMax;
-      if (plan.type !== "current" && !isClose) {
+      const lacking = plan.type === "segments" ? plan.last - standby.applied : 0;
+      if ("reason" in plan || (lacking > behindMax && standby.lag_ms > lagMsMax)) {
+        const why = "reason" in plan ? plan.reason : `it lacks ${lacking} segments`;
         throw new Error(
-          "the standby is far behind, so writes would pause for long: let `flotilla restore --follow` catch up first. Nothing was changed.",
+          `the standby is far behind (${why}), so writes would pause for long: let \`flotilla restore --follow\` catch up first. Nothing was changed.`,
         );
       }
     },
