@@ -45,6 +45,21 @@ def test_an_upload_to_a_stalled_node_with_tls_ends_under_gevent(tmp_path):
                 program.kill()
 
 
+PAUSE = """
+from gevent import monkey; monkey.patch_all(thread=False)
+import gevent
+from flotilla._io.blocking import _sleep
+
+other = gevent.spawn(lambda: None)
+_sleep(0.05)
+print(other.dead)
+"""
+
+
+def test_other_greenlets_run_during_a_pause_although_threads_are_not_patched():
+    assert subprocess.check_output([sys.executable, "-c", PAUSE], timeout=PATIENCE) == b"True\n"
+
+
 FROZEN = """
 import sys, freezegun
 if sys.argv[2] == "before":

@@ -2,6 +2,8 @@
 
 import contextlib
 import queue
+import select
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterator
@@ -23,8 +25,11 @@ def run(pool: Pool, plan: Plan[T]) -> T:
 
 
 def _sleep(seconds: float) -> None:
-    """The tests of a program may have replaced `time.sleep`."""
-    threading.Event().wait(seconds)
+    """The tests of a program may have replaced `time.sleep`. gevent may leave threads unpatched."""
+    if sys.platform == "win32":  # Its `select` needs a socket.
+        threading.Event().wait(seconds)
+    else:
+        select.select([], [], [], seconds)
 
 
 def _run(exchange: Exchange, plan: Plan[T], pause: Callable[[float], None]) -> T:
