@@ -3,6 +3,7 @@ import { Caller, type FlotillaOptions } from "./caller.ts";
 import { checkClientOptions } from "./calls/checks.ts";
 import { shareClass } from "./copies.ts";
 import { nodeTlsNames, withTls } from "./calls/tls-option.ts";
+import { warnOnce } from "./calls/warnings.ts";
 import { FlotillaClient } from "./flotilla.ts";
 import { NodeTransport } from "./node-transport.ts";
 import type { TlsOptions } from "./transport.ts";
@@ -16,6 +17,9 @@ export class Flotilla extends FlotillaClient {
   }
 
   constructor(options: FlotillaOptions & { readonly tls?: TlsOptions }) {
+    if (typeof globalThis.process?.getBuiltinModule !== "function") {
+      warnOnce("all calls will fail, because the client needs Node.js 20.16, 22.3 or a later one");
+    }
     const checked = withTls(checkClientOptions(options), nodeTlsNames);
     super(new Caller(new NodeTransport(options.tls), checked));
   }

@@ -1,3 +1,4 @@
+import { isError } from "../cluster/diagnosis/connection.ts";
 import type { Caller } from "./caller.ts";
 import { changedKey, idOf } from "./calls/key-names.ts";
 import { callSafely, logError, type ConnectionState } from "./connection.ts";
@@ -60,7 +61,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
       mirror.#following = mirror
         .#follow(caller, onSynced, scope)
         .catch((error: unknown) => {
-          mirror.#failure = error instanceof Error ? error : new Error(String(error));
+          mirror.#failure = isError(error) ? error : new Error(String(error));
           onFailure(error);
         })
         .finally(() => {

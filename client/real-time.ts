@@ -2,10 +2,19 @@
  * Real time for a program whose test has faked the timers of Node.js. Test tools also replace the
  * functions of `node:timers`, and may do so before the client is loaded.
  */
-import type { MessagePort } from "node:worker_threads";
+import type { MessageChannel } from "node:worker_threads";
 
-/** Whether this runtime has the modules of Node.js, which the functions below need. */
-export const hasRealTime: boolean = typeof globalThis.process?.getBuiltinModule === "function";
+/**
+ * Returns whether this runtime has the parts of Node.js that the functions below need. Cloudflare
+ * Workers have its modules, but not all that is in them.
+ */
+export function hasRealTime(): boolean {
+  return (
+    typeof globalThis.process?.uptime === "function" &&
+    typeof process.getBuiltinModule?.("node:worker_threads")?.MessagePort?.prototype.ref ===
+      "function"
+  );
+}
 
 /** Returns the time in milliseconds on a clock that test tools leave alone. */
 export function realNow(): number {
@@ -13,8 +22,8 @@ export function realNow(): number {
 }
 
 let pending = 0;
-/** Keeps the process alive while timers are pending. */
-let port: MessagePort | undefined;
+/** Keeps the process alive while timers are pending. Bun needs both ports, and Deno a listener. */
+let channel: MessageChannel | undefined;
 let stopTicks = (): void => {};
 
 /** Calls `run` after `ms` of real time, and returns a function that cancels this. */
@@ -23,7 +32,7 @@ export function afterRealTime(ms: number, run: () => void): () => void {
   const cancel = (): void => {
     stop();
     if (isPending && --pending === 0) {
-      port?.close();
+      channel?.port1.close();
       stopTicks();
     }
     isPending = false;
@@ -33,8 +42,8 @@ export function afterRealTime(ms: number, run: () => void): () => void {
     run();
   });
   if (pending++ === 0) {
-    port = new (process.getBuiltinModule("node:worker_threads").MessageChannel)().port1;
-    port.ref();
+    channel = new (process.getBuiltinModule("node:worker_threads").MessageChannel)();
+    channel.port1.on("message", () => {}).ref();
     runTicks();
   }
   return cancel;

@@ -47,7 +47,9 @@ export function after(ms: number, run: () => void): Timer {
     cancelReal?.();
     run();
   }, delayMs);
-  areTimersFake = hasRealTime && !("_onTimeout" in Object(timer));
+  // The fake timers of Bun look real, but their function has a `clock`.
+  const looksReal = "_onTimeout" in Object(timer) && !Reflect.get(setTimeout, "clock");
+  areTimersFake = !looksReal && hasRealTime();
   if (areTimersFake) {
     now();
     cancelReal = afterRealTime(delayMs, () => {
@@ -70,7 +72,7 @@ export function after(ms: number, run: () => void): Timer {
 export function soon(run: () => void): void {
   if (typeof setImmediate === "function") {
     const immediate = setImmediate(run);
-    if ("_onImmediate" in Object(immediate)) {
+    if ("_destroyed" in Object(immediate)) {
       return;
     }
     clearImmediate(immediate);

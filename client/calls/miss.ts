@@ -1,4 +1,4 @@
-import { connectionFault } from "../../cluster/diagnosis/connection.ts";
+import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
 import type { Failure } from "../errors.ts";
 import { ConnectError, type HttpAnswer } from "../transport.ts";
@@ -97,5 +97,5 @@ export function problemOf(bytes: Uint8Array): Document | null {
 
 /** Returns the message of an error. */
 export function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
+  return isError(error) ? error.message : String(error);
 }

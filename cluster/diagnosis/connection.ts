@@ -54,14 +54,25 @@ export function connectionFault(
   return null;
 }
 
+/** Returns whether a value is an error. Under Jest, `instanceof` misses those of Node.js itself. */
+export function isError(value: unknown): value is Error {
+  const tag = Object.prototype.toString.call(value);
+  return value instanceof Error || tag === "[object Error]" || tag === "[object DOMException]";
+}
+
+/** Returns the errors inside an `AggregateError`, or null for any other error. */
+export function errorsIn(error: Error): readonly unknown[] | null {
+  return "errors" in error && Array.isArray(error.errors) ? error.errors : null;
+}
+
 function textOf(error: unknown, depth: number): string {
-  if (!(error instanceof Error) || depth > 4) {
+  if (!isError(error) || depth > 4) {
     return typeof error === "string" ? error : "";
   }
-  const inner: readonly unknown[] = error instanceof AggregateError ? error.errors : [error.cause];
+  const inner = errorsIn(error) ?? [error.cause];
   const code = "code" in error ? String(error.code) : "";
   const packet = "rawPacket" in error ? error.rawPacket : null;
-  const isAlert = packet instanceof Uint8Array && packet[0] === 0x15 && packet[1] === 3;
+  const isAlert = Object(packet)[0] === 0x15 && Object(packet)[1] === 3;
   const own = `${isAlert ? "TLS_RECORD" : code} ${error.message}`;
   return [own, ...inner.map((each) => textOf(each, depth + 1))].join("\n");
 }
