@@ -2,6 +2,7 @@
 import type { Caller } from "./caller.ts";
 import { idOf } from "./calls/key-names.ts";
 import type { PutOptions, UpdateJsonOptions } from "./calls/options.ts";
+import { warnOnce } from "./calls/warnings.ts";
 import { isStreamed } from "./large/source.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
@@ -22,8 +23,8 @@ export function parseEntry<T>(entry: Entry | null): T | undefined {
 }
 
 /**
- * Returns the value and the options with which `update` replaces an entry. They keep its time to
- * live, its content type unless it becomes JSON, and the unchanged parts of JSON.
+ * Returns the value and the options with which `update` replaces an entry. They are those of a put,
+ * but JSON in place of JSON keeps its unchanged parts, and a content type of JSON.
  */
 export function replacementOf(
   entry: Entry | null,
@@ -33,17 +34,20 @@ export function replacementOf(
   if (entry === null) {
     return [value, options];
   }
-  const timed = entry.expiresInMs === null ? options : { ...options, ttl: options.ttl ?? "keep" };
-  const kept = { ...timed, contentType: options.contentType ?? entry.contentType };
+  if (entry.expiresInMs !== null && options.ttl === undefined) {
+    warnOnce('update removes the time to live of a key; pass ttl: "keep" or ttl: "none"');
+  }
   if (typeof value === "string" || bytesOf(value) !== null || isStreamed(value)) {
-    return [value, kept];
+    return [value, options];
   }
   try {
     entry.json();
   } catch {
-    return [value, timed];
+    return [value, options];
   }
-  return [jsonInPlaceOf(entry.text(), value), kept];
+  const type = /[/+]json\s*(;|$)/i.test(entry.contentType) ? entry.contentType : jsonType;
+  const contentType = options.contentType ?? type;
+  return [jsonInPlaceOf(entry.text(), value), { ...options, contentType }];
 }
 
 /**

@@ -20,33 +20,37 @@ interface Output {
   readonly members: readonly (readonly [name: string, value: Output, writtenName: string])[];
 }
 
-const tokenPattern = /"[^"\\]*(?:\\.[^"\\]*)*"|[^\s"{}[\],:]+/g;
+const tokenPattern = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]]|[^\s"{}[\],:]+/g;
 const noNames = new Map<string, Spelling>();
 /** The spelling of parsed objects and arrays. */
 const origins = new WeakMap<object, Spelling>();
 
 /**
- * Returns the spelling of valid JSON. `JSON.parse` finds the structure, after each token has been
- * replaced by its number. A reviver would see no repeated names, and in older runtimes no digits.
+ * Returns the spelling of valid JSON. A reviver would see no repeated names, and in older runtimes
+ * no digits. Like `JSON.parse`, this takes any depth.
  */
 export function spellingOf(json: string): Spelling {
-  const tokens: string[] = [];
-  const tokenOf = (mark: string): string => tokens[Number(mark.slice(1))] ?? "";
-  const convert = (marks: string | object): Spelling => {
-    if (typeof marks === "string") {
-      return { text: tokenOf(marks), members: [], named: noNames };
+  const root = { text: "[", members: [] as Member[], named: new Map<string, Spelling>() };
+  const open = [root];
+  let written = "";
+  for (const text of json.match(tokenPattern) ?? []) {
+    const parent = open.at(-1) ?? root;
+    if (text === "]" || text === "}") {
+      open.pop();
+    } else if (parent.text === "{" && written === "") {
+      written = text;
+    } else {
+      const name = written === "" ? String(parent.members.length) : (JSON.parse(written) as string);
+      const each = { text, members: [], named: isContainer({ text }) ? new Map() : noNames };
+      parent.members.push([name, each, written]);
+      parent.named.set(name, each);
+      written = "";
+      if (isContainer(each)) {
+        open.push(each);
+      }
     }
-    const isArray = Array.isArray(marks);
-    const members = Object.entries(marks).map(([mark, each]): Member => {
-      const written = isArray ? "" : tokenOf(mark);
-      return [isArray ? mark : JSON.parse(written), convert(each), written];
-    });
-    const named = new Map(members.map(([name, each]) => [name, each]));
-    return { text: isArray ? "[" : "{", members, named };
-  };
-  return convert(
-    JSON.parse(json.trim().replace(tokenPattern, (each) => `"#${tokens.push(each) - 1}"`)),
-  );
+  }
+  return root.named.get("0") ?? root;
 }
 
 /** Notes the spelling of a parsed value if one of its numbers was rounded. */
@@ -54,13 +58,13 @@ export function rememberDigits(value: unknown, json: string): void {
   if (!/\d[\d.]{15}|\d[eE][+-]?\d{3}/.test(json) || !json.match(tokenPattern)?.some(isRounded)) {
     return;
   }
-  const note = (part: unknown, own: Spelling): void => {
+  const parts: [unknown, Spelling][] = [[value, spellingOf(json)]];
+  for (const [part, own] of parts) {
     if (typeof part === "object" && part !== null) {
       origins.set(part, own);
-      own.named.forEach((each, name) => note(Reflect.get(part, name), each));
+      own.named.forEach((each, name) => parts.push([Reflect.get(part, name), each]));
     }
-  };
-  note(value, spellingOf(json));
+  }
 }
 
 /** Returns whether `rememberDigits` has noted this object. */
@@ -75,12 +79,13 @@ export function hasOrigin(value: unknown): boolean {
 export function respell(json: string, value: unknown, before?: string): string {
   const old = before === undefined ? undefined : spellingOf(before);
   const merge = new Merge(old);
-  const output = merge.value(spellingOf(json), value, old, true);
+  const next = spellingOf(json);
+  const output = merge.value(next, value, old, true);
   merge.placeNumbers();
   if (before === undefined || old === undefined) {
     return write(output);
   }
-  if (write(output) === write(old)) {
+  if (isSame(next, old) && write(output) === write(old)) {
     return before;
   }
   const [, lineEnd = "", indent = ""] = /^\s*[[{](\r?\n)([ \t]*)/.exec(before) ?? [];
@@ -148,9 +153,13 @@ class Merge {
       const texts = counts.get(Number(text)) ?? new Map<string, number>();
       counts.set(Number(text), texts.set(text, (texts.get(text) ?? 0) + step));
     };
-    const visit = ({ text, named }: Spelling): void =>
-      isNumber(text) ? count(text, 1) : named.forEach(visit);
-    this.#sources.forEach(visit);
+    const parts = [...this.#sources];
+    for (const { text, named } of parts) {
+      named.forEach((each) => parts.push(each));
+      if (isNumber(text)) {
+        count(text, 1);
+      }
+    }
     this.#placed.forEach((text) => count(text, -1));
     for (const [output, kept] of this.#open) {
       const number = Number(output.text);
@@ -160,7 +169,7 @@ class Merge {
       const isLong = !Number.isFinite(number) || digitsOf(String(number)).length >= 15;
       const texts = (left.length === 0 && isLong ? all : left).map(([text]) => text);
       if (texts.some(isRounded)) {
-        if (new Set(texts.map(digitsOf)).size > 1) {
+        if (new Set(texts.map(digitsOf)).size > 1 && !texts.every(isFloat)) {
           const both = texts.slice(0, 2).join(" and ");
           throw new TypeError(
             `the value cannot be stored: JavaScript cannot tell ${both} apart, and one of them has moved; change the objects in place, or change the text with update`,
@@ -219,6 +228,13 @@ function isNumber(token: string): boolean {
 
 function isRounded(token: string): boolean {
   return isNumber(token) && digitsOf(token) !== digitsOf(String(Number(token)));
+}
+
+/** Returns whether a token is a fraction as programs print it: shortest, or with 17 digits. */
+function isFloat(token: string): boolean {
+  const number = Number(token);
+  const forms = [String(number), number.toPrecision(17)].map(digitsOf);
+  return !Number.isInteger(number) && forms.includes(digitsOf(token));
 }
 
 /** Returns the significant digits of a number. */

@@ -65,7 +65,7 @@ function stringify(value: unknown, before: string | undefined, check: typeof ref
   const json: unknown = JSON.stringify(value, function (this: unknown, name, each: unknown) {
     hasPast ||= hasOrigin(each);
     // JSON has these numbers, but `JSON.stringify` does not write them. A counter has no -0.
-    const isZero = Object.is(each, -0) && (hasPast || name !== "" || check !== refuseLoss);
+    const isZero = Object.is(each, -0) && (name !== "" || check !== refuseLoss);
     if (isZero || (hasPast && (each === Infinity || each === -Infinity))) {
       return (mark ||= randomName()) + (isZero ? "-0" : String(each).replace("Infinity", "1e999"));
     }

@@ -108,13 +108,12 @@ const json: Cases = {
   async "changes only what an update was asked to change"({ client }) {
     const text = (visits: number) => `{"id":1234567890123456789,"visits":${visits}}`;
     const visit = (old?: { visits: number }) => ({ ...old, visits: plusOne(old?.visits) });
-    await client.put("exact", text(1), { contentType: "text/html", ttl: "1h" });
+    await client.put("exact", text(1), { contentType: "a/b+json", ttl: "1h" });
     await client.updateJson("exact", visit);
-    await client.update("exact", (entry) => visit(entry?.json()));
-    assert.equal((await client.get("exact"))?.text(), text(3));
-    await client.update("exact", () => new Uint8Array(2 * mebibyte));
+    await client.update("exact", (entry) => visit(entry?.json()), { ttl: "keep" });
     const entry = await client.get("exact");
-    assert.deepEqual([entry?.contentType, entry?.expiresInMs === null], ["text/html", false]);
+    assert.equal(entry?.text(), text(3));
+    assert.deepEqual([entry?.contentType, entry?.expiresInMs === null], ["a/b+json", false]);
   },
 
   async "counts every update of rival clients once"({ url, connect, client }) {

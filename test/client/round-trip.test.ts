@@ -65,7 +65,7 @@ test("JSON that is read and stored again", async (context) => {
       const wanted = text.replace('"visits":1', text.includes("\t") ? '"visits": 2' : '"visits":2');
       for (const change of [visit, visitInPlace, (old: Parsed) => visit(structuredClone(old))]) {
         assert.equal(await updated(text, change), wanted);
-        await client.update("k", (entry) => change(entry?.json()));
+        await client.update("k", (entry) => change(entry?.json()), { ttl: "keep" });
         assert.equal(written.value, wanted);
       }
       assert.equal(await updated(text, (old) => old), text);
@@ -115,10 +115,31 @@ test("JSON that is read and stored again", async (context) => {
   await context.test("keeps the content type and the time to live in an update", async () => {
     await updated('{"visits":1}', visit);
     assert.deepEqual([written.content_type, written.ttl], ["application/ld+json", "keep"]);
-    await client.update("k", (entry) => `${entry?.text()} `);
+    await client.update("k", (entry) => visit(entry?.json()), { ttl: "keep" });
     assert.deepEqual([written.content_type, written.ttl], ["application/ld+json", "keep"]);
     await client.update("k", () => "text", { contentType: "a/b", ttl: "1h" });
     assert.deepEqual([written.content_type, written.ttl], ["a/b", "1h"]);
+  });
+
+  await context.test("gets the time to live and the type of a put from update", async (each) => {
+    const warn = each.mock.method(console, "warn", () => {});
+    await client.update("k", () => "paid");
+    assert.deepEqual([written.content_type, written.ttl], ["text/plain; charset=utf-8", null]);
+    assert.match(String(warn.mock.calls[0]?.arguments), /ttl: "keep"/);
+  });
+
+  await context.test("stays a counter when update makes it zero", async () => {
+    stored = "-5";
+    await client.update("k", (entry) => Number(entry?.text()) * 0);
+    assert.equal(written.value, "0");
+  });
+
+  await context.test("may have a float in two spellings, and any depth", async () => {
+    const floats = await updated("[1,0.10000000000000001,0.1]", (old) => old.slice(1));
+    assert.deepEqual(JSON.parse(floats ?? ""), [0.1, 0.1]);
+    stored = `${"[".repeat(20_000)}${id}${"]".repeat(20_000)}`;
+    await client.update("k", (entry) => [entry?.json<unknown[]>().length]);
+    assert.equal(written.value, "[1]");
   });
 
   await context.test("keeps its digits from getJson to a put, and the sign of zero", async () => {
