@@ -31,6 +31,8 @@ def test_json_warns_of_what_python_cannot_hold(client, key):
     long = "0.12345678901234567890123"
     with pytest.warns(UserWarning, match="parse_float"):
         assert parsed(client, key, long) == float(long)
+    with pytest.warns(UserWarning, match="parse_float"):
+        parsed(client, key, "99999999999999.99")
     assert parsed(client, key, long, parse_float=Decimal) == Decimal(long)
     with pytest.warns(UserWarning, match="object_pairs_hook"):
         assert parsed(client, key, '{"a": 1, "a": 2}') == {"a": 2}

@@ -2,6 +2,7 @@
 
 import json
 import math
+import sys
 from decimal import Decimal
 from typing import Any
 
@@ -19,7 +20,11 @@ def parse(data: bytes, options: dict[str, Any]) -> Any:
         digits = text.lower().partition("e")[0].replace(".", "").strip("-0")
         if digits and (number == 0 or math.isinf(number)):
             return Decimal(text)
-        if len(digits) > _FLOAT_DIGITS:
+        if len(digits) > _FLOAT_DIGITS or (
+            len(digits) > sys.float_info.dig
+            and text != repr(number)
+            and Decimal(text) != Decimal(f"{number:.{len(digits) - 1}e}")
+        ):
             losses.add("a number is rounded: json(parse_float=decimal.Decimal) keeps its digits")
         return number
 
