@@ -1,6 +1,7 @@
 /** The entry point `flotilla/keyv`. */
 import { deserialize, serialize } from "node:v8";
-import { afterChange } from "../errors.ts";
+import { warnOnce } from "../calls/warnings.ts";
+import { afterChange, FlotillaError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { milliseconds, type Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
@@ -115,7 +116,8 @@ export class KeyvFlotilla {
 
   /** Stores a value for `ttl` milliseconds. 0 means forever. */
   async set(key: string, value: unknown, ttl = 0): Promise<boolean> {
-    const expires = typeof ttl === "number" && ttl ? Date.now() + ttl : Infinity;
+    // Keyv 5 also passes text on, such as a variable of the environment.
+    const expires = Date.now() + (Number(ttl) || Infinity);
     await this.#call(key, ttl < 0 ? "delete" : { data: dataOf(String(key), value), expires });
     return true;
   }
@@ -192,15 +194,20 @@ export class KeyvFlotilla {
     const firstWrite = all.findIndex(({ call }) => !isRead(call));
     const calls = [...all];
     const reads = calls.splice(0, firstWrite < 0 ? all.length : firstWrite);
+    // In a shared store, 0.4.0 has put all keys into the last namespace.
+    const former = this.#scopeOf(this.namespace) + key.slice(key.lastIndexOf("|") + 1);
+    const hasFormer = this.#isShared() && former !== key;
     if (reads.length > 0) {
       const options = reads.some(({ call }) => call === "get") ? {} : { largeBytesMax: 0 };
-      const stored = storedOf(await this.#client.get(key, options));
-      reads.forEach((each) => each.resolve(stored));
+      const entry =
+        (await this.#client.get(key, options)) ??
+        (hasFormer ? await this.#client.get(former, options) : null);
+      reads.forEach((each) => each.resolve(storedOf(entry)));
     }
     if (calls[0]?.call === "delete") {
-      const { deleted, previous } = await this.#client.delete(key, { previous: true });
-      const stored = previous ? storedOf(previous) : { data: "", expires: Infinity };
-      calls.shift()?.resolve(deleted && isLive(stored) ? stored : null);
+      const older = hasFormer ? await this.#delete(former) : null;
+      const stored = await this.#delete(key);
+      calls.shift()?.resolve(stored ?? older);
     }
     let last: Stored | null = null;
     const found: (Stored | null)[] = [];
@@ -210,8 +217,26 @@ export class KeyvFlotilla {
     }
     if (calls.some(({ call }) => typeof call === "object")) {
       await (last === null ? this.#client.delete(key) : this.#put(key, last));
+      if (hasFormer) {
+        await this.#client.delete(former);
+      }
     }
     calls.forEach((each, at) => each.resolve(found[at] ?? null));
+  }
+
+  /** Resolves to the value that a key had, unless it had expired. */
+  async #delete(key: string): Promise<Stored | null> {
+    const { deleted, previous } = await this.#client
+      .delete(key, { previous: true })
+      .catch((error: unknown) => {
+        // Only the previous value needs the right to read.
+        if (error instanceof FlotillaError && error.status === 403) {
+          return this.#client.delete(key);
+        }
+        throw error;
+      });
+    const stored = previous ? storedOf(previous) : { data: "", expires: Infinity };
+    return deleted && isLive(stored) ? stored : null;
   }
 
   #put(key: string, { data, expires }: Stored): Promise<unknown> {
@@ -238,9 +263,9 @@ export class KeyvFlotilla {
       .filter((name) => name === "" || key.startsWith(`${name}:`))
       .sort((a, b) => b.length - a.length);
     if (longest === undefined) {
-      throw new TypeError(`${ownStore}, unless its keys begin with its namespace`);
+      warnOnce(`${ownStore}: the keys that do not begin with a namespace are shared`);
     }
-    return longest;
+    return longest ?? this.namespace;
   }
 
   #scopeOf(namespace: string | undefined): string {

@@ -1,7 +1,8 @@
 /** The entry point `flotilla/session`. */
+import type { ServerResponse } from "node:http";
 import { afterChange, NotDoneError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
-import { milliseconds, type Duration } from "../time.ts";
+import { after, milliseconds, type Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
 import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
 import {
@@ -91,13 +92,14 @@ export function expressSessionStore<Store extends object>(
     throw new TypeError("the first argument must be the module express-session");
   }
   const store = Reflect.construct(expressSession.Store, []) as Store & {
-    createSession(request: object, data: Session): Session;
+    createSession(request: Request, data: Session): Session;
   };
   const sessions = new Sessions(client, options);
   const inherited = store.createSession;
   store.createSession = function (request, data) {
     const session = inherited.call(this, request, data);
     sessions.lifetimes.copy(data, session);
+    sessions.holdDuring(request, session);
     return session;
   };
   return Object.assign(store, storeOf(sessions));
@@ -109,9 +111,17 @@ const racesBeforeGivingWay = 10;
 const saveAttemptsMax = 100;
 /** A key outlasts its cookie by up to this time, so a slow request can tell expiry from logout. */
 const graceMsMax = 60_000;
+/** The time for which a key stays if a request is still in progress after half of its grace. */
+const holdMs = 86_400_000;
 const deletionsMax = 256;
 /** Has the id inside a stored session whose key is a digest. */
 const idMember = "__flotillaId";
+
+/** A request of Express. */
+interface Request {
+  readonly sessionID?: string;
+  readonly res?: Pick<ServerResponse, "closed" | "once">;
+}
 
 /** A call, as a function of the stored JSON. Null stands for no session. */
 interface Call {
@@ -119,6 +129,8 @@ interface Call {
   change(stored: string | null): string | null | undefined;
   /** Whether the change does not depend on what is stored. */
   readonly isBlind?: boolean;
+  /** The least time for which the key stays, whatever its cookie says. */
+  readonly ttlMsMin?: number;
   /** Whether the call may count as made just before a write that has won against it. */
   readonly givesWay?: "always" | "to changes" | "never";
 }
@@ -145,6 +157,16 @@ class Sessions {
       this.lifetimes.loaded(id, session);
     }
     return session;
+  }
+
+  /** Keeps the key of a long request, whose save would take a missing key for a logout. */
+  holdDuring({ sessionID: id, res }: Request, { cookie }: Session): void {
+    const delayMs = timeOf(cookie?.expires) - Date.now() + graceOf(cookie) / 2;
+    if (id !== undefined && res?.closed === false && delayMs < holdMs) {
+      const hold: Call = { change: (stored) => stored ?? undefined, ttlMsMin: holdMs };
+      const timer = after(delayMs, () => void this.#add(id, hold).catch(() => {}));
+      res.once("close", () => timer.cancel());
+    }
   }
 
   async set(id: string, session: Session): Promise<void> {
@@ -272,6 +294,7 @@ class Sessions {
   /** Applies the calls of a turn with one read and one write, unless another process interferes. */
   async #run(key: string, calls: readonly Waiting<Call, string | null>[]): Promise<void> {
     const isBlind = calls.some(({ call }) => call.isBlind);
+    const ttlMsMin = calls.find(({ call }) => call.ttlMsMin)?.call.ttlMsMin ?? 0;
     let firstData: string | undefined;
     for (let lost = 0; lost < saveAttemptsMax; lost++) {
       const entry = calls[0]?.call.isBlind ? null : await this.#client.get(key);
@@ -282,7 +305,8 @@ class Sessions {
       if (text === null) {
         return this.#client.delete(key).then(answer);
       }
-      const options = { ttl: this.#keyTtlOf(parse(text)), contentType: "application/json" };
+      const ttl = Math.max(this.#keyTtlOf(parse(text)), ttlMsMin);
+      const options = { ttl, contentType: "application/json" };
       if (isBlind || entry === null) {
         return this.#client.put(key, text, options).then(answer);
       }
@@ -328,8 +352,7 @@ class Sessions {
 
   #keyTtlOf({ cookie }: Session): number {
     const ms = timeOf(cookie?.expires) - Date.now();
-    const graceMs = Math.min(cookie?.originalMaxAge || ms, graceMsMax);
-    return ttlOf(Number.isNaN(ms) ? this.#ttlMs : ms + graceMs);
+    return ttlOf(Number.isNaN(ms) ? this.#ttlMs : ms + graceOf(cookie));
   }
 }
 
@@ -350,6 +373,10 @@ function applyAll(
     }
   });
   return { text, answer: () => answers.forEach((answer) => answer()) };
+}
+
+function graceOf(cookie: Cookie | undefined): number {
+  return Math.min(cookie?.originalMaxAge || timeOf(cookie?.expires) - Date.now(), graceMsMax);
 }
 
 function storedOf(entry: Entry | null): string | null {

@@ -135,7 +135,8 @@ test("cache-manager answers as with its store in memory", (context) => {
   return compare(context, 20, play, 3);
 });
 
-test("Two Keyv 5 with one store keep their keys apart", async () => {
+test("Two Keyv 5 with one store keep their keys apart", async (context) => {
+  const warn = context.mock.method(console, "warn", () => {});
   const client = memoryClient();
   const store = new KeyvFlotilla(client);
   const first = new Keyv(store, { namespace: "a" });
@@ -146,7 +147,42 @@ test("Two Keyv 5 with one store keep their keys apart", async () => {
   assert.equal(await first.delete("k"), true);
   assert.equal(await new Keyv(new KeyvFlotilla(client), { namespace: "a" }).has("k"), false);
   const bare = new Keyv(store, { namespace: "c", useKeyPrefix: false, throwOnErrors: true });
-  await assert.rejects(bare.set("k", 3), /a store of its own/);
+  await bare.set("k", 3);
+  assert.deepEqual([await bare.get("k"), await second.get("k")], [3, 2]);
+  assert.match(String(warn.mock.calls[0]?.arguments), /a store of its own/);
+});
+
+test("A shared store finds the keys that 0.4.0 has put into the last namespace", async () => {
+  const client = memoryClient();
+  const store = new KeyvFlotilla(client);
+  const first = new Keyv(store, { namespace: "a" });
+  assert.ok(new Keyv(store, { namespace: "b" }));
+  await client.put("cache/b|a:x", '{"value":1}');
+  await client.put("cache/b|a:y", '{"value":2}');
+  assert.deepEqual(await first.getMany(["x", "y"]), [1, 2]);
+  await first.set("x", 3);
+  assert.equal(await first.delete("y"), true);
+  assert.deepEqual(await first.getMany(["x", "y"]), [3, undefined]);
+  assert.deepEqual(await collect(client.list({ prefix: "cache/b|" })), []);
+});
+
+test("A time to live may be text, as from the environment", async (context) => {
+  const tick = stopClock(context);
+  const keyv = new Keyv(new KeyvFlotilla(memoryClient()), { ttl: "10" as never });
+  await keyv.set("k", 1);
+  assert.equal(await keyv.get("k"), 1);
+  tick(11);
+  assert.equal(await keyv.get("k"), undefined);
+});
+
+test("A deletion needs no right to read", async () => {
+  const client = memoryClient();
+  const remove = client.delete.bind(client);
+  const denial = new NotDoneError({ code: "forbidden", message: "no right", status: 403 });
+  client.delete = (key, options) => (options?.previous ? Promise.reject(denial) : remove(key));
+  const store = new KeyvFlotilla(client);
+  await store.set("k", "v");
+  assert.deepEqual([await store.delete("k"), await store.delete("k")], [true, false]);
 });
 
 test("A read of a value that has just expired does not delete the next one", async (context) => {

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import cookies from "@fastify/cookie";
 import fastifySession from "@fastify/session";
@@ -47,6 +48,7 @@ async function openApp(library: string, client: Flotilla | null, given: object =
     });
     app.get("/*", ({ raw, url }, reply) => {
       const answer = async () => reply.raw.end(await act(url, Reflect.get(raw, "session")));
+      Object.assign(raw, { res: reply.raw });
       middleware(raw as never, reply.hijack().raw as never, () => void answer());
     });
   } else {
@@ -159,6 +161,28 @@ test("express-session saves a session that expires during its request", async (c
   tick(9999);
   await user.slow(change, () => tick(5000));
   assert.equal(await user.request(look), "2");
+});
+
+test("express-session saves a request that ends long after the expiry", async (context) => {
+  const tick = stopClock(context);
+  for (const [meanwhile, expected] of [
+    [look, "2"],
+    [logout, "undefined"],
+  ] as const) {
+    const client = memoryClient();
+    const user = await openApp("express-session", client, { cookie: { maxAge: 100 } });
+    const held = Promise.withResolvers<void>();
+    await user.request(change);
+    tick(99);
+    const cas = client.cas.bind(client);
+    client.cas = (...all) => cas(...all).finally(held.resolve);
+    await user.slow(change, async () => {
+      await Promise.race([held.promise, setTimeout(5000, null, { signal: context.signal })]);
+      await (meanwhile === logout && user.request(logout));
+      tick(50_000);
+    });
+    assert.equal(await user.request(look), expected);
+  }
 });
 
 test("Calls that are not awaited act as in the store of express-session", (context) =>
