@@ -73,8 +73,16 @@ function textOf(error: unknown, depth: number): string {
   const code = "code" in error ? String(error.code) : "";
   const packet = "rawPacket" in error ? error.rawPacket : null;
   const isAlert = Object(packet)[0] === 0x15 && Object(packet)[1] === 3;
-  const own = `${isAlert ? "TLS_RECORD" : code} ${error.message}`;
+  const own = `${isAlert ? "TLS_RECORD" : code} ${withPlainAlert(String(error.message))}`;
   return [own, ...inner.map((each) => textOf(each, depth + 1))].join("\n");
+}
+
+/** Spells an alert of TLS as OpenSSL does. Bun has `_ALERT_UNKNOWN_CA`, Deno `alert: UnknownCA`. */
+function withPlainAlert(message: string): string {
+  return message.replace(
+    /(?:_ALERT_|alert: )(\w+)/,
+    (_, name: string) => ` alert ${name.replace(/_|(?<=[a-z])(?=[A-Z])/g, " ").toLowerCase()}`,
+  );
 }
 
 /** Faults of the server's certificate. */

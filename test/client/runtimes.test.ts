@@ -69,3 +69,15 @@ test("a version of Node.js that is too old is named as the cause", (context) => 
   void new Flotilla({ endpoints: ["http://localhost:1"] }).close();
   assert.match(String(warn.mock.calls[0]?.arguments), /Node.js 20.16/);
 });
+
+test("a refused certificate is recognised in the words of Bun and Deno", () => {
+  const faults = {
+    "error:1000045c:SSL routines:OPENSSL_internal:TLSV1_ALERT_CERTIFICATE_REQUIRED": /requires/,
+    "received fatal alert: CertificateRequired": /requires/,
+    "received fatal alert: UnknownCA": /authority it does not know/,
+  };
+  for (const [message, cause] of Object.entries(faults)) {
+    const fault = connectionFault(new Error(message), { url: "", caSetting: "" });
+    assert.match(String(fault?.cause), cause);
+  }
+});
