@@ -3,10 +3,12 @@
 import math
 import pickle
 import re
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from support import begin_at, urls
+from support import PATIENCE, begin_at, urls
 
 import flotilla
 from flotilla import Increment
@@ -36,6 +38,24 @@ def test_a_write_whose_answers_are_lost_is_applied_once(connect, proxy, key):
     assert client.batch([Increment(key), Increment(key + "b")]) == [2, 1]
     proxy.lose(1)
     assert client.txn([Increment(key)]).results == [3]
+
+
+def test_forgotten_idle_connections_cost_one_call(proxy, key):
+    carriers, together = set(), threading.Barrier(5)
+
+    def gather(piece):
+        if threading.current_thread() not in carriers:
+            carriers.add(threading.current_thread())
+            together.wait(PATIENCE)
+        return piece
+
+    proxy.change = gather
+    with flotilla.Client(proxy.url, timeout=PATIENCE) as client, ThreadPoolExecutor(5) as threads:
+        list(threads.map(client.get, [key] * 5))
+        proxy.change = lambda piece: b"" if threading.current_thread() in carriers else piece
+        with pytest.raises(flotilla.NotDoneError):
+            client.get(key, timeout=0.1)
+        assert client.get(key, timeout=2) is None
 
 
 def test_an_unknown_outcome_can_be_settled_with_its_key(connect, proxy, client, key):

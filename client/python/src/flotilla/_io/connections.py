@@ -106,6 +106,13 @@ class Pool:
         idle.append(connection)
         self._trim(idle)
 
+    def close_idle(self, since: float) -> None:
+        """If a NAT has forgotten one connection, it has probably forgotten all that were idle."""
+        for idle in list(self._idle.values()):
+            with contextlib.suppress(IndexError):
+                while idle[0].used <= since:
+                    idle.popleft().close()
+
     def add_stream(self, connection: Connection) -> None:
         """`close` hangs up on a stream, even if nobody reads it. Its reader closes the socket."""
         self._streams.add(weakref.ref(connection, self._streams.discard))

@@ -101,7 +101,7 @@ class Exchange:
         node = f"{url.scheme}://{url.netloc}"
         pooled = None if step.stream else self._pool.take(node)
         connection = pooled or (yield from self._connect(url))
-        is_kept = False
+        is_kept, start = False, monotonic()
         try:
             self._has_sent = True
             yield from self._request(connection, head, step)
@@ -130,6 +130,8 @@ class Exchange:
         finally:
             if not is_kept:
                 connection.close()
+                if pooled and pooled.http.their_state in (h11.SEND_RESPONSE, h11.ERROR):
+                    self._pool.close_idle(start)
 
     def _request(self, connection: Connection, head: h11.Request, step: Send) -> Waiting[None]:
         encode, body = connection.http.send, step.body
