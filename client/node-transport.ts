@@ -34,6 +34,8 @@ const idleMs = { usual: 4000, patient: 1000 } as const;
 type TlsSettings = Pick<ConnectionSettings, "caSetting" | "certificateSetting">;
 
 const optionNames = { caSetting: "the option tls.ca", certificateSetting: "tls.cert and tls.key" };
+const pemNames = new Set(["ca", "cert", "key"]);
+const mayBeEmpty = new Set(["servername", "passphrase"]);
 
 /**
  * Sends requests with `node:http`, which costs a third of the processor time of `fetch`, and starts
@@ -51,8 +53,12 @@ export class NodeTransport implements Transport {
   #answers = 0;
 
   constructor(tls: TlsOptions = {}, settings: TlsSettings = optionNames) {
-    const { ca, cert, key } = { ...tls };
-    this.#tls = { ...tls, ca: plainPem(ca), cert: plainPem(cert), key: plainPem(key) };
+    // A member without a value would replace the default of Node.js. An empty `servername` turns
+    // SNI off, and an empty `passphrase` is a password.
+    const members = Object.entries({ ...tls })
+      .filter(([name, value]) => (value ?? "") !== "" || (value === "" && mayBeEmpty.has(name)))
+      .map(([name, value]) => [name, pemNames.has(name) ? plainPem(value) : value]);
+    this.#tls = Object.fromEntries(members) as TlsOptions;
     this.#settings = settings;
   }
 
@@ -152,9 +158,15 @@ export class NodeTransport implements Transport {
         fault = tlsExpected;
       }
     }
-    return fault?.isPermanent === true
-      ? new TlsError(`${fault.cause}. ${fault.advice}`, { cause: error })
-      : error;
+    if (fault?.isPermanent !== true) {
+      return error;
+    }
+    const { ca } = this.#tls;
+    const note =
+      typeof ca === "string" && !/^-----BEGIN [A-Z\d ]+-----$/m.test(ca)
+        ? ` The value of ${this.#settings.caSetting} is not PEM text with line ends.`
+        : "";
+    return new TlsError(`${fault.cause}. ${fault.advice}${note}`, { cause: error });
   }
 
   prepare(url: string, signal: AbortSignal): Promise<void> {
@@ -191,18 +203,39 @@ export class NodeTransport implements Transport {
         ...trust,
         ...this.#tls,
       });
+      if (url.protocol === "https:") {
+        reportRefusedSettings(agent);
+      }
       this.#agents.set(name, agent);
     }
     return agent;
   }
 }
 
+/** Node.js checks the settings of TLS when it begins a connection, before it sends anything. */
+function reportRefusedSettings(agent: Agent): void {
+  const connect = agent.createConnection.bind(agent);
+  agent.createConnection = (...args) => {
+    try {
+      return connect(...args);
+    } catch (cause) {
+      throw new TlsError(`the settings of TLS cannot be used: ${messageOf(cause as Error)}`, {
+        cause,
+      });
+    }
+  };
+}
+
 /** Removes the indents and byte order marks that OpenSSL stops at, as the command does. */
-function plainPem(pem: string | undefined): string | undefined {
+function plainPem(given: unknown): unknown {
+  if (Array.isArray(given)) {
+    return given.map(plainPem);
+  }
+  const pem = given instanceof Uint8Array ? Buffer.from(given).toString() : given;
   // An encrypted key of the old form needs its blank line.
   return typeof pem === "string" && !pem.includes("DEK-Info")
     ? pem.replace(/^\s+|\s*[\r\n]\s*/g, "\n")
-    : pem;
+    : given;
 }
 
 /** Returns a permanent fault if OpenSSL cannot read the client's certificate or key. */
@@ -321,9 +354,12 @@ class HostNames {
   readonly #lookups = new Map<string, Promise<LookupAddress[]>>();
 
   /** Replaces `dns.lookup` in the options of a connection. */
-  readonly lookup: LookupFunction = (host, { all }, answer) => {
+  readonly lookup: LookupFunction = (host, { all, family }, answer) => {
     this.#addressesOf(host).then(
-      (found) => answer(null, all === true ? found : (found[0]?.address ?? ""), found[0]?.family),
+      (found) => {
+        const one = found.find((each) => each.family === family) ?? found[0];
+        answer(null, all === true ? found : (one?.address ?? ""), one?.family);
+      },
       (error: unknown) => answer(error instanceof Error ? error : new Error(String(error)), ""),
     );
   };

@@ -39,7 +39,11 @@ export function withTls(
   }
   for (const name of names.filter((each) => !known.includes(each))) {
     const advice = known.length > 0 ? "use ca, cert and key" : "fetch has its own certificates";
-    warnOnce(`the client ignores the option "tls.${name}"; ${advice}`);
+    warnOnce(
+      known.length > 0 && (name === "host" || name === "port")
+        ? `"tls.${name}" replaces the ${name} of every node; put it into "endpoints"`
+        : `the client ignores the option "tls.${name}"; ${advice}`,
+    );
   }
   if (known.length > 0 && names.includes("cert") !== names.includes("key")) {
     warnOnce('"tls.cert" and "tls.key" work only together');

@@ -47,6 +47,7 @@ test("Settings of TLS without an effect warn once", async (context) => {
     [Flotilla, "https://a:1,http://b:1", { ca: "pem" }, /http:\/\/.*without TLS/],
     [Flotilla, "a:1", { ca: undefined }, /no value.*without TLS/],
     [Flotilla, "a:1", { caFile: "ca.crt" }, /"tls.caFile"/],
+    [Flotilla, "a:1", { port: 2 }, /"tls.port" replaces/],
     [Flotilla, "a:1", { cert: "pem" }, /only together/],
     [browser.Flotilla, "a:1", { key: "pem" }, /"tls.key"/],
     [Flotilla, "a:1", { ca: "pem", servername: "b" }, /^$/],
