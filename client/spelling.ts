@@ -53,9 +53,15 @@ export function spellingOf(json: string): Spelling {
   return root.named.get("0") ?? root;
 }
 
+/** Returns whether `JSON.parse` rounds one of the numbers in a text. */
+export function hasRounded(json: string): boolean {
+  const mayHave = /\d[\d.]{15}|\d[eE][+-]?\d{3}/.test(json);
+  return mayHave && (json.match(tokenPattern) ?? []).some(isRounded);
+}
+
 /** Notes the spelling of a parsed value if one of its numbers was rounded. */
 export function rememberDigits(value: unknown, json: string): void {
-  if (!/\d[\d.]{15}|\d[eE][+-]?\d{3}/.test(json) || !json.match(tokenPattern)?.some(isRounded)) {
+  if (!hasRounded(json)) {
     return;
   }
   const parts: [unknown, Spelling][] = [[value, spellingOf(json)]];

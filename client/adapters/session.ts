@@ -1,7 +1,9 @@
 /** The entry point `flotilla/session`. */
 import type { ServerResponse } from "node:http";
+import { warnOnce } from "../calls/warnings.ts";
 import { afterChange, NotDoneError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
+import { hasRounded, respell } from "../spelling.ts";
 import { after, milliseconds, type Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
 import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
@@ -147,6 +149,9 @@ class Sessions {
     this.#client = client;
     this.#prefix = prefixOf(options, "sessions/");
     this.#ttlMs = milliseconds(options.ttl ?? "1d");
+    if (this.#ttlMs === 0) {
+      warnOnce('with a "ttl" of 0, a session whose cookie has no expiry ends at once');
+    }
   }
 
   async get(id: string): Promise<Session | null> {
@@ -393,7 +398,10 @@ function parse(text: string): Session {
 }
 
 function withCookie(text: string, cookie: Cookie | undefined): string {
-  return JSON.stringify({ ...parse(text), cookie });
+  const session = { ...parse(text), cookie };
+  const json = JSON.stringify(session);
+  // A program in another language may have written numbers that JavaScript rounds.
+  return hasRounded(text) ? respell(json, session, text) : json;
 }
 
 /** `@fastify/session` keeps the id when it regenerates a session, and changes the generation. */

@@ -222,3 +222,20 @@ test("all, length and clear leave a store with a longer prefix alone", async () 
   assert.equal(await promisify(store.length.bind(store))(), 0);
   assert.ok(await client.get("sessions/admin/a"));
 });
+
+test("A touch keeps the digits that another language has written", async () => {
+  const client = memoryClient();
+  const store = fastifySessionStore(client);
+  const textWith = (cookie: object) =>
+    `{"user":1234567890123456789,"cookie":${JSON.stringify(cookie)}}`;
+  const cookie = { expires: new Date(Date.now() + 2 * dayMs) };
+  await client.put("sessions/a", textWith({}));
+  await promisify(store.touch.bind(store))("a", { cookie });
+  assert.equal((await client.get("sessions/a"))?.text(), textWith(cookie));
+});
+
+test("A store warns that a ttl of 0 does not mean forever", (context) => {
+  const { mock } = context.mock.method(console, "warn", () => {});
+  fastifySessionStore(memoryClient(), { ttl: 0 });
+  assert.match(String(mock.calls[0]?.arguments[0]), /ends at once/);
+});
