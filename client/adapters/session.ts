@@ -269,7 +269,8 @@ class Sessions {
   async #forEach(visit: (id: string, session: Session) => unknown): Promise<void> {
     await this.#turns.settled();
     for await (const entry of this.#entries(false)) {
-      const session = this.#live(storedOf(entry));
+      const text = storedOf(entry);
+      const session = isSession(text) ? this.#live(text) : null;
       if (session !== null) {
         const segment = entry.key.slice(this.#prefix.length);
         const id = textOfSegment(segment) ?? String(Reflect.get(session, idMember) ?? segment);
@@ -391,6 +392,15 @@ function storedOf(entry: Entry | null): string | null {
 function textOf(id: string, session: Session): string {
   const isDigest = textOfSegment(segmentOf(id)) === null;
   return JSON.stringify(isDigest ? { ...session, [idMember]: id } : session);
+}
+
+/** Another program may have written any value under the prefix. */
+function isSession(text: string | null): boolean {
+  try {
+    return text !== null && text.trimStart().startsWith("{") && parse(text) !== null;
+  } catch {
+    return false;
+  }
 }
 
 function parse(text: string): Session {

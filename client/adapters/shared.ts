@@ -49,8 +49,11 @@ export function prefixOf({ prefix }: AdapterOptions, standard: string): string {
  * Returns the part of a key that stands for any text. It has no separator (`/` or `|`), and no
  * brace that would begin a tag. A long text is replaced by its digest.
  */
-export function segmentOf(text: string): string {
-  const escaped = text.replace(/[%/|{\p{Surrogate}]/gu, (c) => `%${c.charCodeAt(0).toString(16)}`);
+export function segmentOf(name: string | number): string {
+  const escaped = String(name).replace(
+    /[%/|{\p{Surrogate}]/gu,
+    (c) => `%${c.charCodeAt(0).toString(16)}`,
+  );
   return Buffer.byteLength(escaped) <= segmentBytesMax
     ? escaped
     : digestMark + createHash("sha256").update(escaped).digest("hex");

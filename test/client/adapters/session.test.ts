@@ -239,3 +239,12 @@ test("A store warns that a ttl of 0 does not mean forever", (context) => {
   fastifySessionStore(memoryClient(), { ttl: 0 });
   assert.match(String(mock.calls[0]?.arguments[0]), /ends at once/);
 });
+
+test("An id may be a number, and a value that is no session is not counted", async () => {
+  const client = memoryClient();
+  const store = fastifySessionStore(client);
+  await client.put("sessions/note", "{no JSON");
+  await client.put("sessions/empty", "null");
+  await promisify(store.set.bind(store))(17 as never, { cookie: {} });
+  assert.deepEqual({ ...(await promisify(store.all.bind(store))()) }, { 17: { cookie: {} } });
+});
