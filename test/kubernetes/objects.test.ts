@@ -10,6 +10,9 @@ import { allValues, helm } from "./helm.ts";
 import { previousCommit } from "./images.ts";
 import { chart, Release } from "./release.ts";
 
+/** Release 0.3.0, the last whose pods have no guard. */
+const unguardedCommit = "35b31dbc";
+
 const skip =
   whyMissing("kubernetes-helm", "helm") ||
   whyMissing("etcd") ||
@@ -46,7 +49,8 @@ test("a real kube-apiserver", { skip }, async (t) => {
 
   for (const [version, commit] of Object.entries({
     "0.2.0": "71e48ee9",
-    "0.3.0": previousCommit,
+    "0.3.0": unguardedCommit,
+    "0.4.0": previousCommit,
   })) {
     await t.test(`changes the objects of ${version} in place, with kubectl and Helm`, async () => {
       const release = await releaseIn(`at-${commit}`);
@@ -68,7 +72,7 @@ test("a real kube-apiserver", { skip }, async (t) => {
 });
 
 async function upgradeUnguarded(release: Release, folder: string): Promise<void> {
-  const previous = await release.previousChart(folder);
+  const previous = await release.previousChart(folder, unguardedCommit);
   await release.helm("install", "flotilla", previous, "--no-hooks", "--set=nodes=4");
   // No controller runs here, so the test creates the pods and says which are ready.
   await release.kubectl("create", "serviceaccount", "default");

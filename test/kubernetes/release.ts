@@ -87,10 +87,10 @@ export class Release {
     return this.run(pathOf("kubernetes-helm", "helm"), `--namespace=${this.namespace}`, ...args);
   }
 
-  /** Unpacks the chart of the previous release into a folder, and returns its path. */
-  async previousChart(folder: string): Promise<string> {
+  /** Unpacks the chart of an earlier release into a folder, and returns its path. */
+  async previousChart(folder: string, commit = previousCommit): Promise<string> {
     const script = 'git -C "$0" archive "$1" deploy/helm | tar -x -C "$2"';
-    await this.run("sh", "-c", script, root, previousCommit, folder);
+    await this.run("sh", "-c", script, root, commit, folder);
     return join(folder, "deploy/helm/flotilla");
   }
 
@@ -115,10 +115,7 @@ export class Release {
   /** Changes the values file and upgrades, as the manual says. */
   async upgrade(changes: object, folder = chart): Promise<void> {
     await this.helm(...(await this.flagsFor(changes, folder)));
-    // The chart of 0.3.0 waits by itself.
-    if (folder === chart) {
-      await this.untilRolled(this.name);
-    }
+    await this.untilRolled(this.name);
   }
 
   /** Unlike Helm's `--wait`, this does not give up while a pod crashes. */
