@@ -3,6 +3,8 @@ import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from "node
 import type { LookupFunction, Socket } from "node:net";
 import {
   connectionFault,
+  errorsIn,
+  isError,
   tlsExpected,
   type ConnectionFault,
   type ConnectionSettings,
@@ -112,7 +114,7 @@ export class NodeTransport implements Transport {
       // The option `signal` of Node.js would also destroy the connection of a complete answer. The
       // error then has no listener, and ends the process.
       const abort = (): void =>
-        void (answer?.complete !== true && sending.destroy(reasonOf(signal)));
+        void (answer?.complete !== true && sending.destroy(errorOf(signal.reason)));
       signal.addEventListener("abort", abort);
       sending.on("close", () => signal.removeEventListener("abort", abort));
       let isConnected = false;
@@ -297,11 +299,11 @@ function moduleOf(url: URL) {
 
 /** Returns the text of an error. For a name with several addresses, Node.js leaves it empty. */
 function messageOf(error: Error): string {
-  return error instanceof AggregateError ? error.errors.map(messageOf).join(", ") : error.message;
+  return errorsIn(error)?.map(errorOf).map(messageOf).join(", ") ?? error.message;
 }
 
-function reasonOf({ reason }: AbortSignal): Error {
-  return reason instanceof Error ? reason : new Error(String(reason));
+function errorOf(thrown: unknown): Error {
+  return isError(thrown) ? thrown : new Error(String(thrown));
 }
 
 class NodeAnswer implements HttpAnswer {
@@ -360,7 +362,7 @@ class HostNames {
         const one = found.find((each) => each.family === family) ?? found[0];
         answer(null, all === true ? found : (one?.address ?? ""), one?.family);
       },
-      (error: unknown) => answer(error instanceof Error ? error : new Error(String(error)), ""),
+      (error: unknown) => answer(errorOf(error), ""),
     );
   };
 

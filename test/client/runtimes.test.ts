@@ -1,5 +1,6 @@
 // The client where JavaScript differs from plain Node.js. The tests imitate each difference.
 import assert from "node:assert/strict";
+import dns from "node:dns";
 import { test, type TestContext } from "node:test";
 import { runInNewContext } from "node:vm";
 import { MessagePort } from "node:worker_threads";
@@ -61,6 +62,15 @@ test("a fault is found in errors of another realm", () => {
     const fault = connectionFault(runInNewContext(code), { url: "", caSetting: "" });
     assert.match(String(fault?.cause), cause);
   }
+});
+
+test("a failed lookup keeps its error of another realm, with all reasons", async ({ mock }) => {
+  const error = runInNewContext('new AggregateError([new Error("one"), new Error("two")])');
+  mock.method(dns, "lookup", (_host: string, _options: object, answer: (error: Error) => void) =>
+    answer(error),
+  );
+  await using client = new Flotilla({ endpoints: ["http://localhost:1"] });
+  await assert.rejects(client.get("key", { timeout: 200 }), { message: /reached: one, two/ });
 });
 
 test("a version of Node.js that is too old is named as the cause", (context) => {
