@@ -90,6 +90,8 @@ test("the limit of a container is the lowest one of its groups and its cpuset", 
       { [`${v1}_quota_us`]: "150\n", [`${v1}_period_us`]: "100\n" },
       1.5,
     ],
+    // containerd puts colons into the names of its groups.
+    ["2:cpu,cpuacct:/a.slice:cri:b\n", { [`${v1}_quota_us`]: "1", [`${v1}_period_us`]: "2" }, 0.5],
     ["1:cpu:/\n", { [`${v1}_quota_us`]: "-1\n", [`${v1}_period_us`]: "100\n" }, null],
     ["", {}, null],
     ["0::/\n", allowed("0,2-3"), 3],

@@ -45,7 +45,8 @@ function lowest(limits: readonly number[]): number {
  * limits it. `controller` names a hierarchy of version 1, and null that of version 2.
  */
 function groupsOf(root: string, controller: string | null): readonly string[] {
-  const start = controller === null ? "0:" : `\\d+:(?:.*,)?${controller}(?:,.*)?`;
+  // The path after the second colon may have further ones.
+  const start = controller === null ? "0:" : `\\d+:(?:[^:]*,)?${controller}(?:,[^:]*)?`;
   const line = new RegExp(`^${start}:(.*)$`, "m").exec(read(join(root, "proc/self/cgroup")));
   // A container may see its own group as the outermost one.
   const steps = line?.[1]?.split("/") ?? [];
