@@ -24,6 +24,8 @@ export type BackupErrorCode =
 
 /** The errors of S3 with the status 403 that concern all files. */
 const credentialErrors = ["InvalidAccessKeyId", "SignatureDoesNotMatch", "RequestTimeTooSkewed"];
+/** Cloudflare R2 (409) and the Versity gateway (400) refuse a locked object with these errors. */
+const lockErrors = ["ObjectLockedByBucketPolicy", "InvalidRequest"];
 
 /** A failure of a backup's files. The message names the file and the cause. */
 export class BackupError extends Error {
@@ -81,6 +83,7 @@ export function isRefusedFile(error: unknown): error is BackupError {
   return (
     ["EACCES", "EPERM", "EIO"].includes(code) ||
     name.startsWith("KMS.") ||
+    lockErrors.includes(name) ||
     ([403, 500].includes(status) && !credentialErrors.includes(name))
   );
 }

@@ -128,8 +128,9 @@ test("a bucket is listed, and emptied although it answers 404 to a deletion", as
 
 test("a refused object is told from refused credentials", async (context) => {
   const server = createServer(({ url = "" }, response) => {
-    const [, code] = /all\/(\w+)/.exec(url) ?? [];
-    response.writeHead(403).end(`<Error><Code>${code}</Code><Message>no</Message></Error>`);
+    const [, code, status = 403] = /all\/(\w+)(?:-(\d+))?/.exec(url) ?? [];
+    const body = `<Error><Code>${code}</Code><Message>no</Message></Error>`;
+    response.writeHead(Number(status)).end(body);
   });
   const target = await targetOn(context, server);
   const kindOf = (code: string) =>
@@ -137,6 +138,10 @@ test("a refused object is told from refused credentials", async (context) => {
   assert.deepEqual(await kindOf("InvalidObjectState"), [true, true]);
   assert.deepEqual(await kindOf("AccessDenied"), [true, false]);
   assert.deepEqual(await kindOf("InvalidAccessKeyId"), [false, false]);
+  const isLocked = (code: string) => target.remove(code).catch(isRefusedFile);
+  assert.equal(await isLocked("ObjectLockedByBucketPolicy-409"), true);
+  assert.equal(await isLocked("InvalidRequest-400"), true);
+  assert.equal(await isLocked("ExpiredToken-400"), false);
 });
 
 test("readers do without a sign of life that keeps failing", async (context) => {
