@@ -1,5 +1,9 @@
 import { accessSync, constants } from "node:fs";
 
+interface Handle {
+  readonly setBlocking?: (isBlocking: boolean) => void;
+}
+
 /** Time that writes in progress get before their threads are ended. */
 const lastWritesMs = 100;
 
@@ -28,6 +32,10 @@ export function exitProcess(code: number, isClosed = false): never {
  * But the system ends the threads of a process that becomes another program. Returns if it cannot.
  */
 function becomeProgramThatExits(code: number): void {
+  // Node.js resets its pipes only at a real exit, and the next program of a script may share them.
+  for (const stream of [process.stdout, process.stderr]) {
+    (Reflect.get(stream, "_handle") as Handle | undefined)?.setBlocking?.(true);
+  }
   for (const words of [
     ["/bin/sh", "-c", `exit ${code}`],
     [process.execPath, "-e", `process.exit(${code})`],

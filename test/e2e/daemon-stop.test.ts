@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
-import { closeSync, openSync } from "node:fs";
+import { closeSync, constants, openSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, test } from "node:test";
@@ -9,6 +9,7 @@ import { freePorts } from "../support/cluster.ts";
 import { type Daemon, type Machine, newMachine, startNode } from "../support/daemon.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { root } from "../tiers.ts";
 
 /** Returns a variable with which a thread of each process waits for ever, as in a dead mount. */
 async function withStuckThread({ folder }: Machine): Promise<NodeJS.ProcessEnv> {
@@ -42,6 +43,16 @@ describe("with a thread that never returns", () => {
     assert.equal(await endOf(node), 2);
     assert.match(node.output(), /certificate in absent/);
   });
+});
+
+test("a start that fails leaves its pipe blocking for the next program", async (context) => {
+  const { folder } = await newMachine(context);
+  const script = '{ "$0" "$1" --tls-dir=absent; cat /proc/self/fdinfo/1; } 2>&1 | cat';
+  const words = ["-c", script, process.execPath, join(root, "server/main.mjs")];
+  const output = execFileSync("sh", words, { cwd: folder, encoding: "utf8" });
+  assert.match(output, /certificate in absent/);
+  const flags = /^flags:\s*(\d+)/m.exec(output)?.[1] ?? assert.fail(output);
+  assert.equal(parseInt(flags, 8) & constants.O_NONBLOCK, 0);
 });
 
 /**
