@@ -106,3 +106,12 @@ test("a standby crosses a gap by itself, also after its chain has expired", asyn
   site.target.lose(chain);
   assert.equal((await source().plan(standby)).type, "gap");
 });
+
+test("a standby that shares the target waits for its source, and does not follow itself", async () => {
+  const site = new Site();
+  site.found().start();
+  await site.run(3 * intervalMs);
+  const source = new StandbySource(site.target, "", []);
+  const own = (await source.newest()).clusterId;
+  await assert.rejects(source.newest(own), /only backups of this cluster itself/);
+});

@@ -123,7 +123,6 @@ test("values that cannot work are refused", { skip }, async () => {
     ["standby.target=/var/backups/flotilla", /needs standby.existingClaim/],
     ["standby.target=bucket/path", /standby.target/],
     ["standby.target=s3://a/b,standby.discard=42", /standby.discard/],
-    ["standby.target=s3://a/b,backups.target=s3://a/b/", /must differ from standby.target/],
     ["tls.existingSecret=own", /needs tls.source=secret/],
     ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
     ["backups.keySecret=own", /need backups.target/],
@@ -240,6 +239,7 @@ test("the values of a standby reach its follower, and restart no node", { skip }
     objectsOf({ ...values, standby }),
     objectsOf({ ...values, standby: { ...standby, environmentSecret: "far", tokenSecret: "own" } }),
   ]);
+  await render("", "--set=standby.target=s3://a/b,backups.target=s3://a/b");
   assert.doesNotMatch(JSON.stringify(plain), /N-follower/);
   assert.deepEqual(objects["StatefulSet/N"], plain["StatefulSet/N"]);
   assert.match(JSON.stringify(objects["NetworkPolicy/N"]), /"N-follower"/);

@@ -102,7 +102,13 @@ export class StandbySource {
   /** Resolves to the newest point with segments of the history that an empty cluster wants. */
   async newest(ownId?: string): Promise<Point> {
     const choice = { given: this.#given, ownId, isWhole: true };
-    return this.#newestOf(chooseHistory(await this.#survey(), choice), true);
+    const history = chooseHistory(await this.#survey(), choice);
+    // A standby may share the target, and store its first backup before its source does.
+    if (history.clusterId === ownId && this.#given === undefined) {
+      const why = `${this.#target.name} has only backups of this cluster itself`;
+      throw new Exit(exitCodes.notFound, `${why}, and none of a source. Nothing was changed.`);
+    }
+    return this.#newestOf(history, true);
   }
 
   /** Resolves to the newest point of the cluster that has taken over in a switchover. */

@@ -78,14 +78,8 @@ deepest folder first, and its files from z to a, so no other template fails befo
 {{- end }}
 {{- end }}
 {{- with .Values.standby }}
-{{- $backups := $.Values.backups }}
-{{- $isFolder := hasPrefix "/" (.target | default "") }}
-{{- if and $isFolder (not .existingClaim) }}
+{{- if and (hasPrefix "/" (.target | default "")) (not .existingClaim) }}
 {{- fail "A folder as standby.target needs standby.existingClaim" }}
-{{- end }}
-{{- $isSameStore := or (not $isFolder) (eq (toString .existingClaim) $backups.existingClaim) }}
-{{- if and .target $isSameStore (eq (clean .target) (clean $backups.target)) }}
-{{- fail "backups.target must differ from standby.target, or the empty cluster would write its backups among those of its source" }}
 {{- end }}
 {{- end }}
 {{- if and .Values.tls.existingSecret (ne .Values.tls.source "secret") }}
