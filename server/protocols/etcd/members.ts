@@ -7,6 +7,8 @@ import type { Header, Int64 } from "./messages.ts";
 export interface MemberView {
   readonly nodeId: NodeId;
   map(): ClusterMap | null;
+  /** Returns whether a switchover has closed the cluster. */
+  isClosedForWrites(): boolean;
   leaderOf(shard: ShardId): NodeId | null;
   /** Returns the newest term of a shard that this node knows. */
   termOf(shard: ShardId): number;

@@ -1,4 +1,5 @@
 import type { NodeId } from "../../../cluster/types.ts";
+import { isClosedForWrites } from "../../../storage/commands/closure.ts";
 import type { NodeLoad } from "../../base/api/node-load.ts";
 import { schemeOf } from "../../base/config/access.ts";
 import type { ClusterNode } from "../../node/cluster-node.ts";
@@ -52,6 +53,7 @@ function viewOf(node: ClusterNode, nodeId: NodeId): MemberView {
   return {
     nodeId,
     map: () => node.meta.newestMap,
+    isClosedForWrites: () => isClosedForWrites(node.meta.closure),
     leaderOf: node.leaderOf,
     termOf: (shard) => node.leaders.term(shard),
     indexesOf: (shard) => {

@@ -57,7 +57,8 @@ export class PortProbes implements Probes {
       const reason = await this.#unreadiness();
       return reason === "" ? [200, "ok"] : [503, reason];
     }
-    const reason = await this.#illness(new URLSearchParams(query));
+    const illness = await this.#illness(new URLSearchParams(query));
+    const reason = illness || (this.#parts.view.isClosedForWrites() ? "WRITES CLOSED" : "");
     return [reason === "" ? 200 : 503, { health: String(reason === ""), reason }];
   }
 
@@ -70,7 +71,7 @@ export class PortProbes implements Probes {
     return [200, text.trimEnd()];
   }
 
-  /** A full namespace stays ready, because its clients must be able to delete keys. */
+  /** A full or closed namespace stays ready, because its clients can still delete or read keys. */
   #unreadiness(): Promise<string> {
     return this.#illness(new URLSearchParams({ exclude: "NOSPACE" }));
   }
