@@ -115,3 +115,19 @@ test("a standby that shares the target waits for its source, and does not follow
   const own = (await source.newest()).clusterId;
   await assert.rejects(source.newest(own), /only backups of this cluster itself/);
 });
+
+test("a former source loads no state that its successor had before the promotion", async () => {
+  const { site, cluster, source } = await begin();
+  const final = { revision: String(cluster.disk.revision + 1) };
+  const closing = { standby_id: cluster.disk.id, final } as never;
+  cluster.restore("b=2", cluster.disk.revision);
+  const loaded = new Set<string>();
+  for (let step = 0; step < 40; step++) {
+    await site.run(intervalMs / 10);
+    const point = await source()
+      .newestAfter(closing)
+      .catch(() => null);
+    loaded.add(point === null ? "nothing yet" : (await site.fold(point)).content);
+  }
+  assert.deepEqual([...loaded], ["nothing yet", "a=1 b=2 kept=1"]);
+});

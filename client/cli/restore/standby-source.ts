@@ -118,7 +118,8 @@ export class StandbySource {
     const point =
       isKnown &&
       newestPoint(chooseHistory(archive, { given, isWhole: true }), { needsChain: true });
-    if (!point || point.revision <= Number(final?.revision)) {
+    // Until its new chain has a base, the newest point is one from before the promotion.
+    if (!point || ((await this.placeOf(point)).revision ?? 0) <= Number(final?.revision)) {
       const what = `continuous backup of the cluster ${id} since its promotion`;
       throw new Exit(exitCodes.notFound, `${this.#target.name} has no ${what} yet.`);
     }
