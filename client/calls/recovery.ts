@@ -1,8 +1,11 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../cluster/documents/backups.ts";
 import { resultOf } from "../../cluster/documents/schema.ts";
-import { type Caller, callJson, type CallOptions } from "../caller.ts";
+import { type Caller, type CallOptions } from "../caller.ts";
 import { NotDoneError } from "../errors.ts";
 import * as wire from "../wire.ts";
+
+/** Time for which a node usually works on a request before it gives up. */
+const workMs = 10_000;
 
 /** A shard whose majority is not among the nodes that answer. */
 export interface LostShard {
@@ -70,7 +73,7 @@ export interface RecoveryOptions extends CallOptions {
 /** Asks a node for a plan. */
 export async function planRecovery(caller: Caller, options: CallOptions): Promise<RecoveryPlan> {
   const path = `${wire.paths.recovery}/plan`;
-  return resultOf(recoveryPlanSchema, await callJson(caller, "GET", path, options));
+  return resultOf(recoveryPlanSchema, await ask(caller, "GET", path, options));
 }
 
 /** Asks a node to carry out a plan, or to continue it. */
@@ -91,7 +94,13 @@ export async function applyRecovery(
   const lists = { empty: empty.map(String), half_loaded: halfLoaded.map(String) };
   const query = { ...lists, min_revision: options.minRevision };
   const path = wire.pathWith(`${wire.paths.recovery}/plans/${planId}/apply`, query);
-  return resultOf(recoveryResultSchema, await callJson(caller, "POST", path, options));
+  return resultOf(recoveryResultSchema, await ask(caller, "POST", path, options));
+}
+
+/** An attempt that ended sooner would make a second node begin the same work beside the first. */
+async function ask(caller: Caller, method: "GET" | "POST", path: string, options: CallOptions) {
+  const request = { method, path, kind: "repeatable", waitMs: workMs } as const;
+  return wire.parseDocument((await caller.call(request, options)).body);
 }
 
 function badRequest(message: string): NotDoneError {

@@ -233,3 +233,21 @@ describe("A call of several requests", () => {
     );
   });
 });
+
+test("a slow recovery stays with the node that has begun it", async (context) => {
+  const ask = async (document: object, call: (client: Flotilla) => Promise<unknown>) => {
+    // Longer than the first attempt of a usual call.
+    const slow: Step = (...exchange) => void setTimeout(answers(200, document), 2100, ...exchange);
+    const node = await startScriptedNode(context, slow);
+    const client = new Flotilla({ endpoints: node.url });
+    context.after(() => client.close());
+    await call(client);
+    return node.keys.length;
+  };
+  const plan = { bans: [], promotes: [], shards: [], lost_keys: [], open_transactions: 0 };
+  const requests = await Promise.all([
+    ask({ plan_id: null, ...plan }, (client) => client.planRecovery()),
+    ask({ plan_id: "ab", banned: [], shards: [] }, (client) => client.applyRecovery("ab")),
+  ]);
+  assert.deepEqual(requests, [1, 1]);
+});
