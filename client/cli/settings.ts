@@ -44,11 +44,7 @@ export async function callerFor(input: Input): Promise<Caller> {
   if (input.isTyped("endpoints") && !input.text("endpoints")) {
     throw new UsageError("--endpoints needs the address of at least one node");
   }
-  // An empty variable counts as not set, as it does for a node.
-  const given: Context = Object.fromEntries(
-    contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
-  );
-  const settings = { ...(await savedFor(given, input.text("context") || undefined)), ...given };
+  const settings = await settingsFor(input);
   const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
   checkTls(input, settings, endpoints);
   const files: Context = endpoints.some(isSecure) ? settings : {};
@@ -71,6 +67,15 @@ export async function callerFor(input: Input): Promise<Caller> {
   );
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
   return caller;
+}
+
+/** Resolves to the addresses and credentials that `callerFor` uses. */
+export async function settingsFor(input: Input): Promise<Context> {
+  // An empty variable counts as not set, as it does for a node.
+  const given: Context = Object.fromEntries(
+    contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
+  );
+  return { ...(await savedFor(given, input.text("context") || undefined)), ...given };
 }
 
 /** The client refuses an argument with a TypeError. Here, that is the user's fault, and no bug. */

@@ -315,6 +315,38 @@ test("a switchover", async (context) => {
   });
 });
 
+test("a switchover can be repeated after it has turned access control on", async (context) => {
+  const { sides, flotilla, archived, follow } = await startPair(context, 1, "300ms");
+  const [source, standby] = sides;
+  await source.client.put("kept", "1");
+  await archived(source);
+  await follow(standby);
+  await flotilla(0, source, "user", "put", "ann", "admin");
+  const { token } = JSON.parse(await flotilla(0, source, "token", "create", "ann", "-o", "json"));
+  await flotilla(0, standby, "context", "west");
+  await flotilla(0, source, "context", "east", `--token=${token}`);
+
+  await context.test("names the standby if that refuses the token", async () => {
+    const said = await flotilla(1, standby, "switchover", `--to=${source.all}`, "--token=wrong");
+    assert.match(said, /the standby: .*--to-token/s);
+  });
+
+  await flotilla(0, source, "switchover", "--to-context=west");
+
+  await context.test("asks the promoted standby with the token of the source", async () => {
+    assert.match(
+      await flotilla(1, source, "switchover", "--to-context=west", "--undo"),
+      /promoted/,
+    );
+    await flotilla(0, source, "switchover", `--to=${standby.all}`, "--to-token=first");
+  });
+
+  await context.test("shares a context that is named", async () => {
+    const said = await flotilla(0, source, "switchover", `--to=${standby.all}`, "--context=east");
+    assert.doesNotMatch(said, /not using/);
+  });
+});
+
 test("a standby follows an old snapshot of its source only with --discard", async (context) => {
   const { sides, folder, flotilla, archived, follow } = await startPair(context, 1, "300ms");
   const [source, standby] = sides;

@@ -3,13 +3,14 @@ import { openTarget } from "../../../storage/backup/open-target.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { randomName } from "../../encoding.ts";
-import { hasCode } from "../../errors.ts";
+import { FlotillaError, hasCode } from "../../errors.ts";
 import { now, sleep } from "../../time.ts";
 import { type Document, parseDocument, paths, pathWith } from "../../wire.ts";
 import { targetOf } from "../backup/arguments.ts";
+import { describeFailure, Exit } from "../failure.ts";
 import { Input, UsageError } from "../input.ts";
 import { note, report, timeText } from "../output.ts";
-import { callerFor, type Connection } from "../settings.ts";
+import { callerFor, type Connection, settingsFor } from "../settings.ts";
 import { Follower } from "./follower.ts";
 import { roles } from "./follower-states.ts";
 import { asExit } from "./point.ts";
@@ -34,10 +35,22 @@ export async function switchover(input: Input, connection: Connection): Promise<
     await post(connection.caller, pathWith(path, { action: "force_open" }), nothing);
     return report(input, { phase: "open" }, opened);
   }
-  const caller = await callerFor(standbyInputOf(input));
+  let caller = await callerFor(standbyInputOf(input));
   try {
     const source = await sourceSideOf(connection);
-    const standby = await standbySideOf(input, caller, source.id);
+    const id = await idOf(caller, "standby")
+      .catch(async (error: unknown) => {
+        const phase = hasCode(error, "unauthenticated") ? (await source.read())?.phase : undefined;
+        if (phase === undefined || phase === "open") {
+          throw error;
+        }
+        // A promotion brings the users of the source, and can end the standby's own token.
+        await caller.close();
+        caller = await callerFor(standbyInputOf(input, (await settingsFor(input)).token));
+        return idOf(caller, "standby");
+      })
+      .catch(blameStandby);
+    const standby = await standbySideOf(input, caller, id, source.id);
     let closedMs: number | null = null;
     const change: SourceSide["change"] = (action, closing) => {
       closedMs ??= action === "close" ? now() : null;
@@ -69,15 +82,25 @@ export async function switchover(input: Input, connection: Connection): Promise<
 }
 
 /** Returns the options for the standby. Without a context of its own, it shares the credentials. */
-function standbyInputOf(input: Input): Input {
+function standbyInputOf(input: Input, token = input.text("toToken")): Input {
   const [endpoints, context] = [input.text("to"), input.text("toContext")];
   if (!endpoints && !context) {
     throw new UsageError("name the standby with --to or --to-context");
   }
-  const shared = context ? ["timeout"] : ["timeout", "token", "ca", "cert", "key"];
+  const shared = context ? ["timeout"] : ["timeout", "context", "token", "ca", "cert", "key"];
   const options = Object.fromEntries(shared.map((name) => [name, input.text(name)]));
-  const token = input.text("toToken") ?? options["token"];
-  return new Input([], { ...options, endpoints, context, token });
+  return new Input([], { context, ...options, endpoints, token: token ?? options["token"] });
+}
+
+/** The usual advice for these errors names the options for the source. */
+function blameStandby(error: unknown): never {
+  if (!(error instanceof FlotillaError)) {
+    throw error;
+  }
+  const advice = hasCode(error, "unauthenticated")
+    ? "Give a token of the standby with --to-token, or name its context with --to-context."
+    : "Check --to or --to-context, and `flotilla status` of the standby.";
+  throw new Exit(describeFailure(error).code, `the standby: ${error.message}\n${advice}`);
 }
 
 /** Resolves to the id of a cluster. Throws if it cannot take part in a switchover. */
@@ -114,7 +137,12 @@ async function sourceSideOf({ caller, client }: Connection): Promise<SourceSide>
   };
 }
 
-async function standbySideOf(input: Input, caller: Caller, sourceId: string): Promise<StandbySide> {
+async function standbySideOf(
+  input: Input,
+  caller: Caller,
+  id: string,
+  sourceId: string,
+): Promise<StandbySide> {
   const keys = input.has("undo") ? [] : await keysOf(input);
   const steps = new StandbyClient(optionsOf(input, caller, keys, roles.free));
   const open = async ({ target }: Standby) => {
@@ -127,7 +155,7 @@ async function standbySideOf(input: Input, caller: Caller, sourceId: string): Pr
     post(caller, pathWith(`${paths.restores}/finish`, { ...query, keep_tokens: true }), outline);
   const check = () => finish({ run: randomName(), dry_run: true });
   return {
-    id: await idOf(caller, "standby"),
+    id,
     read: async () => ({ standby: await steps.read(), promotedAt: steps.promotedAt }),
     check: async (standby) => {
       await check();
