@@ -150,10 +150,16 @@ test("a recovery lists the large values that have lost a part", notInGate, async
   assert.deepEqual([checked.isOk, JSON.parse(checked.text)], [false, { incomplete_keys: left }]);
   const partial = await operator.flotilla("backup", join(directory, "partial"));
   assert.ok(!partial.isOk && left.every((key) => partial.text.includes(key)), partial.text);
+  for (const mode of ["--exact", "--on-conflict=overwrite"]) {
+    const preview = await operator.flotilla("restore", backup, "--prefix=key-", mode, "--dry-run");
+    assert.match(preview.text, /; 0 unchanged/);
+  }
   const restored = await operator.flotilla("restore", backup, "--prefix", "key-");
   assert.match(restored.text, /Restored 4 keys/);
   const after = await operator.flotilla("recover", "check");
   assert.ok(after.isOk, after.text);
+  const again = await operator.flotilla("restore", backup, "--prefix=key-", "--exact", "--dry-run");
+  assert.match(again.text, /; 4 unchanged/);
 });
 
 test("two of five disks are wiped", notInGate, async (context) => {

@@ -36,6 +36,8 @@ const sampleMax = 20;
 const deletionsMax = 100;
 /** Marks a key of the backup that the cluster has, too. Other marks are hashes of the content. */
 const present = -1;
+/** Marks a large value whose manifest the cluster has. Its chunks may be lost. */
+const unproven = -2;
 
 /** Compares the keys with a prefix in a backup with those in the cluster. */
 export class Difference {
@@ -55,26 +57,35 @@ export class Difference {
     }
   }
 
-  /** Returns the keys that a restore would bring back, overwrite and delete. */
-  async preview(): Promise<
-    Record<"returning" | "changing" | "going", KeySample> & { unchanged: number }
-  > {
+  /**
+   * Returns the keys that a restore would bring back, overwrite and delete.
+   *
+   * @param isIncomplete asks the cluster whether its copy of a large value has lost a chunk
+   */
+  async preview(
+    isIncomplete: (record: KeyBackupRecord) => Promise<boolean>,
+  ): Promise<Record<"returning" | "changing" | "going", KeySample> & { unchanged: number }> {
     const [returning, changing, going] = [new KeySample(), new KeySample(), new KeySample()];
     let unchanged = 0;
     for await (const entry of this.#client.list({ prefix: this.#prefix, largeBytesMax: 0 })) {
       const mark = this.#marks.get(entry.keyBytes);
-      if (mark === markOf(entry)) {
+      const isSame = mark === markOf(entry);
+      if (isSame) {
         unchanged += 1;
       } else {
         (mark === null ? going : changing).add(entry.keyBytes);
       }
       if (mark !== null) {
-        this.#marks.raise(entry.keyBytes, 0, present);
+        this.#marks.raise(entry.keyBytes, 0, isSame && entry.large ? unproven : present);
       }
     }
-    for await (const { key } of this.#records("Compared")) {
-      if (this.#marks.get(key) !== present) {
-        returning.add(key);
+    for await (const record of this.#records("Compared")) {
+      const mark = this.#marks.get(record.key);
+      if (mark !== present && mark !== unproven) {
+        returning.add(record.key);
+      } else if (mark === unproven && (await isIncomplete(record))) {
+        changing.add(record.key);
+        unchanged -= 1;
       }
     }
     return { returning, changing, going, unchanged };
@@ -115,8 +126,10 @@ export class Difference {
 }
 
 /** Hashes the content of a key, and how it expires. A list lacks the length of a time to live. */
-function markOf({ large, value, contentType, ttlGroup, expiresInMs }: Entry): number {
-  const content = large?.sha256 ?? hash("sha256", value);
+function markOf(entry: Entry): number {
+  const { large, contentType, ttlGroup, expiresInMs } = entry;
+  // Reading `value` throws for a large value.
+  const content = large?.sha256 ?? hash("sha256", entry.value);
   const expiry = ttlGroup === undefined ? expiresInMs !== null : hash("sha256", ttlGroup);
   return Number.parseInt(hash("sha256", `${contentType} ${content} ${expiry}`).slice(0, 12), 16);
 }

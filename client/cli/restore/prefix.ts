@@ -1,5 +1,9 @@
 import type { Backup } from "../../../storage/backup/read.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  type KeyBackupRecord,
+} from "../../../storage/backup/records.ts";
 import { paths, pathWith } from "../../wire.ts";
 import { advised } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
@@ -7,6 +11,7 @@ import type { Input } from "../input.ts";
 import { counted, formatOf, print, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { Difference } from "./exact.ts";
+import { post } from "./requests.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./unfinished.ts";
 import { noteUngrouped } from "./ungrouped.ts";
@@ -48,7 +53,7 @@ export async function restorePrefix(
       // The nodes compare only the contents, but an overwrite also restores times to live.
       const difference = new Difference(client, backup, prefix);
       await difference.read();
-      const { returning, changing, unchanged } = await difference.preview();
+      const { returning, changing, unchanged } = await difference.preview(probeOf(caller, id));
       const written = returning.count + changing.count;
       counts = { ...counts, written_keys: written, unchanged_keys: unchanged, conflicting_keys: 0 };
     }
@@ -90,7 +95,7 @@ export async function restoreExactly(
   const difference = new Difference(client, backup, prefix);
   await difference.read();
   if (facts.dry_run) {
-    const { returning, changing, going, unchanged } = await difference.preview();
+    const { returning, changing, going, unchanged } = await difference.preview(probeOf(caller, id));
     const counts = {
       written_keys: returning.count + changing.count,
       unchanged_keys: unchanged,
@@ -122,6 +127,13 @@ export async function restoreExactly(
     { ...facts, ...counts, conflicting_keys: kept, deleted_keys: deleted },
     `Restored ${counted(counts.written_keys, "key")} as of ${takenAt}, and deleted ${deleted}; ${counts.unchanged_keys} unchanged.${others}`,
   );
+}
+
+/** Returns a function that asks whether a restore would write a large value which exists. */
+function probeOf(caller: Connection["caller"], id: string) {
+  const path = pathWith(`${paths.restores}/prefix`, { backup_id: id, prefix: "", dry_run: true });
+  return async (record: KeyBackupRecord): Promise<boolean> =>
+    (await post(caller, path, blockOf({ ...record, group: null })))["written_keys"] === 1;
 }
 
 function wanted(prefix: Buffer): (record: BackupRecord) => boolean {
