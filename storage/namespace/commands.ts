@@ -39,11 +39,9 @@ export function applyCommand(tables: NamespaceTables, command: NamespaceCommand)
   return refusal === null ? { type: "done", revision, ttlSeconds } : rejection(refusal);
 }
 
-/** A lease may still be renewed: that changes no key, and a promotion renews all leases. */
+/** A renewal counts, because the cluster that takes over would let the lease end all the same. */
 function isWrite(command: NamespaceCommand): boolean {
-  return command.type === "run"
-    ? mayWrite(command.request)
-    : command.type !== "sweep" && command.type !== "renew";
+  return command.type === "run" ? mayWrite(command.request) : command.type !== "sweep";
 }
 
 function apply(

@@ -64,6 +64,9 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
     case "lease":
       return lease(tables, query);
     case "renew": {
+      if (tables.gate.isClosed) {
+        return rejection("writes_closed");
+      }
       const ttlSeconds = query.ids.map((id) => leases.renew(id));
       return { type: "renew", revision: history.counters.revision, ttlSeconds };
     }

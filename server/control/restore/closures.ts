@@ -13,11 +13,16 @@ import { closureAfter, closureAfterGates } from "./next-closure.ts";
 
 /** Number of times that a change is tried while other requests change the record. */
 const triesMax = 20;
+/** Time that the gates get to open after a recovery, and the pause before the next attempt. */
+const [openingMs, retryMs] = [5000, 1000];
 
 /** Closes the source of a switchover for writes, and opens it again; see README.md. */
 export class Closures {
   readonly #core: NodeCore;
   readonly #namespaces: NamespaceLoader;
+  /** The term of the last recovery after which this node has opened all gates. */
+  #openedEra = 0;
+  #dueMs = -Infinity;
 
   constructor(core: NodeCore, namespaces: NamespaceLoader) {
     this.#core = core;
@@ -41,7 +46,32 @@ export class Closures {
     if (closure.phase !== "closing" && closure.phase !== "opening") {
       return closure;
     }
-    // The record keeps the shards and the namespaces as they are, so this map has them all.
+    context.writes?.note();
+    await this.#setGates(closure, context);
+    return this.#replace((now) => closureAfterGates(now, closure), context);
+  }
+
+  /** Opens the shards that a recovery has taken back to before an undo. Call with each tick. */
+  tick(): void {
+    const { meta, env } = this.#core;
+    const [{ closure }, era] = [meta, meta.recovery?.term ?? 0];
+    const isDue = closure?.phase === "open" && closure.number <= era && era !== this.#openedEra;
+    if (isDue && env.clock() >= this.#dueMs && meta.isLedHere()) {
+      this.#dueMs = Infinity;
+      void this.#setGates(closure, ownContext(env.clock() + openingMs))
+        .then(() => (this.#openedEra = era))
+        .catch((error: unknown) => env.log.debug({ error }, "some shards may refuse writes"))
+        .finally(() => (this.#dueMs = env.clock() + retryMs));
+    }
+  }
+
+  /** Gives all shards the gate of a record, unless another record has replaced it. */
+  async #setGates(closure: Closure, context: WritingContext): Promise<void> {
+    // After this read, the map is as new as the record, which keeps the shards as they are.
+    if ((await this.read())?.step !== closure.step) {
+      return;
+    }
+    const { meta, router } = this.#core;
     const isClosed = closure.phase === "closing";
     const gate = { type: "write_gate", number: closure.number, isClosed } as const;
     const { map } = meta;
@@ -49,12 +79,10 @@ export class Closures {
       throw new ServiceError("starting", "this node does not know the cluster map yet");
     }
     const shards = map.shards.filter((it) => isDataShard(it) && !isUnfilled(it) && !it.retired);
-    context.writes?.note();
     const own = ownContext(context.deadlineMs);
     await eachShard(shards, ({ id }) => router.executeShard(id, gate, own));
     const namespaces = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
     await eachShard(namespaces, ({ id }) => this.#namespaces.load(id, gate, context));
-    return this.#replace((now) => closureAfterGates(now, closure), context);
   }
 
   async #replace(decide: (now: Closure | null) => Closure, { writes }: WritingContext) {

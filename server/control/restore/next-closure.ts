@@ -18,6 +18,10 @@ export function closureAfter(
   if (now === null || now.standbyId !== standbyId) {
     throw refusal("this cluster has not been closed for that standby");
   }
+  if (action === "close" && now.number <= era && now.phase !== "switched") {
+    // The recovery may have lost an undo, and with it the writes that follow the final segment.
+    return { ...next, phase: "closing", standbyId, final: null };
+  }
   if (action === "close") {
     // The new number keeps the undo from opening the shards. They have stayed closed so far.
     return now.phase === "undoing" ? { ...now, ...next, phase: "closing" } : now;

@@ -123,6 +123,7 @@ export class Restorer implements Restores<RequestContext> {
     this.#prefixes.tick(hasMap ? this.settlement.era : null);
     if (hasMap) {
       this.settlement.tick();
+      this.#closures.tick();
     }
   }
 

@@ -1,8 +1,12 @@
 // The source of a switchover, while it is closed for writes.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ShardId } from "../../../cluster/types.ts";
+import { metaShard, ShardId } from "../../../cluster/types.ts";
 import type { ClosureRequest } from "../../../server/base/api/restores.ts";
+import type { Call } from "../../../server/data/keyspace/call.ts";
+import type { Namespace } from "../../../server/data/keyspace/namespace-service.ts";
+import { withCall } from "../node/calls.ts";
+import { continuous, takeBase } from "./continuous.ts";
 import { arrange, freeze, lose, on, recover } from "./going-back.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import {
@@ -31,6 +35,15 @@ const put = (cluster: ScriptedCluster, keys: readonly string[], more = {}) =>
   );
 const pairOf = (cluster: ScriptedCluster) =>
   [one, two].flatMap((shard) => namesOn(cluster, shard, 1));
+
+const create = (cluster: ScriptedCluster) =>
+  on(cluster, "n1", ({ jobs }) => jobs.namespaces.put("shop", {}));
+const inShop = <T>(cluster: ScriptedCluster, work: (it: Namespace, call: Call) => Promise<T>) =>
+  on(cluster, "n1", (node, context) =>
+    withCall(node, context, new AbortController().signal, async (call) =>
+      work(await node.namespaces.open("shop", call), call),
+    ),
+  );
 
 function has(cluster: ScriptedCluster, key: string): boolean {
   return cluster.nodes.some(({ router, replicas }) =>
@@ -78,6 +91,7 @@ test("a transaction that is prepared when its cluster closes is refused whole", 
 
 test("a shard that a recovery takes back to before its closing takes no write", async () => {
   const cluster = await startReady(5, { shards: 2, replaceAfterMs: 3_600_000 });
+  await create(cluster);
   await arrange(cluster, [one]);
   freeze(cluster, [one]);
   const close = { action: "close", standbyId: "b", number: 0 } as const;
@@ -87,4 +101,78 @@ test("a shard that a recovery takes back to before its closing takes no write", 
   assert.equal(await put(cluster, keys), "writes_closed");
   await step(cluster, "undo").then(() => step(cluster, "open"));
   assert.equal(await put(cluster, keys), "transaction");
+});
+
+test("a closed cluster renews no lease, because its successor may give the lock away", async () => {
+  const cluster = await startReady(3, { shards: 1 });
+  await create(cluster);
+  await inShop(cluster, (it, call) => it.grant(1n, 2, call));
+  const renew = () => inShop(cluster, (it, call) => it.renew(1n, call));
+  await step(cluster, "close");
+  await assert.rejects(renew(), { reason: "writes_closed" });
+  await cluster.pass(4000);
+  await step(cluster, "undo").then(() => step(cluster, "open"));
+  await cluster.pass(1000);
+  assert.equal((await renew()).ttlSeconds, 2);
+});
+
+test("a node that lags closes a namespace which has opened just before", async () => {
+  const cluster = await startReady(3, { shards: 1 });
+  const isFollower = (name: string) =>
+    cluster.node(name).multiRaft.replica(metaShard)?.raft.isLeader === false;
+  const name = ["n2", "n3"].find(isFollower) ?? "";
+  const { meta, multiRaft } = cluster.node(name);
+  const [{ propose }, onFrame] = [meta, multiRaft.onFrame.bind(multiRaft)];
+  const slowly: typeof propose = async (command) => {
+    Object.assign(meta, { propose });
+    multiRaft.onFrame = (from, frame) => {
+      const lags = cluster.nodes.some((node) =>
+        node.meta.map?.shards.some((it) => it.namespace?.isOpen && it.namespace.name === "shop"),
+      );
+      const messages = frame.messages.filter((it) => !lags || it.shard !== metaShard);
+      onFrame(from, { ...frame, messages });
+    };
+    const { deadlineMs } = cluster.context("n1");
+    const made = cluster.node("n1").jobs.namespaces.put("shop", {}, deadlineMs + 5000);
+    return made.then(() => propose(command)).finally(() => (multiRaft.onFrame = onFrame));
+  };
+  Object.assign(meta, { propose: slowly });
+  const close = { action: "close", standbyId: "b", number: 0 } as const;
+  await on(cluster, name, ({ restorer }, context) => restorer.changeClosure(close, context));
+  const granted = inShop(cluster, (it, call) => it.grant(1n, 2, call));
+  await assert.rejects(granted, { reason: "writes_closed" });
+});
+
+test("a shard that a recovery takes back to before an undo takes writes", async () => {
+  const cluster = await startReady(5, { shards: 2, replaceAfterMs: 3_600_000 });
+  await arrange(cluster, [one]);
+  await step(cluster, "close");
+  await cluster.pass(300);
+  freeze(cluster, [one]);
+  await on(cluster, "n4", async ({ restorer }, context) => {
+    await restorer.changeClosure({ action: "undo", standbyId: "b", number: 1 }, context);
+    await restorer.changeClosure({ action: "open", standbyId: "b", number: 1 }, context);
+  });
+  await recover(cluster, await lose(cluster));
+  await cluster.pass(3000);
+  assert.equal(await put(cluster, namesOn(cluster, one, 1)), "transaction");
+});
+
+test("a record that a recovery takes back to before an undo names no old segment", async () => {
+  const cluster = await startReady(5, { shards: 2, replaceAfterMs: 3_600_000, ...continuous });
+  await takeBase(cluster);
+  await arrange(cluster, [metaShard]);
+  await step(cluster, "close");
+  await cluster.until(() => Boolean(cluster.node("n1").meta.closure?.final), 3000);
+  const old = cluster.node("n1").meta.closure?.final;
+  freeze(cluster, [metaShard]);
+  const keys = namesOn(cluster, one, 1);
+  await on(cluster, "n4", async ({ restorer }, context) => {
+    await restorer.changeClosure({ action: "undo", standbyId: "b", number: 1 }, context);
+    await restorer.changeClosure({ action: "open", standbyId: "b", number: 1 }, context);
+    await transact(cluster, "n4", [write("put", keys[0] ?? "", "1")]);
+  });
+  await recover(cluster, await lose(cluster));
+  assert.ok(has(cluster, keys[0] ?? ""));
+  assert.notDeepEqual((await step(cluster, "close")).final, old);
 });
