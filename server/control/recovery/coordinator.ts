@@ -108,7 +108,7 @@ export class MajorityRecovery implements RecoveryService {
       // If the meta shard starts again on another node, this node must first receive its snapshot.
       const { map, recovery } = meta;
       if (map !== null && recovery?.id === id) {
-        if (await this.#continue(await this.#census(map), recovery, writes)) {
+        if (await this.#continue(await this.#census(map), recovery, deadlineMs, writes)) {
           writes.note();
           const result = this.#finish(map, recovery, isNews);
           const isClosed = await this.#settle(map, recovery, deadlineMs);
@@ -215,7 +215,12 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   /** Makes the next step after the ban. Resolves to true if the recovery has ended. */
-  async #continue(census: NodeStates, recovery: Recovery, writes: Writes): Promise<boolean> {
+  async #continue(
+    census: NodeStates,
+    recovery: Recovery,
+    deadlineMs: number,
+    writes: Writes,
+  ): Promise<boolean> {
     const revived = ({ shard }: Revival) =>
       intactReplicas(census, shard).filter(({ lastTerm }) => lastTerm >= recovery.term);
     // A job may have deleted a shard without keys since the plan.
@@ -224,6 +229,13 @@ export class MajorityRecovery implements RecoveryService {
     const open = revivals.filter((revival) => revived(revival).length === 0);
     const states = [...census.nodes.values()];
     if (open.length > 0 && absentNodes(census).length > 0) {
+      // A node that waited with an empty directory is admitted after the ban, and connects later.
+      const areSurvivorsHere = census.map.nodes.every(
+        ({ id, instanceId }) => census.nodes.has(id) || !recovery.alive.includes(instanceId),
+      );
+      if (areSurvivorsHere && this.#core.env.clock() < deadlineMs) {
+        return false;
+      }
       // An absent node may have revived a shard already. A second start would split the shard.
       throw refusal(
         `recovery ${recovery.id} has begun, but ${absentNodes(census).join(", ")} does not answer: ` +

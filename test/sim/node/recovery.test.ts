@@ -234,3 +234,26 @@ test("a node that was lost during its drain gets the map when it returns empty",
   await cluster.until(() => cluster.node("n3").meta.map !== null, 10_000);
   assert.equal(await operator.get("n3", "a"), "kept");
 });
+
+test("a recovery waits for a node that it has admitted with an empty directory", async () => {
+  const { cluster, operator } = await afterLoss(3, ["n2", "n3"]);
+  const [n2, n3] = [cluster.machine("n2"), cluster.machine("n3")];
+  const id = accepted(await operator.plan("n1")).id ?? "";
+  // A deadline that has passed ends the request between shard 0 and the data shard.
+  const { loop, node } = cluster.process("n1");
+  loop.enter("io", () => void node.recovery.apply(id, [], 0).catch(() => {}));
+  await cluster.pass(3000);
+  assert.deepEqual(banned(cluster), ["n2", "n3"]);
+  [n2, n3].forEach(({ disk }) => disk.wipe());
+  await Promise.all([n2.start(), n3.start()]);
+  await cluster.pass(10_000);
+  assert.deepEqual(banned(cluster), []);
+  n3.end("killed");
+  await cluster.pass(1000);
+  assertRefused(await operator.apply("n1", id), /n3 does not answer/);
+  operator.begin("n1", id, []);
+  await cluster.pass(200);
+  await n3.start();
+  await cluster.pass(5000);
+  assert.equal(await operator.get("n1", "a"), "kept");
+});
