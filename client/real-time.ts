@@ -24,7 +24,7 @@ export function realNow(): number {
 let pending = 0;
 /** Keeps the process alive while timers are pending. Bun needs both ports, and Deno a listener. */
 let channel: MessageChannel | undefined;
-let stopTicks = (): void => {};
+let isTicking = false;
 
 /** Calls `run` after `ms` of real time, and returns a function that cancels this. */
 export function afterRealTime(ms: number, run: () => void): () => void {
@@ -33,7 +33,6 @@ export function afterRealTime(ms: number, run: () => void): () => void {
     stop();
     if (isPending && --pending === 0) {
       channel?.port1.close();
-      stopTicks();
     }
     isPending = false;
   };
@@ -44,6 +43,8 @@ export function afterRealTime(ms: number, run: () => void): () => void {
   if (pending++ === 0) {
     channel = new (process.getBuiltinModule("node:worker_threads").MessageChannel)();
     channel.port1.on("message", () => {}).ref();
+  }
+  if (!isTicking) {
     runTicks();
   }
   return cancel;
@@ -53,7 +54,8 @@ export function afterRealTime(ms: number, run: () => void): () => void {
 function idleTimer(ms: number, run: () => void): () => void {
   const socket = new (process.getBuiltinModule("node:net").Socket)();
   socket.setTimeout(Math.max(1, ms), run);
-  return () => void socket.setTimeout(0);
+  // If Node.js has loaded its sockets under fake timers, it cannot clear this one.
+  return () => void socket.removeAllListeners("timeout").setTimeout(0);
 }
 
 /** A function that Sinon has faked. */
@@ -63,14 +65,20 @@ interface Faked {
 
 /**
  * Runs the callbacks of a `process.nextTick` that Sinon has faked, because all sockets and pipes
- * of Node.js wait for them. Jest fakes only the copy of `process` in its sandbox.
+ * of Node.js wait for them, also after the last timer. Jest fakes only the copy of `process` in
+ * its sandbox.
  */
 function runTicks(): void {
-  const { nextTick } = process.getBuiltinModule("node:vm").runInThisContext("process") as {
-    readonly nextTick: Faked;
-  };
-  stopTicks = idleTimer(nextTick.clock === undefined ? 100 : 1, () => {
-    runTicks();
-    nextTick.clock?.runMicrotasks();
-  });
+  const real = process.getBuiltinModule("node:vm").runInThisContext("process") as NodeJS.Process;
+  const clockOf = () => (real.nextTick as Faked).clock;
+  const run = (): void => clockOf()?.runMicrotasks();
+  isTicking = pending > 0 || clockOf() !== undefined;
+  if (isTicking) {
+    real.on("beforeExit", run);
+    idleTimer(clockOf() === undefined ? 100 : 1, () => {
+      real.off("beforeExit", run);
+      runTicks();
+      run();
+    });
+  }
 }
