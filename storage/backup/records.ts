@@ -35,7 +35,7 @@ import {
  * A stream has this order: `begin`, `access`, all roles, all users, then for each shard its TTL
  * groups, its keys in byte order and its kept answers, then the namespaces, and `end`. The key of a
  * large value follows its `upload` and all its chunks. In a segment, the users are followed by
- * changes, `segment` and `end`.
+ * changes and kept answers (see `answerOfChange`), `segment` and `end`.
  */
 export type BackupRecord =
   | BeginRecord

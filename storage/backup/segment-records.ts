@@ -1,5 +1,7 @@
 import * as field from "../codec/fields.ts";
-import { type FeedChange, feedChangeField } from "../feed/changes.ts";
+import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
+import { type FeedAnswer, type FeedChange, feedChangeField } from "../feed/changes.ts";
 import { type NamedSettings, settingsFields } from "./namespace-records.ts";
 
 /** A change in a segment. That of a large value follows its `upload` and all its chunks. */
@@ -49,7 +51,31 @@ export interface DropRecord {
   readonly name: Uint8Array;
 }
 
-const { bool, bytes, list, struct, uint } = field;
+const { bool, bytes, list, revision, struct, uint } = field;
+
+const placedOutcome = struct<Pick<FeedAnswer, "revision" | "outcome"> & { atMs: number }>({
+  atMs: uint,
+  revision,
+  outcome: bytes,
+});
+
+/**
+ * Returns the fields of the `answer` record by which a segment stores a change of a kept answer.
+ * Release 0.4.0 passes over that record, but would take a new kind of `change` for damage.
+ */
+export function answerOfChange(change: FeedAnswer, atMs: number): RestoredAnswer {
+  const { key: name, resource, client, fingerprint } = change;
+  const outcome = encodeWith(placedOutcome.write, { ...change, atMs });
+  return { name, resource, client, fingerprint, outcome };
+}
+
+/** Reverses `answerOfChange`. Throws CodecError if the outcome is malformed. */
+export function changeOfAnswer(answer: RestoredAnswer): ChangeRecord {
+  const { name: key, resource, client, fingerprint } = answer;
+  const { atMs, ...rest } = decodeWith(placedOutcome.read, answer.outcome);
+  const change = { type: "answer", key, resource, client, fingerprint, ...rest } as const;
+  return { type: "change", namespace: 0, atMs, change };
+}
 
 const namespace = struct<SegmentNamespace>({
   ...settingsFields,

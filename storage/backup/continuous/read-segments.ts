@@ -1,8 +1,9 @@
+import { CodecError } from "../../codec/wire-codec.ts";
 import { damaged } from "../failure.ts";
-import type { Manifest } from "../manifest.ts";
+import { type Manifest, segmentVersion } from "../manifest.ts";
 import type { Backup } from "../read.ts";
 import type { BackupRecord } from "../records.ts";
-import type { SegmentRecord } from "../segment-records.ts";
+import { changeOfAnswer, type SegmentRecord } from "../segment-records.ts";
 import type { Segments } from "./open-segment.ts";
 
 /** A segment whose reading has begun. */
@@ -53,10 +54,21 @@ async function fetchSegment(
   };
 }
 
-/** Yields the records of a backup or a segment, some at a time. */
+/** Yields the records of a backup or a segment, some at a time. A segment's answers are changes. */
 export async function* batchesOf(backup: Backup): AsyncGenerator<readonly BackupRecord[]> {
   for await (const { records } of backup.batches()) {
-    yield records;
+    const { manifest } = backup;
+    yield manifest.version === segmentVersion ? withAnswersAsChanges(records, manifest) : records;
+  }
+}
+
+function withAnswersAsChanges(records: readonly BackupRecord[], of: Manifest): BackupRecord[] {
+  try {
+    return records.map((it) => (it.type === "answer" ? changeOfAnswer(it) : it));
+  } catch (error) {
+    throw error instanceof CodecError
+      ? damaged(`the segment ${of.backup_id}`, error.message)
+      : error;
   }
 }
 

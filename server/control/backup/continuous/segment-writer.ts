@@ -3,7 +3,7 @@ import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
 import { noRecords } from "../../../../storage/backup/counts.ts";
 import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
 import { blockBytes, RecordWriter } from "../../../../storage/backup/records.ts";
-import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
+import { answerOfChange, type SegmentRecord } from "../../../../storage/backup/segment-records.ts";
 import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
 import { chunksOf, type LargeValue } from "../../../../storage/commands/manifest.ts";
 import { ownContext } from "../../../base/api/service.ts";
@@ -38,6 +38,7 @@ export class SegmentWriter {
   readonly #revision: Revision;
   readonly #writer = new RecordWriter();
   #changes = 0;
+  #answers = 0;
 
   constructor(core: NodeCore, feeds: FeedSource, plan: SegmentPlan, work: Work) {
     [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
@@ -113,7 +114,8 @@ export class SegmentWriter {
       }
     }
     writer.add(this.#state());
-    writer.add({ type: "end", ...noRecords, roles: access.roles.size, users: access.users.size });
+    const counts = { roles: access.roles.size, users: access.users.size, answers: this.#answers };
+    writer.add({ type: "end", ...noRecords, ...counts });
     yield writer.take();
   }
 
@@ -128,11 +130,16 @@ export class SegmentWriter {
         for (const change of changes.filter(
           ({ revision }) => revision > after && revision <= until,
         )) {
+          if (change.type === "answer") {
+            writer.add({ type: "answer", ...answerOfChange(change, atMs) });
+            this.#answers += 1;
+            continue;
+          }
           if (change.type === "key" && change.record?.large !== undefined) {
             yield* this.#chunks(change.key, change.record.large, change.record.contentType);
           }
           writer.add({ type: "change", namespace, atMs, change });
-          this.#changes += Number(change.type !== "answer");
+          this.#changes += 1;
         }
       }
       this.#work.onProgress();
