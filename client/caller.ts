@@ -69,7 +69,7 @@ export interface WriteOptions extends CallOptions {
 
 /** A request to the API, without the address of a node. */
 export interface ApiRequest {
-  readonly method: "GET" | "PUT" | "POST" | "DELETE";
+  readonly method: "GET" | "PUT" | "POST" | "PATCH" | "DELETE";
   readonly path: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array;

@@ -38,7 +38,8 @@ export type {
 } from "./calls/terraform.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
-export type { Job, TakeOptions } from "./queue.ts";
+export type { FailResult, Job, TakeOptions, WorkOptions } from "./queue.ts";
+export type { JobInfo, QueueCounts } from "./calls/queues.ts";
 export type { Progress, TransferOptions } from "./large/attempts.ts";
 export type { Download, DownloadOptions } from "./large/download.ts";
 export type { ByteStream, StreamedValue } from "./large/source.ts";

@@ -24,6 +24,7 @@ import type {
 } from "./calls/options.ts";
 import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
+import { countJobs, listJobs, requeue, type JobInfo, type QueueCounts } from "./calls/queues.ts";
 import { consistencyQuery, isLocalRead, orNull, sessionHeaders } from "./calls/read.ts";
 import {
   applyRecovery,
@@ -52,7 +53,7 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
-import { jobKey, take, work, type Job, type TakeOptions } from "./queue.ts";
+import { jobKey, take, work, type Job, type TakeOptions, type WorkOptions } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
   DeleteResult,
@@ -395,17 +396,39 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Takes jobs one at a time, and calls `run` with each job. A job is finished when `run` resolves.
-   * If `run` rejects, the job goes to another worker, and this call rejects. Resolves when `signal`
-   * is aborted and the current job has ended.
+   * Takes jobs, and calls `run` with each job. A job is finished when `run` resolves. If `run`
+   * rejects, the job is retried according to `attempts` and `backoff`. Without these, it goes to
+   * another worker, and this call rejects. Resolves after `signal`, when all jobs have ended.
    */
   async work(
     prefix: string,
-    options: TakeOptions,
+    options: WorkOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
     checkName("the prefix of a queue", prefix);
     return work(this.#caller, prefix, checkOptions("work", options), run);
+  }
+
+  /** Counts the jobs of a queue that are waiting, delayed and taken. */
+  async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
+    checkName("the prefix of a queue", prefix);
+    return countJobs(this.#caller, prefix, checkOptions("queue", options));
+  }
+
+  /** Lists the jobs or dead letters with a prefix: their states, attempts and last errors. */
+  jobs(prefix: string, given: CallOptions = {}): AsyncGenerator<JobInfo> {
+    return stoppable(given?.signal ? [given.signal] : [], (signal) =>
+      listJobs(this.#caller, checkName("the prefix of a queue", prefix), {
+        ...checkOptions("jobs", given),
+        signal,
+      }),
+    );
+  }
+
+  /** Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number. */
+  async requeue(from: string, to: string, options: CallOptions = {}): Promise<number> {
+    [from, to].forEach((prefix) => checkName("the prefix of a queue", prefix));
+    return requeue(this.#caller, from, to, checkOptions("requeue", options));
   }
 
   /**

@@ -58,6 +58,8 @@ export interface PutOperation {
   readonly key: Key;
   readonly value: Value;
   readonly ttl?: Ttl;
+  /** Time before which no worker gets the key as a job. */
+  readonly delay?: Duration | undefined;
   readonly contentType?: string;
   /** Put only if the key has this revision. Null: only if it does not exist. */
   readonly ifRevision?: string | null;

@@ -4,7 +4,9 @@ import type { Caller } from "./caller.ts";
 import { checkOperations } from "./calls/checks.ts";
 import { isText, lockKey } from "./calls/key-names.ts";
 import type { LoadOptions } from "./calls/options.ts";
+import { optionalText } from "./calls/queues.ts";
 import { runTransaction } from "./calls/transaction.ts";
+import { checkSeparator, lacksSeparator } from "./calls/warnings.ts";
 import {
   leave,
   leaveAll,
@@ -19,19 +21,55 @@ import { load } from "./large/load.ts";
 import { Lock } from "./lock.ts";
 import type { Operation } from "./operations.ts";
 import { Scope } from "./scope.ts";
+import { onAbort, type Duration } from "./time.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
 import {
   documentOf,
   entryOf,
+  jsonBody,
   keyOf,
   parseDocument,
   queuePath,
   text,
   transactionJson,
+  ttlText,
 } from "./wire.ts";
 
 /** Options of `take` and `work`. */
-export interface TakeOptions extends ClaimOptions, LoadOptions {}
+export interface TakeOptions extends ClaimOptions, LoadOptions {
+  /** Number of attempts after which a job moves to `failed`. By default, there is no limit. */
+  readonly attempts?: number | undefined;
+  /** Time after the first failure until a job returns. It doubles with each further failure. */
+  readonly backoff?: Duration | undefined;
+  /** Prefix of the dead letters: the jobs whose last attempt has failed. */
+  readonly failed?: string | undefined;
+}
+
+/** Options of `work`. */
+export interface WorkOptions extends TakeOptions {
+  /** Most jobs that run at the same time. The default is 1. */
+  readonly concurrency?: number | undefined;
+}
+
+/** The state of a job after a failure. `failed` means that it is a dead letter. */
+export interface FailResult {
+  readonly state: "waiting" | "delayed" | "failed";
+  /** Time until a delayed job returns. */
+  readonly delayMs: number | undefined;
+}
+
+/** The claim of a job, with the job's earlier failures. */
+type JobClaim = Claim & Pick<Job, "attempt" | "lastError">;
+
+/** A node keeps only the first 1,000 bytes of an error. */
+const errorCharactersMax = 1000;
+/** Each job that may run needs a waiting request. */
+export const concurrencyMax = 1000;
+
+/** Returns whether the options ask to retry failed jobs. */
+export function hasRetries({ attempts, backoff, failed }: TakeOptions): boolean {
+  return (attempts ?? backoff ?? failed) !== undefined;
+}
 
 /**
  * A job that this program has taken from a queue. The claim is a lock with the name of the key: the
@@ -45,15 +83,21 @@ export class Job extends Lock {
 
   /** The key and the value of the job. */
   readonly entry: Entry;
+  /** Number of this attempt, beginning with 1. */
+  readonly attempt: number;
+  /** The error of the previous attempt, if one has failed. */
+  readonly lastError: string | undefined;
   readonly #caller: Caller;
   /** Whether a transaction has finished the job. */
   #isCommitted = false;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
-  constructor(caller: Caller, entry: Entry, claim: Claim, ttlMs: number, validUntilMs: number) {
+  constructor(caller: Caller, entry: Entry, claim: JobClaim, ttlMs: number, validUntilMs: number) {
     super(caller, claim, ttlMs, validUntilMs);
     this.#caller = caller;
     this.entry = entry;
+    this.attempt = claim.attempt;
+    this.lastError = claim.lastError;
   }
 
   /** Records that a transaction has deleted a job and ended its claim. */
@@ -86,6 +130,34 @@ export class Job extends Lock {
       this.end();
     }
   }
+
+  /**
+   * Reports that this attempt has failed, and ends the claim. The job returns after its backoff, or
+   * becomes a dead letter. Rejects with the code `lock_lost` if another worker may have it now.
+   */
+  async fail(error: unknown): Promise<FailResult> {
+    const path = queuePath(lockKey(this), { token: this.token });
+    const request = { method: "PATCH", path, kind: "write", key: keyBytes(lockKey(this)) } as const;
+    const body = jsonBody({ error: errorText(error) });
+    try {
+      const answer = await this.#caller.call({ ...request, ...body, isUrgent: true });
+      const { state, delay_ms: delayMs } = parseDocument(answer.body);
+      return { state, delayMs } as FailResult;
+    } finally {
+      // If the report is lost, the claim must expire. A release would not count as an attempt.
+      this.end();
+    }
+  }
+}
+
+/** A program can throw anything, also an object that `String` refuses. */
+function errorText(error: unknown): string {
+  try {
+    const whole = String(error) === "[object Object]" ? JSON.stringify(error) : String(error);
+    return textOf(new TextEncoder().encode(whole.slice(0, errorCharactersMax)));
+  } catch {
+    return "an error without text";
+  }
 }
 
 /**
@@ -99,13 +171,22 @@ export function take(caller: Caller, prefix: string, options: TakeOptions): Prom
 async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
   options.signal?.throwIfAborted();
   caller.closing.throwIfAborted();
+  const { attempts, backoff, failed } = options;
+  const policy = {
+    attempts,
+    backoff: backoff === undefined ? undefined : ttlText(backoff),
+    failed,
+  };
+  if (!hasRetries(options)) {
+    checkSeparator(caller, prefix, "queue");
+  }
   const owner = `client-${randomName()}`;
   const ttlMs = ttlOf(options);
   const { entry, claim, validUntilMs } = await waitForClaim(
     caller,
     options,
     async ({ waitMs, call }) => {
-      const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner };
+      const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner, ...policy };
       const path = queuePath(prefix, query);
       const key = keyBytes(prefix);
       const answer = await caller.call(
@@ -117,7 +198,14 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
       const nameBytes = isText(name) ? undefined : name;
       return {
         entry: entryOf(documentOf(document["record"]), name),
-        claim: { name: textOf(name), nameBytes, owner, token: text(document["token"]) },
+        claim: {
+          name: textOf(name),
+          nameBytes,
+          owner,
+          token: text(document["token"]),
+          attempt: Number(document["attempt"] ?? 1),
+          lastError: optionalText(document["last_error"]),
+        },
       };
     },
     // A node may have granted a job whose answer has not arrived. It would stay taken.
@@ -140,13 +228,44 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
   }
 }
 
-/**
- * Takes jobs one at a time, and calls `run` with each job. A job is finished when `run` resolves.
- * If `run` rejects, the job goes to another worker, and this function rejects, too. Resolves when
- * `options.signal` is aborted and the current job has ended. Rejects if no node confirms that a job
- * is finished, unless the claim of the job is lost.
- */
+/** Runs `concurrency` workers. If one rejects, stops the others, and waits for their jobs. */
 export async function work(
+  caller: Caller,
+  prefix: string,
+  options: WorkOptions,
+  run: (job: Job) => Promise<void>,
+): Promise<void> {
+  const { concurrency, signal = caller.closing } = options;
+  if (concurrency === undefined || signal.aborted) {
+    return workInTurn(caller, prefix, options, run);
+  }
+  if (concurrency > concurrencyMax) {
+    throw new RangeError(`the concurrency must be at most ${concurrencyMax}`);
+  }
+  if (lacksSeparator(prefix)) {
+    throw new TypeError(`end the prefix of the queue with a separator, as in "${prefix}/"`);
+  }
+  const stops = Array.from({ length: concurrency }, () => new AbortController());
+  const forget = onAbort(signal, () => stops.forEach((stop) => stop.abort(signal.reason)));
+  const errors: unknown[] = [];
+  const workers = stops.map((own) =>
+    workInTurn(caller, prefix, { ...options, signal: own.signal }, run).catch((error: unknown) => {
+      errors.push(error);
+      stops.forEach((stop) => stop.abort(error));
+    }),
+  );
+  await Promise.all(workers).finally(forget);
+  if (errors.length > 0) {
+    throw errors[0];
+  }
+}
+
+/**
+ * Takes jobs one at a time, and calls `run` with each job. Resolves when `options.signal` is
+ * aborted and the current job has ended. Rejects if `run` does and there are no retries, or if no
+ * node confirms that a job is finished, unless the claim of the job is lost.
+ */
+async function workInTurn(
   caller: Caller,
   prefix: string,
   options: TakeOptions,
@@ -161,7 +280,7 @@ export async function work(
       return null;
     });
     job?.stopWith(signal);
-    if (job !== null && (await succeeds(job, run))) {
+    if (job !== null && (await succeeds(job, run, hasRetries(options)))) {
       await job.finish().catch((error: unknown) => {
         // If this worker was too slow, another worker now has the job. Continue with the next job.
         const isClosed = signal.aborted && hasCode(error, "closed");
@@ -173,13 +292,20 @@ export async function work(
   }
 }
 
-/** Returns false if `run` has rejected after its job was lost or the worker was told to stop. */
-async function succeeds(job: Job, run: (job: Job) => Promise<void>): Promise<boolean> {
+/** If `run` rejects after its job was lost or the worker was told to stop, that is no failure. */
+async function succeeds(
+  job: Job,
+  run: (job: Job) => Promise<void>,
+  retries: boolean,
+): Promise<boolean> {
   try {
     await run(job);
     return true;
   } catch (error) {
-    if (!job.signal.aborted && !hasCode(error, "lock_lost")) {
+    if (retries && !job.signal.aborted) {
+      // A claim that expires counts as an attempt, too.
+      await job.fail(error).catch(() => {});
+    } else if (!job.signal.aborted && !hasCode(error, "lock_lost")) {
       throw error;
     }
     return false;

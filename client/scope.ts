@@ -5,6 +5,8 @@ import { Entry, keyBytes, prefixedKey, textOf, type Key } from "./values.ts";
 /** A hidden member of a view's entry: the entry with the whole key. All copies can read it. */
 const wholeMember = Symbol.for("flotilla.wholeEntry");
 
+const operationMembers = "op value by ttl delay contentType ifRevision previous".split(" ");
+
 /** Returns an entry with its whole key, whether it comes from a client or from a view. */
 export function wholeEntry(entry: Entry): Entry {
   return (Reflect.get(entry, wholeMember) as Entry | undefined) ?? entry;
@@ -51,7 +53,7 @@ export class Scope {
     const whole = given.map((each) => {
       const copy: Record<string, unknown> = {};
       // A member can be inherited, or be a getter of a class.
-      for (const name of ["op", "value", "by", "ttl", "contentType", "ifRevision", "previous"]) {
+      for (const name of operationMembers) {
         copy[name] = Reflect.get(each, name);
       }
       return { ...this.options(copy), key: this.key(each.key) };

@@ -9,6 +9,7 @@ import {
 } from "./calls/checks.ts";
 import { changedKey } from "./calls/key-names.ts";
 import type * as calls from "./calls/options.ts";
+import type { JobInfo, QueueCounts } from "./calls/queues.ts";
 import { checkSeparator } from "./calls/warnings.ts";
 import { interruptible, stoppable } from "./calls/ending.ts";
 import type { FlotillaError } from "./errors.ts";
@@ -27,7 +28,7 @@ import type {
   TransactionResult,
   Ttl,
 } from "./operations.ts";
-import type { Job, TakeOptions } from "./queue.ts";
+import type { Job, TakeOptions, WorkOptions } from "./queue.ts";
 import { Scope, wholeEntry } from "./scope.ts";
 import type { Duration } from "./time.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
@@ -236,18 +237,34 @@ export class PrefixView {
     return key.slice(this.#scope.prefix.length);
   }
 
-  async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
+  async take(prefix: string, given: TakeOptions = {}): Promise<Job> {
+    const options = this.#takeOptions("take", given);
     return this.#scope.claim(await this.#client.take(this.#filledName(prefix), options));
   }
 
   async work(
     prefix: string,
-    options: TakeOptions,
+    options: WorkOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
-    return this.#client.work(this.#filledName(prefix), options, (job) =>
+    return this.#client.work(this.#filledName(prefix), this.#takeOptions("work", options), (job) =>
       run(this.#scope.claim(job)),
     );
+  }
+
+  async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
+    return this.#client.queue(this.#filledName(prefix), options);
+  }
+
+  async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
+    for await (const job of this.#client.jobs(this.#filledName(prefix), options)) {
+      const keyBytes = this.#scope.shortKey(job.keyBytes);
+      yield { ...job, key: textOf(keyBytes), keyBytes };
+    }
+  }
+
+  async requeue(from: string, to: string, options: CallOptions = {}): Promise<number> {
+    return this.#client.requeue(this.#filledName(from), this.#filledName(to), options);
   }
 
   async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
@@ -276,6 +293,12 @@ export class PrefixView {
 
   #options<Given extends object>(method: Parameters<typeof checkOptions>[0], given: Given): Given {
     return this.#scope.options(checkOptions(method, given));
+  }
+
+  #takeOptions<Given extends TakeOptions>(method: "take" | "work", given: Given): Given {
+    const options = checkOptions(method, given);
+    const { failed } = options;
+    return failed === undefined ? options : { ...options, failed: this.#filledName(failed) };
   }
 
   /** Translates the keys of a watch or a mirror. If it names none, it gets all keys of the view. */

@@ -15,6 +15,7 @@ import type {
   Transaction,
   Ttl,
 } from "./operations.ts";
+import type { Duration } from "./time.ts";
 import {
   bytesOf,
   encodeValue,
@@ -207,6 +208,11 @@ export function ttlQuery(ttl: Ttl | undefined): Query {
   return { ttl: ttl === undefined ? undefined : ttlText(ttl) };
 }
 
+/** Returns the query parameter, or the member of an operation, that delays a job. */
+export function delayQuery(delay: Duration | undefined): Query {
+  return delay === undefined ? {} : { delay: ttlText(delay) };
+}
+
 /** Converts a time to live to the text that the API expects, with a unit. */
 export function ttlText(ttl: Ttl): string {
   return typeof ttl === "number" ? `${Math.ceil(ttl)}ms` : ttl;
@@ -343,6 +349,7 @@ export function operationJson(operation: Operation): Document {
         ...valueJson(operation.value),
         content_type: operation.contentType ?? encodeValue(operation.value).contentType,
         ...ttlJson(operation.ttl),
+        ...delayQuery(operation.delay),
         ...conditionJson(operation.ifRevision),
         ...(operation.previous === true ? { previous: true } : {}),
       };

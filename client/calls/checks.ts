@@ -21,6 +21,7 @@ type Kind =
   | "string"
   | "function"
   | "integer"
+  | "count"
   | "list"
   | "prefixes"
   | "size"
@@ -33,6 +34,7 @@ const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown
   string: ["a string", (value) => typeof value === "string"],
   function: ["a function", (value) => typeof value === "function"],
   integer: ["a safe integer, or a bigint", isInteger],
+  count: ["a whole number of at least 1", (value) => isCount(value) && value !== 0],
   size: ["a number of bytes", (value) => value === Infinity || isCount(value)],
   digest: ["64 hexadecimal digits", (value) => /^[\da-f]{64}$/i.test(String(value))],
   list: ["an array", (value) => value === null || Array.isArray(value)],
@@ -52,7 +54,7 @@ const read: Members<options.ReadOptions> = {
   maxStaleness: "any",
 };
 const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
-const stored = { ttl: "any", contentType: "any" } as const;
+const stored = { ttl: "any", delay: "any", contentType: "any" } as const;
 const put: Members<options.PutOptions> = {
   ...write,
   ...stored,
@@ -65,6 +67,13 @@ const { previous: _previous, ...enqueue } = put;
 const waiting = { signal: "any", onConnection: "function" } as const;
 const claim: Members<ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
 const lock: Members<LockOptions> = { ...claim, owner: "string", value: "any" };
+const take: Members = {
+  ...claim,
+  ...loaded,
+  attempts: "count",
+  backoff: "any",
+  failed: "string",
+};
 const followed = { ...waiting, ...loaded, prefix: "prefixes", key: "any" } as const;
 const client: Members<FlotillaOptions> = {
   endpoints: "any",
@@ -103,8 +112,10 @@ const optionsByMethod = {
   batch: write,
   lock,
   elect: lock,
-  take: { ...claim, ...loaded },
-  work: { ...claim, ...loaded },
+  take,
+  work: { ...take, concurrency: "count" },
+  queue: call,
+  requeue: call,
   holder: call,
   backup: { signal: "any" },
   backupStatus: call,
@@ -151,13 +162,13 @@ const targets: Members = {
 type Method = keyof typeof optionsByMethod;
 
 /**
- * The options of all methods, except two that no call may ignore: `token` stands for a fence or
- * another user, and `dryRun` promises that nothing changes.
+ * The options of all methods, except those that no call may ignore: `token` stands for a fence or
+ * another user, `dryRun` promises that nothing changes, and `delay` that no job starts early.
  */
 const optionNames = new Set(
   Object.values(optionsByMethod)
     .flatMap((each) => Object.keys(each))
-    .filter((name) => name !== "token" && name !== "dryRun"),
+    .filter((name) => !["token", "dryRun", "delay"].includes(name)),
 );
 
 /**
@@ -191,6 +202,7 @@ const copiers: Readonly<Record<string, (value: never) => unknown>> = {
   after: (text: string) => headerText("the position in after", text),
   fence: fixedFence,
   owner: (owner: string) => checkName("the owner", owner),
+  failed: (prefix: string) => checkName("the prefix in failed", prefix),
   prefix: (prefix: string | readonly string[]) =>
     typeof prefix === "string"
       ? checkName("the prefix", prefix)

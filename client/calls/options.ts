@@ -42,6 +42,8 @@ export interface KeyOptions extends WriteOptions {
 export interface PutOptions extends KeyOptions, TransferOptions {
   /** Time to live. Without it, the key does not expire. */
   readonly ttl?: Ttl;
+  /** Time before which no worker gets the key as a job, at most a year. Reads see it at once. */
+  readonly delay?: Duration | undefined;
   /** Content type. The default depends on the type of the value. */
   readonly contentType?: string;
   /** Whether the result also contains the entry that the put has replaced. */

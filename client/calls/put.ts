@@ -23,7 +23,11 @@ export async function putValue(
   const { sizeBytes = null, sha256 } = options;
   const key = fixedKey(given);
   const encoded = isStreamed(value) ? null : encodeValue(value);
-  const path = wire.keyPath(key, { ...wire.ttlQuery(options.ttl), previous: options.previous });
+  const path = wire.keyPath(key, {
+    ...wire.ttlQuery(options.ttl),
+    ...wire.delayQuery(options.delay),
+    previous: options.previous,
+  });
   const source =
     encoded === null
       ? await sourceOf(value as StreamedValue, sizeBytes, signalsOf(caller, options))

@@ -13,15 +13,20 @@ export function warnOnce(text: string): void {
 const viewWarningsMax = 5;
 const openPrefixes = new WeakMap<object, Set<string>>();
 
-/** Warns if the prefix of a view also covers longer names, as `tenant1` covers `tenant10`. */
-export function checkSeparator(client: object, prefix: string): void {
-  if (/[\p{L}\p{N}\p{M}]$/u.test(prefix)) {
+/** Returns whether a prefix also covers longer names, as `tenant1` covers `tenant10`. */
+export function lacksSeparator(prefix: string): boolean {
+  return /[\p{L}\p{N}\p{M}]$/u.test(prefix);
+}
+
+/** Warns if the prefix of a view or a queue has no final separator. */
+export function checkSeparator(client: object, prefix: string, what = "view"): void {
+  if (lacksSeparator(prefix)) {
     const seen = openPrefixes.get(client) ?? new Set();
     openPrefixes.set(client, seen);
     if (seen.size < viewWarningsMax && !seen.has(prefix)) {
       seen.add(prefix);
       console.warn(
-        `flotilla: the view "${prefix}" also reads and deletes the keys of "${prefix}0"; end its prefix with a separator, as in "${prefix}/"`,
+        `flotilla: the ${what} "${prefix}" also reads and deletes the keys of "${prefix}0"; end its prefix with a separator, as in "${prefix}/"`,
       );
     }
   }
