@@ -55,12 +55,15 @@ export class Standby implements Part {
   constructor(stage: Stage, { chain, first, start }: Legacy) {
     const random = stage.random.fork();
     [this.#stage, this.#random, this.#loops] = [stage, random, new Loops(stage, random)];
+    // Simulated clusters of the same shape have the same id, and no standby follows itself.
+    const foreign = (record: BackupRecord): BackupRecord =>
+      record.type === "begin" ? { ...record, clusterId: "5".repeat(32) } : record;
     // The clients of this cluster have no tokens.
     const open = (records: readonly BackupRecord[]) =>
-      records.filter(({ type }) => !["access", "role", "user"].includes(type));
+      records.filter(({ type }) => !["access", "role", "user"].includes(type)).map(foreign);
     const access = { type: "access", isOn: false, epoch: 0 } as const;
     // A fold has the highest revision of its history, and a base that of its own state.
-    const begin = chain[first - 1]?.records[0] as BackupRecord;
+    const begin = foreign(chain[first - 1]?.records[0] as BackupRecord);
     this.#origin = new Origin(open(start).toSpliced(0, 1, begin, access));
     this.#segments = chain.slice(first).map(({ records }) => open(records).toSpliced(1, 0, access));
     this.#rates = {
