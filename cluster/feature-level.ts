@@ -138,6 +138,8 @@ export const featureLevels = {
   standby_descent: 6,
   /** A cluster can close for writes, and then become the standby of its successor. */
   switchover: 6,
+  /** An Idempotency-Key protects requests on a prefix: a new job, a take and a deletion. */
+  kept_choices: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

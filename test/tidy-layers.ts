@@ -146,13 +146,14 @@ export const layers: Readonly<
     ["protocols/etcd", "the protocol of etcd, on ports of its own"],
     ["protocols/etcd/services", "probes, locks and elections on those ports"],
     [
-      "access kv locks queues ttl-groups batch watch restore node dashboard".replace(
+      "access kv locks ttl-groups batch watch restore node dashboard".replace(
         /\S+/g,
         "protocols/http/$&",
       ),
       "one resource each",
     ],
     ["protocols/http/namespaces", "creates and deletes namespaces"],
+    ["protocols/http/queues", "the routes of queues, which store a new job like http/kv"],
     ["protocols/http/combined", "several requests of http/kv in one"],
     ["protocols/http/terraform", "the routes of Terraform, which read and upload like http/kv"],
     [

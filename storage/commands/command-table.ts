@@ -2,6 +2,7 @@ import type { Feature } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import { arcDescriptions } from "./arc-commands.ts";
 import { describeBatch } from "./batch-command.ts";
+import { choiceDescriptions } from "./choice-command.ts";
 import { closeDescriptions } from "./close-command.ts";
 import { gateDescriptions } from "./closure.ts";
 import type { Command, CommandOf, Fence } from "./commands.ts";
@@ -28,6 +29,7 @@ const table: Descriptions<Command> = {
   ...keyDescriptions,
   batch: describeBatch(() => commandField),
   ...lockDescriptions,
+  ...choiceDescriptions,
   ...stepDescriptions,
   ...largeDescriptions,
   ...arcDescriptions,

@@ -1,6 +1,7 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { ArcCommand, ArcResult, ArcResultTypes } from "./arc-commands.ts";
+import type { ChoiceCommand, ChoiceResult } from "./choice-command.ts";
 import type { CloseCommand } from "./close-command.ts";
 import type { GateCommand } from "./closure.ts";
 import type {
@@ -30,6 +31,7 @@ export type Command =
   | KeyCommand
   | BatchCommand
   | LockCommand
+  | ChoiceCommand
   | StepCommand
   | LargeCommand
   | ArcCommand
@@ -62,6 +64,7 @@ interface KeyResultTypes {
   group_keep: "group_kept" | "no_group";
   group_end: "delete";
   acknowledge: "done";
+  keep_choice: "choice";
 }
 
 /** The results with these types. */
@@ -190,6 +193,7 @@ export type CommandResult =
   /** An earlier attempt of this request was applied, but its answer was too large to store. */
   | { readonly type: "answer_not_kept" }
   | LockResult
+  | ChoiceResult
   | RestoreResult
   | StepResult
   | ArcResult

@@ -217,6 +217,7 @@ export const lockDescriptions: Descriptions<LockCommand> = {
     code: 15,
     fields: { key: bytes, owner: text, ttlMs: uint },
     targets: ({ key }) => [key],
+    hasResource: true,
     feature: () => "queues",
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,

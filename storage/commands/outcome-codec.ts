@@ -11,6 +11,7 @@ import {
   type ByteWriter,
 } from "../codec/wire-codec.ts";
 import { arcResultForms } from "./arc-commands.ts";
+import { choiceResultForms } from "./choice-command.ts";
 import type {
   CommandOutcome,
   CommandResult,
@@ -88,6 +89,7 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
   ...stepResultForms,
   ...arcResultForms,
   ...lockResultForms,
+  ...choiceResultForms,
   ...restoreResultForms,
 });
 

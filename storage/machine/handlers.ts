@@ -103,6 +103,7 @@ export function handlersOf(tables: Tables): Handlers {
       }
     }),
     acknowledge: done((command) => idempotency.acknowledge(command)),
+    keep_choice: ({ choice }) => ({ type: "choice", choice }),
     time_passed: done((command) => idempotency.pass(command)),
   };
 }

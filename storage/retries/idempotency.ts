@@ -72,6 +72,13 @@ export class Idempotency {
     },
   ): AppliedOutcome {
     const { run, keep, refuse } = applying;
+    if (
+      command.type === "keep_choice" &&
+      !command.choice &&
+      !this.isAnswered(idempotency, command)
+    ) {
+      return run();
+    }
     const resource = resourceOf(command);
     const kept = this.#keepsAnswers ? this.#answers.find(resource, idempotency) : null;
     const known = kept?.type === "answered" ? kept : this.#remembered.find(idempotency);

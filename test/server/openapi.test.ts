@@ -78,6 +78,8 @@ describe("the API's description", () => {
           "/namespace",
         ].map((step) => `POST /v1/restores${step}`),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),
+        "PUT /v1/queues/{key}",
+        "PUT /v1/queues",
         "POST /v1/queues/{key}",
         "DELETE /v1/queues/{key}",
         "POST /v1/queues",

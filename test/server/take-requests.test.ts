@@ -82,7 +82,14 @@ test("a take tries again if it has missed a key, and reads a record that its cla
     execute: () => served({ result: results.shift() }),
     query: () => served({ type: "get", record }),
   });
-  assert.deepEqual(await take(), { key, record, token, ttlMs: 1000 });
+  assert.deepEqual(await take(), {
+    key,
+    record,
+    token,
+    ttlMs: 1000,
+    owner: "worker",
+    replayed: false,
+  });
 });
 
 test("the node gives a key back if its client has left during the claim", async () => {

@@ -345,6 +345,11 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     key: bytes,
     idempotencyKey: text,
   }),
+  fc.record({
+    type: fc.constant("keep_choice" as const),
+    prefix: bytes,
+    choice: fc.option(fc.array(bytes, { maxLength: 3 })),
+  }),
   fc.record({ type: fc.constant("revive" as const) }),
   fc.record({
     type: fc.constant("time_passed" as const),
@@ -419,6 +424,10 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
   refusal,
   ...stepResults,
   fc.record({ type: fc.constant("too_many_keys" as const), retryAfterMs: counted }),
+  fc.record({
+    type: fc.constant("choice" as const),
+    choice: fc.option(fc.array(bytes, { maxLength: 3 })),
+  }),
   fc.record({
     type: fc.constantFrom(
       "lock_released" as const,

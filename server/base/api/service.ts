@@ -5,7 +5,12 @@ import type { ClusterMap, NodeState } from "../../../cluster/sharding/cluster-ma
 import type { Recommendation } from "../../../cluster/sharding/recommendation.ts";
 import type { Ring } from "../../../cluster/sharding/ring.ts";
 import { type NodeId, Revision, ShardId } from "../../../cluster/types.ts";
-import type { ChangeEvent, KeyRecord } from "../../../storage/commands/commands.ts";
+import type {
+  ChangeEvent,
+  Command,
+  CommandOutcome,
+  KeyRecord,
+} from "../../../storage/commands/commands.ts";
 import type { NamespaceOperations } from "./namespaces.ts";
 import type { NodeLoad, ShardSize } from "./node-load.ts";
 import type { ServiceError } from "./errors.ts";
@@ -84,6 +89,25 @@ export interface TakeRequest extends WaitSignals {
   readonly ttlMs: number;
   /** Maximum time to wait for a key. */
   readonly waitMs: number;
+  /** Set if the request has an Idempotency-Key. */
+  readonly choices?: Choices | null;
+}
+
+/**
+ * The steps of a request on a prefix that is applied once. A step chooses keys, and then changes
+ * them. The shard of the prefix keeps the first choice, and the shard of each key its first answer.
+ * So all repetitions of the request take the same steps, even at the same time.
+ */
+export interface Choices {
+  /** Returns the first choice of this step. Without `choice`, returns null if there is none yet. */
+  keep(
+    choice: readonly Uint8Array[] | null,
+    context: RequestContext,
+  ): Promise<{ readonly choice: readonly Uint8Array[]; readonly replayed: boolean } | null>;
+  /** Applies a command once for this step and its key. Throws if the shard refuses it. */
+  execute(command: Command, context: RequestContext): Promise<Served<CommandOutcome>>;
+  /** Begins the next step. */
+  next(): void;
 }
 
 /** A key that a client has taken from a queue. The client must delete it with this token. */
@@ -92,6 +116,9 @@ export interface TakenKey {
   readonly record: KeyRecord;
   readonly token: Revision;
   readonly ttlMs: number;
+  readonly owner: string;
+  /** Whether an earlier request with the same Idempotency-Key has taken the key. */
+  readonly replayed: boolean;
 }
 
 /** Data about a request that the keyspace passes to the replica that serves it. */

@@ -1,12 +1,16 @@
-import type { Fence } from "../../../storage/commands/commands.ts";
+import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
+import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { ServiceError, errorForClient } from "../../base/api/errors.ts";
+import type { Choices } from "../../base/api/service.ts";
+import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "./call.ts";
+import { choicesOf } from "./choices.ts";
 import { isUnknown } from "./deletion-log.ts";
 import type { Guard } from "./guard.ts";
 import type { Limits } from "./limits.ts";
 import { MergedScan } from "./merged-scan.ts";
-import { successOf } from "./results.ts";
+import { type Executed, successOf } from "./results.ts";
 import { requireShardOfFence } from "./shard-rules.ts";
 
 /** The keys to delete. */
@@ -17,6 +21,7 @@ export interface DeletePrefixRequest {
   /** Maximum number of keys to delete. */
   readonly limit: number;
   readonly fence: Fence | null;
+  readonly idempotency?: IdempotencyKey | null;
 }
 
 /** The effect of a deletion by prefix. */
@@ -25,6 +30,8 @@ export interface Deleted {
   readonly count: number;
   /** The key from which the deletion must continue. Null if it is complete. */
   readonly next: Uint8Array | null;
+  /** Whether an earlier request with the same Idempotency-Key has chosen the keys. */
+  readonly replayed?: boolean;
 }
 
 /**
@@ -32,6 +39,8 @@ export interface Deleted {
  * value.
  */
 const deletionsMax = 50;
+/** Size at which a choice is full. With two more keys, it still fits into a kept answer. */
+const choiceBytes = stateLimits.answerBytesMax - 9 * 1024;
 
 /**
  * Deletes the first keys with a prefix, in byte order.
@@ -43,7 +52,7 @@ const deletionsMax = 50;
 export async function deletePrefix(
   guard: Guard,
   limits: Limits,
-  { prefix, start, limit, fence }: DeletePrefixRequest,
+  { prefix, start, limit, fence, idempotency = null }: DeletePrefixRequest,
   call: Call,
   onDeleted: (count: number, isExact: boolean) => void,
 ): Promise<Deleted> {
@@ -56,15 +65,22 @@ export async function deletePrefix(
     requireShardOfFence(guard.map, prefix, fence);
   }
   let position = start ?? prefix;
-  const scan = new MergedScan(guard, call, {
-    prefix,
-    start: position,
-    end: endOfPrefix(prefix),
-    keysOnly: true,
-    limit,
-    bytesMax: limits.pageBytesMax,
-    consistency: { type: "linearizable" },
-  });
+  const scanFrom = (first: Uint8Array): MergedScan =>
+    new MergedScan(guard, call, {
+      prefix,
+      start: first,
+      end: endOfPrefix(prefix),
+      keysOnly: true,
+      limit,
+      bytesMax: limits.pageBytesMax,
+      consistency: { type: "linearizable" },
+    });
+  const choices = choicesOf(guard, prefix, idempotency);
+  if (choices !== null) {
+    return deleteOnce({ choices, call, scanFrom, onDeleted }, position, limit, fence);
+  }
+  const scan = scanFrom(position);
+  const plain: Executor = { execute: (command, context) => guard.execute(command, context, null) };
   let count = 0;
   let next = await scan.peek();
   for (let left = limit; left > 0 && next !== null;) {
@@ -84,8 +100,8 @@ export async function deletePrefix(
       return { count, next: first };
     }
     left -= keys.length;
-    const results = await deleteKeys(guard, call, keys, fence);
-    const deleted = results.filter((result) => result === true).length;
+    const results = await deleteKeys(plain, call, keys, fence);
+    const deleted = results.filter(hasDeleted).length;
     count += deleted;
     onDeleted(deleted, !results.some(isUnknown));
     const errors = results.filter((result) => result instanceof ServiceError);
@@ -103,19 +119,88 @@ export async function deletePrefix(
   return { count, next: next === null ? null : position };
 }
 
-/** Deletes keys at the same time. Returns for each whether it existed, or its error. */
+type Executor = Pick<Choices, "execute">;
+type KeyResult = Executed<"delete">["value"] | ServiceError;
+
+/**
+ * Deletes keys for a request with an Idempotency-Key. Only a lost fence, which every repetition
+ * meets at the same key, gives a partial answer. After another failure, a repetition goes on.
+ */
+async function deleteOnce(
+  parts: {
+    readonly choices: Choices;
+    readonly call: Call;
+    readonly scanFrom: (start: Uint8Array) => MergedScan;
+    readonly onDeleted: (count: number, isExact: boolean) => void;
+  },
+  start: Uint8Array,
+  limit: number,
+  fence: Fence | null,
+): Promise<Deleted> {
+  const { choices, call, scanFrom, onDeleted } = parts;
+  let [count, replayed] = [0, true];
+  let next: Uint8Array | null = start;
+  try {
+    for (let left = limit; left > 0 && next !== null; choices.next()) {
+      const kept = await choices.keep(await choose(scanFrom(next), left), call.step());
+      const [after, ...keys]: readonly Uint8Array[] = kept?.choice ?? [];
+      replayed &&= kept?.replayed === true;
+      next = after?.length ? after : null;
+      left -= keys.length;
+      while (keys.length > 0) {
+        const some = keys.splice(0, deletionsMax);
+        const results = await deleteKeys(choices, call, some, fence);
+        const deleted = results.filter(hasDeleted);
+        count += deleted.length;
+        onDeleted(deleted.filter((each) => !each.replayed).length, !results.some(isUnknown));
+        const errors = results.filter((result) => result instanceof ServiceError);
+        const failure = errors.find(isUnknown) ?? errors.find(({ code }) => code !== "lock_lost");
+        const failed = some.find((_key, at) => results[at] instanceof ServiceError);
+        if (failed !== undefined && (failure !== undefined || count === 0)) {
+          throw failure ?? errorForClient(errors[0]);
+        }
+        if (failed !== undefined) {
+          return { count, next: failed, replayed };
+        }
+      }
+    }
+  } catch (error) {
+    throw count === 0 ? error : afterWrite("keys are deleted", error);
+  }
+  return { count, next, replayed };
+}
+
+/** Returns the position after the next keys of a scan, empty at its end, and then these keys. */
+async function choose(scan: MergedScan, limit: number): Promise<readonly Uint8Array[]> {
+  const keys: Uint8Array[] = [];
+  let next = await scan.peek();
+  for (let bytes = 0; next !== null && keys.length < limit && bytes < choiceBytes;) {
+    keys.push(next.key);
+    bytes += next.key.length + 2;
+    await scan.take();
+    next = await scan.peek();
+  }
+  const last = keys.at(-1);
+  return [next === null || last === undefined ? new Uint8Array(0) : keyAfter(last), ...keys];
+}
+
+function hasDeleted(result: KeyResult): result is Exclude<KeyResult, ServiceError> {
+  return !(result instanceof ServiceError) && result.result.deleted;
+}
+
+/** Deletes keys at the same time. Returns the outcome or the error of each. */
 async function deleteKeys(
-  guard: Guard,
+  executor: Executor,
   call: Call,
   keys: readonly Uint8Array[],
   fence: Fence | null,
-): Promise<readonly (boolean | ServiceError)[]> {
+): Promise<readonly KeyResult[]> {
   const part = call.part();
   const context = { ...call.step(), signal: null, hold: part.hold };
-  const deleteKey = async (key: Uint8Array): Promise<boolean> => {
+  const deleteKey = async (key: Uint8Array): Promise<KeyResult> => {
     const command = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
-    const served = call.saw(await guard.execute(command, context, null));
-    return successOf("delete", served).value.result.deleted;
+    const served = call.saw(await executor.execute(command, context));
+    return successOf("delete", served).value;
   };
   const deletions = keys.map((key) => deleteKey(key).catch(errorForClient));
   return Promise.all(deletions).finally(part.release);

@@ -23,6 +23,7 @@ import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, CallOptions } from "./call.ts";
+import { choicesOf } from "./choices.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
 import { Gathering } from "./gathering.ts";
@@ -37,7 +38,7 @@ import {
   type LockPage,
 } from "./locks.ts";
 import { waitForKey, type WaitRequest } from "./long-poll.ts";
-import { commandOf, type CommandRequest } from "./operations.ts";
+import { commandOf, type CommandRequest, judgement } from "./operations.ts";
 import { OpenGrants } from "./open-grants.ts";
 import { type Executed, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
@@ -294,15 +295,38 @@ export class Keyspace {
     return listLocks(this.#guard, request, call);
   }
 
+  /** Returns the key for a job: `prefix` and `name`, or the first key of this Idempotency-Key. */
+  async keyOfNewJob(
+    prefix: Uint8Array,
+    name: Uint8Array,
+    call: Call,
+    idempotency: IdempotencyKey | null,
+  ): Promise<Uint8Array> {
+    const key = checkedKey(Buffer.concat([checkedKey(prefix, this.limits), name]), this.limits);
+    if (idempotency === null) {
+      return key;
+    }
+    const context = call.context();
+    await this.#guard.started(context);
+    requireFeature(this.#guard.map, "kept_choices", "adding a job with an Idempotency-Key");
+    // A client that may not write the key must not fill the kept answers.
+    await this.#guard.check({ ...judgement, key, fence: null }, context);
+    const kept = await choicesOf(this.#guard, prefix, idempotency)?.keep([key], context);
+    return kept?.choice[0] ?? key;
+  }
+
   /** Takes the next key of a queue. Returns null if none has become free within `waitMs`. */
   async takeKey(
-    request: Omit<TakeRequest, keyof WaitSignals>,
+    request: Omit<TakeRequest, keyof WaitSignals | "choices">,
     call: Call,
+    idempotency: IdempotencyKey | null = null,
   ): Promise<TakenKey | null> {
     checkedKey(request.prefix, this.limits);
     await this.#guard.started(call.context());
     requireFeature(this.#guard.map, "queues", "taking a key from a queue");
-    const taken = await this.#guard.takeKey({ ...request, ...signalsOf(call) }, call.context());
+    const choices = choicesOf(this.#guard, request.prefix, idempotency);
+    const waiting = { ...request, ...signalsOf(call), choices };
+    const taken = await this.#guard.takeKey(waiting, call.context());
     if (taken !== null) {
       const { map } = this.#guard;
       const revision =

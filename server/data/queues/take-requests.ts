@@ -2,6 +2,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
+  type Choices,
   ownContext,
   type RequestContext,
   type TakenKey,
@@ -97,12 +98,20 @@ export class TakeRequests {
     if (refusal !== null) {
       throw refusal;
     }
-    return null;
+    // A repetition of this request may have taken a key while it has slept.
+    const { choices } = request;
+    const deadlineMs = clock() + timeoutMs;
+    return choices ? this.#claimOnce(null, request, choices, { ...context, deadlineMs }) : null;
   }
 
   /** Tries to take a key from each shard of the queue in turn. */
   async #attempt(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
     const { router } = this.#options.node;
+    const { choices } = request;
+    const earlier = choices ? await this.#claimOnce(null, request, choices, context) : null;
+    if (earlier !== null) {
+      return earlier;
+    }
     const { lastMove } = router;
     const shards = router.shardsOf(request.prefix);
     this.#turns += 1;
@@ -119,14 +128,22 @@ export class TakeRequests {
 
   async #takeFrom(
     shard: ShardId,
-    { prefix, owner, ttlMs, gone }: TakeRequest,
+    request: TakeRequest,
     context: RequestContext,
   ): Promise<TakenKey | null> {
+    const { prefix, owner, ttlMs, gone, choices } = request;
     const { router } = this.#options.node;
     while (!gone.aborted) {
       const key = await router.chooseKey(shard, prefix, context);
       if (key === null) {
         return null;
+      }
+      if (choices) {
+        const taken = await this.#claimOnce(key, request, choices, context);
+        if (taken !== null) {
+          return taken;
+        }
+        continue;
       }
       // Wait for the result even if the client disconnects, because its token is needed to release
       // the key.
@@ -145,11 +162,48 @@ export class TakeRequests {
           throw error;
         }));
       if (record !== null && !gone.aborted) {
-        return { key, record, token, ttlMs };
+        return { key, record, token, ttlMs, owner, replayed: false };
       }
       await this.#release(key, release, context);
     }
     return null;
+  }
+
+  /**
+   * Claims the key that was first chosen for an Idempotency-Key, which is `chosen` unless a
+   * repetition was faster. Returns null if a new key must be chosen. The claim stays if the client
+   * disconnects, because its next repetition gets it.
+   */
+  async #claimOnce(
+    chosen: Uint8Array | null,
+    request: TakeRequest,
+    choices: Choices,
+    context: RequestContext,
+  ): Promise<TakenKey | null> {
+    // The default owner depends on the client's address, which a repetition may not share.
+    const kept = await choices.keep(chosen && [chosen, Buffer.from(request.owner)], context);
+    const [key, name = []] = kept?.choice ?? [];
+    if (key === undefined) {
+      return null;
+    }
+    const [owner, { ttlMs }] = [Buffer.from(name).toString(), request];
+    const claim: Command = { type: "take", key, owner, ttlMs };
+    const { result, replayed } = (await choices.execute(claim, context)).value;
+    if (result.type !== "taken") {
+      choices.next();
+      return this.#claimOnce(null, request, choices, context);
+    }
+    const { token } = result;
+    const record =
+      result.record ??
+      (await this.#read(key, context).catch((error: unknown) => {
+        throw afterWrite("a key is claimed", error);
+      }));
+    if (record === null || record.createRevision > token) {
+      const detail = `the request has taken a key at revision ${token}, which was deleted since`;
+      throw new ServiceError("answer_not_kept", detail, { extra: { revision: String(token) } });
+    }
+    return { key, record, token, ttlMs, owner, replayed };
   }
 
   /** Ends a claim in the name of this node, because the client may have lost its rights. */

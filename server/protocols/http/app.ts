@@ -41,6 +41,7 @@ import { kvRoutes } from "./kv/routes.ts";
 import { groupRoutes } from "./ttl-groups/routes.ts";
 import { lockRoutes } from "./locks/routes.ts";
 import { namespaceRoutes } from "./namespaces/routes.ts";
+import { enqueueRoutes } from "./queues/enqueue.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
 import { manyRoutes } from "./batch/routes.ts";
@@ -103,6 +104,7 @@ const keyRoutes = [
   watchRoutes,
   lockRoutes,
   queueRoutes,
+  enqueueRoutes,
   groupRoutes,
   terraformRoutes,
 ];

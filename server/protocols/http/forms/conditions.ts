@@ -113,14 +113,14 @@ export function idempotencyKeyOf(headers: IncomingHttpHeaders): string | null {
   return key;
 }
 
-/** Removes `?timeout=`, which a client may change when it repeats a request. */
+/** Removes `?timeout=` and `?wait=`, which a client may change when it repeats a request. */
 function withoutTimeout(target: string): string {
   const mark = target.indexOf("?");
   if (mark < 0) {
     return target;
   }
   const pairs = target.slice(mark + 1).split("&");
-  const kept = pairs.filter((pair) => parameterNameOf(pair) !== "timeout");
+  const kept = pairs.filter((pair) => !["timeout", "wait"].includes(parameterNameOf(pair)));
   return target.slice(0, mark) + (kept.length === 0 ? "" : `?${kept.join("&")}`);
 }
 

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { fenceOf } from "../forms/conditions.ts";
+import { fenceOf, idempotencyOf } from "../forms/conditions.ts";
 import { bytesParameter, numberParameter, queryForm, textParameter } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import { callOf, commonParameters, refuseBody, type RouteKit } from "../kit/route-kit.ts";
@@ -43,13 +43,15 @@ export async function deletePrefix(
     throw new ServiceError("bad_request", "If-Match and If-None-Match are for one key");
   }
   const start = form.cursor === null ? null : readCursor(form.cursor, prefix, endOfPrefix(prefix));
-  const { count, next } = await kit.keyspace.deletePrefix(
-    { prefix, start, limit: form.limit, fence: fenceOf(request.headers) },
+  const idempotency = idempotencyOf(request, new Uint8Array(0));
+  const { count, next, replayed } = await kit.keyspace.deletePrefix(
+    { prefix, start, limit: form.limit, fence: fenceOf(request.headers), idempotency },
     callOf(request, form.timeout),
   );
-  sendJson(reply, request.exchange, 200, {
+  const body = {
     deleted_keys: count,
     more: next !== null,
     ...(next === null ? {} : { next_cursor: writeCursor(next) }),
-  });
+  };
+  sendJson(reply, request.exchange, 200, body, replayed ? ["Flotilla-Replayed", "true"] : []);
 }

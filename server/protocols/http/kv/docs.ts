@@ -288,10 +288,10 @@ function deletePrefixDocs(
     summary: "Delete all keys with a prefix, page by page",
     example: { prefix: "gree" },
     description:
-      "Deletes the first keys in byte order, each by itself. Repeat the request with `next_cursor` while `more` is true; repeating a lost request is safe. With key64: deletes that key, as DELETE /v1/kv/{key} does.",
+      "Deletes the first keys in byte order, each by itself. Repeat the request with `next_cursor` while `more` is true; with an Idempotency-Key, a repetition spares the keys that were written since. With key64: deletes that key, as DELETE /v1/kv/{key} does.",
     tags: ["ranges"],
     query: queryForm({ ...forms.delete.parameters, ...deletion.parameters }),
-    headers: { "Flotilla-Fence": writeHeaders["Flotilla-Fence"] },
+    headers: { ...idempotencyHeader, "Flotilla-Fence": writeHeaders["Flotilla-Fence"] },
     responses: {
       ...failures,
       200: json(

@@ -67,7 +67,7 @@ export const kvRoutes: Routes = (app, kit) => {
  * Makes the routes read bodies of every content type as bytes. A body that may be a large value
  * reaches its handler unread, as a `BodyStream`.
  */
-function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): void {
+export function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): void {
   const { valueBytesMax, largeValueBytesMax } = keyspace.limits;
   const limit = { bytesMax: valueBytesMax, refusal: () => unreadValueTooLarge(keyspace.limits) };
   const streamLimit = {
@@ -92,7 +92,7 @@ function readRawBodies(app: FastifyInstance, { config, keyspace }: RouteKit): vo
  * Shows Fastify another content type if the client's does not have the form `type/subtype`. Fastify
  * would refuse it, but a batch accepts it. The client's content type stays in `request.raw`.
  */
-const acceptAnyType: onRequestHookHandler = (request, _reply, next) => {
+export const acceptAnyType: onRequestHookHandler = (request, _reply, next) => {
   const type = request.raw.headers["content-type"] ?? "";
   // Without a type, Fastify reads no empty body, and its digest would not be checked.
   if (type === "" ? hasDigest(request.raw.headers) : !/^[\w.+-]+\/[\w.+-]+(;|$)/.test(type)) {

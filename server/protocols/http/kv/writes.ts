@@ -10,7 +10,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { conditionOf, fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { hasDigest, wantsDigest } from "../forms/digests.ts";
-import { jsonLarge, jsonValue, type LargeSummary } from "../forms/json-values.ts";
+import { jsonKey, jsonLarge, jsonValue, type LargeSummary } from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../../data/keyspace/operations.ts";
 import type { Executed } from "../../../data/keyspace/results.ts";
@@ -102,6 +102,8 @@ export interface WriteRequest<Form> {
   readonly reply: KeyReply;
   readonly key: Uint8Array;
   readonly form: Form;
+  /** Whether the node has chosen the key, so that the answer must name it. */
+  readonly isKeyNew?: boolean;
 }
 
 /** A request for the operation `Name`. */
@@ -130,7 +132,7 @@ export function putOf({ request, key, form }: WriteOf<"put">): PutCommand {
 
 /** Sends the answer to a PUT. `large` is null if it has stored an ordinary value. */
 export function sendPut(
-  { request, reply, form }: WriteOf<"put">,
+  { request, reply, key, form, isKeyNew }: WriteOf<"put">,
   served: Executed<"put">,
   large: LargeSummary | null,
 ): void {
@@ -139,11 +141,12 @@ export function sendPut(
   const isHashed = large === null && (hasDigest(headers) || wantsDigest(headers));
   const summary = large === null ? "" : `,"large":${JSON.stringify(jsonLarge(large))}`;
   const previous = previousMember(request, form.previous, result.previous, served.value);
+  const name = isKeyNew ? `${JSON.stringify(jsonKey(key)).slice(1, -1)},` : "";
   sendChange(request, reply, served, {
     status: result.created ? 201 : 200,
     etag: result.revision,
     sha256: isHashed ? hash("sha256", bodyOf(request), "buffer") : large?.sha256,
-    body: `{${changeMembers(result)}${summary}${previous}}\n`,
+    body: `{${name}${changeMembers(result)}${summary}${previous}}\n`,
   });
 }
 

@@ -1,5 +1,5 @@
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
-import { keySchema, recordSchema } from "../forms/json-values.ts";
+import { keySchema, largeSchema, recordSchema, versionSchema } from "../forms/json-values.ts";
 import type { AnyQueryForm } from "../forms/query.ts";
 import {
   commonProblems,
@@ -12,6 +12,34 @@ import {
 const tags = ["queues"];
 const failures = { ...commonProblems, 414: problem("`key_too_long`") };
 
+/** Describes PUT /v1/queues/{prefix} for OpenAPI. */
+export function enqueueDocs(form: AnyQueryForm): RouteDocs {
+  return {
+    id: "enqueueKey",
+    summary: "Add a job to the end of a queue",
+    example: { key: "mail/" },
+    description:
+      "Stores the body like PUT /v1/kv/{key}. The key is the path and a new name that sorts by time. With an Idempotency-Key, a repetition adds no second job.",
+    tags,
+    query: form,
+    headers: idempotencyHeader,
+    body: "remind ada",
+    responses: {
+      ...failures,
+      201: json(
+        "The job is stored.",
+        Type.Object({
+          ...keySchema,
+          revision: revisionSchema,
+          created: Type.Boolean(),
+          version: versionSchema,
+          large: largeSchema,
+        }),
+      ),
+    },
+  };
+}
+
 /** Describes POST /v1/queues/{prefix} for OpenAPI. */
 export function takeDocs(form: AnyQueryForm): RouteDocs {
   return {
@@ -22,6 +50,7 @@ export function takeDocs(form: AnyQueryForm): RouteDocs {
       "A queue is all keys that begin with the path. The first one that nobody has is yours for `ttl`. Delete it with its token when you are done; otherwise it returns to the queue. The claim is the lock with the name of the key: renew it with PUT /v1/locks/{key}, and give the key back with DELETE /v1/locks/{key}.",
     tags,
     query: form,
+    headers: idempotencyHeader,
     responses: {
       ...failures,
       200: json(

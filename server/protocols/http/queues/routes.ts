@@ -97,7 +97,8 @@ async function onTake(
   }
   const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   const waitMs = query.wait ?? 0;
-  const taken = await kit.keyspace.takeKey({ prefix, owner, ttlMs, waitMs }, call);
+  const idempotency = idempotencyOf(request, new Uint8Array(0));
+  const taken = await kit.keyspace.takeKey({ prefix, owner, ttlMs, waitMs }, call, idempotency);
   if (taken === null) {
     throw new ServiceError(
       "queue_empty",
@@ -105,13 +106,14 @@ async function onTake(
     );
   }
   const { key, record, token } = taken;
-  sendJson(reply, request.exchange, 200, {
+  const body = {
     ...jsonKey(key),
     record: guardedRecord(request, jsonRecord(record)),
-    owner,
+    owner: taken.owner,
     token: String(token),
     ttl_ms: ttlMs,
-  });
+  };
+  sendJson(reply, request.exchange, 200, body, taken.replayed ? ["Flotilla-Replayed", "true"] : []);
 }
 
 async function onFinish(

@@ -1,0 +1,36 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
+import type { Choices } from "../../base/api/service.ts";
+import type { Guard } from "./guard.ts";
+import { successOf } from "./results.ts";
+
+/**
+ * Returns the steps of a request on a prefix. Returns null if the request has no Idempotency-Key,
+ * or if the cluster cannot keep choices yet.
+ */
+export function choicesOf(
+  guard: Guard,
+  prefix: Uint8Array,
+  idempotency: IdempotencyKey | null,
+): Choices | null {
+  if (idempotency === null || !hasFeature(guard.map.featureLevel, "kept_choices")) {
+    return null;
+  }
+  let step = 0;
+  // No client can send a key with a line break, so these keys are used for nothing else.
+  const named = (name: string) => ({ ...idempotency, key: `${idempotency.key}\n${name}` });
+  return {
+    async keep(choice, context) {
+      const command = { type: "keep_choice", prefix, choice } as const;
+      const served = await guard.execute(command, context, named(`choice ${step}`));
+      const { result, replayed } = successOf("keep_choice", served).value;
+      return result.choice && { choice: result.choice, replayed };
+    },
+    async execute(command, context) {
+      const served = await guard.execute(command, context, named(String(step)));
+      successOf(command.type, served);
+      return served;
+    },
+    next: () => void (step += 1),
+  };
+}

@@ -1,0 +1,64 @@
+import { randomBytes } from "node:crypto";
+import type { FastifyReply, FastifyRequest } from "fastify";
+import { takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { BodyStream } from "../forms/body-stream.ts";
+import { idempotencyOf } from "../forms/conditions.ts";
+import { parseTarget } from "../forms/keys.ts";
+import { queryForm } from "../forms/query.ts";
+import { callOf, type RouteDocs, type Routes, withKey64 } from "../kit/route-kit.ts";
+import { SingleReply } from "../kv/key-request.ts";
+import { acceptAnyType, readRawBodies } from "../kv/routes.ts";
+import { putStream } from "../kv/upload.ts";
+import { put, writeForms } from "../kv/writes.ts";
+import { enqueueDocs } from "./docs.ts";
+
+const bareRoute = "/v1/queues";
+
+/** Adds `PUT /v1/queues/{prefix}`, which stores its body like any put, under a new name. */
+export const enqueueRoutes: Routes = (app, kit) => {
+  readRawBodies(app, kit);
+  const {
+    previous: _previous,
+    redirect: _redirect,
+    ...parameters
+  } = writeForms(kit).put.parameters;
+  const queries = queryForm(parameters);
+  const nextName = jobNames();
+  const onPut = async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
+    const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, queries);
+    // The put compares the body, which may not have arrived yet.
+    const idempotency = idempotencyOf(request, new Uint8Array(0));
+    const call = callOf(request, query.timeout);
+    const key = await kit.keyspace.keyOfNewJob(prefix, nextName(), call, idempotency);
+    const form = { ...query, previous: false, redirect: false };
+    const write = { request, reply: new SingleReply(reply), key, form, isKeyNew: true };
+    const { body } = request;
+    return body instanceof BodyStream ? putStream(kit, write, body) : put(kit, write);
+  };
+  const { limits } = kit.keyspace;
+  const streamed = takesLargeValues(limits) ? { heldBodyBytesMax: limits.valueBytesMax } : {};
+  const add = (url: string, docs: RouteDocs): void => {
+    app.put(
+      url,
+      { onRequest: acceptAnyType, config: { access: "user", docs, ...streamed } },
+      onPut,
+    );
+  };
+  add(`${bareRoute}/*`, enqueueDocs(queries));
+  add(bareRoute, withKey64(enqueueDocs(queries)));
+};
+
+/**
+ * Returns a function whose names sort after its earlier ones, and among those that clients choose:
+ * the time, a counter for jobs of the same millisecond, and a random part.
+ */
+function jobNames(): () => Uint8Array {
+  let [latestMs, count] = [0, 0];
+  return () => {
+    const timeMs = Date.now();
+    count = timeMs > latestMs ? 0 : count + 1;
+    latestMs = Math.max(timeMs, latestMs);
+    const order = `${String(latestMs).padStart(15, "0")}-${String(count).padStart(6, "0")}`;
+    return Buffer.from(`${order}-${randomBytes(6).toString("hex")}`);
+  };
+}
