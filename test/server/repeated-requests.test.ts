@@ -108,6 +108,11 @@ describe("A request on a prefix with an Idempotency-Key", () => {
     const late = await remove();
     assert.deepEqual([late.payload, late.headers["flotilla-replayed"]], [first.payload, "true"]);
     assert.deepEqual(await keys(), ["q/0", "q/1", "q/4", "q/5"]);
+    const rest = `/v1/kv?prefix=q/&cursor=${first.json().next_cursor}`;
+    assert.deepEqual((await send("DELETE", rest, "clear")).json(), {
+      deleted_keys: 2,
+      more: false,
+    });
   });
 
   test("completes a deletion that has failed halfway, and counts all of its keys", async () => {

@@ -1,5 +1,5 @@
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
-import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
+import { endOfPrefix, keyAfter, textOf } from "../../../storage/disk/key-ranges.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { ServiceError, errorForClient } from "../../base/api/errors.ts";
 import type { Choices } from "../../base/api/service.ts";
@@ -75,7 +75,9 @@ export async function deletePrefix(
       bytesMax: limits.pageBytesMax,
       consistency: { type: "linearizable" },
     });
-  const choices = choicesOf(guard, prefix, idempotency);
+  // One Idempotency-Key serves all pages of a deletion.
+  const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${textOf(position)}` };
+  const choices = choicesOf(guard, prefix, page);
   if (choices !== null) {
     return deleteOnce({ choices, call, scanFrom, onDeleted }, position, limit, fence);
   }
