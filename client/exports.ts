@@ -14,6 +14,7 @@ export type {
   ListOptions,
   LoadOptions,
   PutOptions,
+  RangeOptions,
   ReadOptions,
   TransactionOptions,
   UpdateJsonOptions,

@@ -10,6 +10,7 @@ import {
 } from "./calls/checks.ts";
 import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
 import { PrefixDeletion } from "./calls/delete-prefix.ts";
+import { countKeys, listEntries } from "./calls/list.ts";
 import type {
   CasResult,
   DeleteOptions,
@@ -18,14 +19,14 @@ import type {
   ListOptions,
   LoadOptions,
   PutOptions,
+  RangeOptions,
   ReadOptions,
   TransactionOptions,
   UpdateJsonOptions,
 } from "./calls/options.ts";
-import { PageSize } from "./calls/page-size.ts";
 import { putValue } from "./calls/put.ts";
 import { countJobs, listJobs, requeue, type JobInfo, type QueueCounts } from "./calls/queues.ts";
-import { consistencyQuery, isLocalRead, orNull, sessionHeaders } from "./calls/read.ts";
+import { orNull } from "./calls/read.ts";
 import {
   applyRecovery,
   planRecovery,
@@ -43,7 +44,7 @@ import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { JsonUpdates, parseEntry, replacementOf, type JsonChange } from "./json.ts";
 import { signalsOf } from "./large/attempts.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
-import { getEntry, loadAll, loadNewest } from "./large/load.ts";
+import { getEntry } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
 import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import {
@@ -280,6 +281,11 @@ export class FlotillaClient implements AsyncDisposable {
     return stoppable(given?.signal ? [given.signal] : [], (signal) =>
       listEntries(this.#caller, { ...checkOptions("list", given), signal }),
     );
+  }
+
+  /** Returns the number of keys that `list` would yield, without reading them. */
+  async count(options: RangeOptions = {}): Promise<number> {
+    return countKeys(this.#caller, checkOptions("count", options));
   }
 
   /**
@@ -557,44 +563,6 @@ export class FlotillaClient implements AsyncDisposable {
       options,
     );
   }
-}
-
-/** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
-async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry> {
-  const { prefix, keysOnly, consistency } = given;
-  const isSnapshot = consistency === "snapshot";
-  const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
-  const how = { headers: sessionHeaders(caller, options), isLocal: isLocalRead(options) };
-  const size = new PageSize();
-  let cursor: string | undefined;
-  do {
-    const query = {
-      prefix,
-      keys_only: keysOnly,
-      ...consistencyQuery(options),
-      consistency,
-      cursor,
-    };
-    const { body } = await size.read(cursor, (limit) => {
-      const path = wire.pathWith(wire.paths.range, { ...query, limit });
-      return caller.call({ method: "GET", kind: "repeatable", path, ...how }, options);
-    });
-    const page = wire.parseDocument(body);
-    for (const item of wire.listOf(page["items"])) {
-      let entry: Entry | null = wire.entryOf(item);
-      if (entry.large !== undefined && keysOnly !== true) {
-        // A snapshot must not show the value that has replaced this one.
-        entry = isSnapshot
-          ? await loadAll(caller, [entry], options).then(() => entry)
-          : await loadNewest(caller, entry, options);
-      }
-      options.signal?.throwIfAborted();
-      if (entry !== null) {
-        yield entry;
-      }
-    }
-    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-  } while (cursor !== undefined);
 }
 
 /** Returns the options that a call passes on to its reads. */

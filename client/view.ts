@@ -163,6 +163,10 @@ export class PrefixView {
     return stoppable(given?.signal ? [given.signal] : [], (signal) => this.#entries(given, signal));
   }
 
+  async count(given: calls.RangeOptions = {}): Promise<number> {
+    return this.#client.count(this.#range(checkOptions("count", given)));
+  }
+
   watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
     const events = this.#client.watch(this.#followed(checkFollowed("watch", given)));
     return interruptible(this.#events(events), () => void events.return(undefined));
@@ -308,10 +312,16 @@ export class PrefixView {
     return { ...options, key, prefix: key.length + prefix.length > 0 ? prefix : this.#name("") };
   }
 
+  #range<Given extends calls.RangeOptions>(options: Given): Given {
+    const [start, end] = [options.start, options.end].map((key) =>
+      key === undefined ? key : this.#name(key),
+    );
+    return { ...options, prefix: this.#name(options.prefix ?? ""), start, end };
+  }
+
   async *#entries(given: calls.ListOptions, signal: AbortSignal): AsyncGenerator<Entry> {
-    const options = checkOptions("list", given);
-    const prefix = this.#name(options.prefix ?? "");
-    for await (const entry of this.#client.list({ ...options, prefix, signal })) {
+    const options = this.#range(checkOptions("list", given));
+    for await (const entry of this.#client.list({ ...options, signal })) {
       yield this.#scope.entry(entry);
     }
   }

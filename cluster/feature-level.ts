@@ -136,6 +136,8 @@ export const featureLevels = {
   pair_repair: 6,
   /** A standby keeps the stamp of its last segment, and notes that its source has lost changes. */
   standby_descent: 6,
+  /** A shard reads a range of keys backwards, or counts it. */
+  list_modes: 6,
   /** A cluster can close for writes, and then become the standby of its successor. */
   switchover: 6,
   /** An Idempotency-Key protects requests on a prefix: a new job, a take and a deletion. */

@@ -53,6 +53,7 @@ const read: Members<options.ReadOptions> = {
   consistency: "string",
   maxStaleness: "any",
 };
+const range = { ...read, prefix: "string", start: "string", end: "string" } as const;
 const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
 const stored = { ttl: "any", delay: "any", contentType: "any" } as const;
 const put: Members<options.PutOptions> = {
@@ -100,7 +101,8 @@ const optionsByMethod = {
   increment: { ...write, by: "integer", ttl: "any" },
   append: { ...write, ttl: "any" },
   touch: write,
-  list: { ...read, prefix: "string", keysOnly: "boolean" },
+  list: { ...range, keysOnly: "boolean", reverse: "boolean" },
+  count: range,
   watch: { ...followed, initial: "boolean", after: "any" } satisfies Members<WatchOptions>,
   mirror: {
     ...followed,
@@ -190,6 +192,7 @@ const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> =
   delete: ["prefix"],
   deletePrefix: ["ifRevision"],
   list: ["key", "after"],
+  count: ["key", "after"],
   txn: ["ifRevision", "ttl"],
   transaction: ["ifRevision", "ttl", "idempotencyKey"],
   batch: ["ifRevision", "ttl"],
@@ -201,6 +204,8 @@ const copiers: Readonly<Record<string, (value: never) => unknown>> = {
   idempotencyKey: (text: string) => headerText("the idempotency key", text),
   after: (text: string) => headerText("the position in after", text),
   fence: fixedFence,
+  start: (start: string) => checkName("the start", start),
+  end: (end: string) => checkName("the end", end),
   owner: (owner: string) => checkName("the owner", owner),
   failed: (prefix: string) => checkName("the prefix in failed", prefix),
   prefix: (prefix: string | readonly string[]) =>
@@ -253,7 +258,8 @@ function mayIgnore(method: Method, name: string, value: unknown): boolean {
     // The settings of a client often stand in one object with those of the program.
     return !["ca", "cert", ...members].some((known) => resembles(name, known));
   }
-  const isHarmless = optionNames.has(name) && misleadingByMethod[method]?.includes(name) !== true;
+  const misleading = ["start", "end", "reverse", ...(misleadingByMethod[method] ?? [])];
+  const isHarmless = optionNames.has(name) && !misleading.includes(name);
   if (isHarmless && value !== null) {
     const limit = members.includes("wait") ? "wait" : "signal";
     const advice = name === "timeout" ? `use "${limit}"` : `its options are ${members.join(", ")}`;

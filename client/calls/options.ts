@@ -77,8 +77,8 @@ export type CasResult =
   /** The key had another revision. Nothing was changed. */
   | { readonly swapped: false };
 
-/** Keys to list. */
-export interface ListOptions extends Omit<ReadOptions, "consistency"> {
+/** Keys to list or to count. */
+export interface RangeOptions extends Omit<ReadOptions, "consistency"> {
   /**
    * As for other reads. With `snapshot`, all entries are as they were at one moment, so they never
    * show half a transaction. A slow loop may then fail with the code `snapshot_expired`.
@@ -86,8 +86,18 @@ export interface ListOptions extends Omit<ReadOptions, "consistency"> {
   readonly consistency?: NonNullable<ReadOptions["consistency"]> | "snapshot";
   /** Lists keys that begin with this text. */
   readonly prefix?: string;
+  /** Leaves out the keys below this one. */
+  readonly start?: string | undefined;
+  /** Leaves out this key and those above it. */
+  readonly end?: string | undefined;
+}
+
+/** Options of `list`. */
+export interface ListOptions extends RangeOptions {
   /** Leaves out the values. */
   readonly keysOnly?: boolean;
+  /** Begins with the last key. `start` is still the lower bound. */
+  readonly reverse?: boolean;
 }
 
 /** Options of the deletion of all keys with a prefix. */

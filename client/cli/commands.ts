@@ -94,12 +94,20 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     options: {
       "--limit <n>": "list at most this number of keys",
+      "--reverse": "begin with the last key",
+      "--count": "print only the number of keys",
+      "--start <key>": "leave out the keys below this one",
+      "--end <key>": "leave out this key and those above it",
       "--stale": "accept an older list, which the nearest node can return at once",
       "--max-staleness <time>": "like --stale, but accept no list that is older than this",
       "--snapshot": "show all keys as of one moment, so never half a transaction",
       ...largeOption,
     },
-    examples: ["flotilla ls", "flotilla ls session/ -o table"],
+    examples: [
+      "flotilla ls",
+      "flotilla ls session/ -o table",
+      "flotilla ls log/ --reverse --limit 10",
+    ],
     load: async () => (await import("./keys.ts")).ls,
   },
   {

@@ -190,10 +190,17 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
   const options = input.has("snapshot")
     ? ({ consistency: "snapshot" } as const)
     : readOptionsOf(input);
+  const [start, end] = [input.text("start"), input.text("end")];
+  const range = { prefix: input.args[0] ?? "", start, end, ...options };
+  if (input.has("count")) {
+    input.refuse(["limit"], "does not go with --count");
+    const count = await client.count(range);
+    return print(format === "json" ? JSON.stringify({ count }) : String(count));
+  }
   const listing = client.list({
-    prefix: input.args[0] ?? "",
+    ...range,
     keysOnly: format === "raw",
-    ...options,
+    reverse: input.has("reverse"),
   });
   const rows: string[][] = [];
   let count = 0;

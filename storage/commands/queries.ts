@@ -51,6 +51,11 @@ export interface ScanQuery {
   readonly withGroups?: true | undefined;
   /** Reads the keys as of this closed revision. Needs the feature `closed_revisions`. */
   readonly at?: Revision | undefined;
+  /**
+   * `reverse` begins with the last key. `count` returns `counted` and no items, and stops after
+   * `limit` rows or about `bytesMax` bytes on the disk. Both need the feature `list_modes`.
+   */
+  readonly mode?: "reverse" | "count" | undefined;
 }
 
 /**
@@ -73,6 +78,12 @@ export interface LiveRecord extends KeyRecord {
    * Milliseconds until the key expires, by this replica's clock. Null if the key does not expire.
    */
   readonly expiresInMs: number | null;
+}
+
+/** The number of keys of a range that come before `next`. If it is null, the count is complete. */
+export interface Counted {
+  readonly count: number;
+  readonly next: Uint8Array | null;
 }
 
 /** One key of a scan. */
@@ -112,6 +123,7 @@ export type QueryResult = AsOf &
         readonly items: readonly ScanItem[];
         /** Whether the range has more keys after the last item. */
         readonly more: boolean;
+        readonly counted?: Counted | undefined;
       }
     | {
         readonly type: "txn_judge";

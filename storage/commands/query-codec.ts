@@ -7,7 +7,15 @@ import { arcQueryForms, arcsAnswerFields, holdingFields } from "./arc-commands.t
 import { largeQueryForms, stageField } from "./large-commands.ts";
 import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./manifest.ts";
-import type { LiveRecord, NamedLock, Query, QueryResult, ScanItem } from "./queries.ts";
+import type {
+  Counted,
+  LiveRecord,
+  NamedLock,
+  Query,
+  QueryResult,
+  ScanItem,
+  ScanQuery,
+} from "./queries.ts";
 import { recordBytesMin, writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
 import { stepQueryForms, verdictField } from "./step-commands.ts";
@@ -15,13 +23,29 @@ import { stepQueryForms, verdictField } from "./step-commands.ts";
 const { bool, bytes, list, optional, uint } = field;
 
 const index = field.checked(uint, LogIndex);
-const scan = { start: bytes, end: optional(bytes), limit: uint, bytesMax: uint, keysOnly: bool };
 const { implied } = field;
+const scan = {
+  start: bytes,
+  end: optional(bytes),
+  limit: uint,
+  bytesMax: uint,
+  keysOnly: bool,
+  mode: implied<ScanQuery["mode"]>(undefined),
+};
 const flag = new Field<true | undefined>(
   (writer, value) => writer.bool(value === true),
   (reader) => reader.bool() || undefined,
 );
 const now = implied<Revision | undefined>(undefined);
+const maybeRevision = optional(field.revision);
+const anyMoment = new Field<Revision | undefined>(
+  (writer, at) => maybeRevision.write(writer, at ?? null),
+  (reader) => maybeRevision.read(reader) ?? undefined,
+);
+const scanMode = new Field<ScanQuery["mode"]>(
+  (writer, mode) => writer.bool(mode === "count"),
+  (reader) => (reader.bool() ? "count" : "reverse"),
+);
 
 /*
  * query  := version u8, type u8, fields
@@ -39,12 +63,17 @@ const queries = field.union<Query>("query", {
     fields: { ...scan, withGroups: implied<true | undefined>(undefined), at: now },
     later: {
       code: 8,
-      isNeeded: ({ withGroups, at }) => withGroups === true || at !== undefined,
+      isNeeded: ({ withGroups, at, mode }) => (withGroups ?? at ?? mode) !== undefined,
       fields: { ...scan, withGroups: implied<true | undefined>(true), at: now },
       later: {
         code: 21,
-        isNeeded: ({ at }) => at !== undefined,
+        isNeeded: ({ at, mode }) => (at ?? mode) !== undefined,
         fields: { ...scan, withGroups: flag, at: field.revision as Field<Revision | undefined> },
+        later: {
+          code: 35,
+          isNeeded: ({ mode }) => mode !== undefined,
+          fields: { ...scan, withGroups: flag, at: anyMoment, mode: scanMode },
+        },
       },
     },
   },
@@ -109,6 +138,8 @@ const itemWithGroup = new Field<ScanItem>(
   },
 );
 const namedLock = field.struct<NamedLock>({ name: bytes, lock: lockView });
+const page = { more: bool, counted: implied<Counted | undefined>(undefined) };
+const keyCount = field.struct<Counted>({ count: uint, next: optional(bytes) });
 
 type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 
@@ -122,11 +153,22 @@ const results = field.union<Plain<QueryResult>>("answer", {
   get: { code: 1, fields: { ...asOf, record: optional(liveRecord) } },
   scan: {
     code: 3,
-    fields: { ...asOf, items: list(item, 1 + recordBytesMin), more: bool },
+    fields: { ...asOf, items: list(item, 1 + recordBytesMin), ...page },
     later: {
       code: 8,
-      isNeeded: ({ items }) => items.some(({ group }) => group !== undefined),
-      fields: { ...asOf, items: list(itemWithGroup, 2 + recordBytesMin), more: bool },
+      isNeeded: ({ items, counted }) =>
+        counted !== undefined || items.some(({ group }) => group !== undefined),
+      fields: { ...asOf, items: list(itemWithGroup, 2 + recordBytesMin), ...page },
+      later: {
+        code: 35,
+        isNeeded: ({ counted }) => counted !== undefined,
+        fields: {
+          ...asOf,
+          items: implied<readonly ScanItem[]>([]),
+          more: bool,
+          counted: keyCount as Field<Counted | undefined>,
+        },
+      },
     },
   },
   lock: { code: 4, fields: { ...asOf, lock: lockView } },

@@ -10,11 +10,12 @@ import {
   type TransactionCommand,
 } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
-import { endOfPrefix, textOf } from "../disk/key-ranges.ts";
+import { endOfPrefix, keyAfter, textOf } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
 import {
   type AsOf,
+  type Counted,
   type GetManyQuery,
   type LiveRecord,
   lockListBytes,
@@ -215,6 +216,13 @@ export class KeyQueries {
     if (earlier === null) {
       return { type: "expired", ...asOf };
     }
+    if (query.mode === "count") {
+      const counted = await this.#count(query, earlier);
+      return { type: "scan", items, more: counted.next !== null, counted, ...asOf };
+    }
+    const reverse = query.mode === "reverse";
+    const direction = reverse ? -1 : 1;
+    earlier.sort((a, b) => direction * Buffer.compare(b.key, a.key));
     let bytes = 0;
     const add = (key: Uint8Array, record: StoredRecord): boolean => {
       const item = this.#item(key, record, query);
@@ -229,7 +237,7 @@ export class KeyQueries {
     /** Adds the earlier keys before `key`, and then that key as it was. Null: all that are left. */
     const addUpTo = (row: StateRow | null): boolean => {
       for (let next = earlier.at(-1); next !== undefined; next = earlier.at(-1)) {
-        const order = row === null ? -1 : Buffer.compare(next.key, row.key);
+        const order = row === null ? -1 : direction * Buffer.compare(next.key, row.key);
         if (order > 0) {
           break;
         }
@@ -247,9 +255,47 @@ export class KeyQueries {
       }
       return row === null || add(row.key, decodeStoredRecord(row.body));
     };
-    const range = { table: stateTable.keys, start, end, limit };
+    const range = { table: stateTable.keys, start, end, limit, reverse };
     const more = (await this.#eachRow(range, addUpTo)) || !addUpTo(null);
     return isLost ? { type: "expired", ...asOf } : { type: "scan", items, more, ...asOf };
+  }
+
+  /** Reads no values. The keys of `earlier` count if they existed before their change. */
+  async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<Counted> {
+    const { start, end, limit, bytesMax } = query;
+    const isVisible = this.#options.arcs.visible();
+    const changed = new Set(earlier.map(({ key }) => textOf(key)));
+    const scan = this.#store.scan(stateTable.keys, start, end, undefined, { keysOnly: true });
+    let count = 0;
+    let next: Uint8Array | null = null;
+    try {
+      for (let left = limit; next === null;) {
+        const rows = await scan.next(Math.min(countedPerStep, left + 1));
+        const last = rows.at(-1);
+        if (last === undefined) {
+          break;
+        }
+        for (const { key } of rows.slice(0, left)) {
+          const hasChanged = changed.size > 0 && changed.has(textOf(key));
+          count += hasChanged || isVisible?.(key) === false ? 0 : 1;
+        }
+        next = rows[left]?.key ?? null;
+        left -= rows.length;
+        // The database has to pass the values that lie between the keys.
+        if (
+          left > 0 &&
+          (await this.#store.sizeOfRange(stateTable.keys, start, last.key)) > bytesMax
+        ) {
+          next = keyAfter(last.key);
+        }
+      }
+    } finally {
+      await scan.close();
+    }
+    for (const { key, previous } of earlier) {
+      count += previous !== null && (next === null || Buffer.compare(key, next) < 0) ? 1 : 0;
+    }
+    return { count, next };
   }
 
   async #contents({ ofGroups, start }: ContentsQuery): Promise<QueryResult> {
@@ -309,11 +355,14 @@ export class KeyQueries {
       readonly start: Uint8Array;
       readonly end: Uint8Array | null;
       readonly limit: number;
+      readonly reverse?: boolean;
     },
     take: (row: StateRow) => boolean,
   ): Promise<boolean> {
     const isVisible = this.#options.arcs.visible();
-    const scan = this.#store.scan(range.table, range.start, range.end, isVisible);
+    const scan = this.#store.scan(range.table, range.start, range.end, isVisible, {
+      reverse: range.reverse === true,
+    });
     let count = Math.min(rowsPerStep, range.limit + 1);
     try {
       for (;;) {
@@ -363,7 +412,7 @@ export class KeyQueries {
 }
 
 /**
- * Returns the first change of each key of a scan's range after its revision, the last key first.
+ * Returns the first change of each key of a scan's range after its revision.
  * Returns null if the history does not reach back so far.
  */
 function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): ChangeEvent[] | null {
@@ -382,7 +431,7 @@ function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): Cha
       }
     }
   }
-  return entries && [...found.values()].sort((a, b) => Buffer.compare(b.key, a.key));
+  return entries && [...found.values()];
 }
 
 /** Returns the names that a shard must own to answer a query. A range shows what it owns. */
@@ -419,4 +468,6 @@ const contentsMax = 1000;
  * also limits the bytes of a read.
  */
 const rowsPerStep = 1024;
+/** Number of keys that a count reads at a time. Other requests run between these steps. */
+const countedPerStep = 512;
 const noBytes = new Uint8Array(0);

@@ -20,24 +20,27 @@ export class StateScan {
   readonly #overlay: readonly OverlayRow[];
   readonly #digest: StateDigest | null;
   readonly #needsValue: IterateOptions["needsValue"];
+  readonly #isReverse: boolean;
   #at = 0;
   #isDone = false;
 
   /**
    * The iterator and the list of overlay rows must be created in one synchronous step, so that they
    * show the same moment. Each row that the scan returns is added to `digest`. Rows that
-   * `needsValue` refuses get an empty body.
+   * `needsValue` refuses get an empty body. `isReverse` must match the iterator.
    */
   constructor(
     iterator: DatabaseIterator,
     overlay: readonly OverlayRow[],
     digest: StateDigest | null = null,
     needsValue?: IterateOptions["needsValue"],
+    isReverse = false,
   ) {
+    this.#isReverse = isReverse;
     this.#needsValue = needsValue;
     this.#digest = digest;
     this.#iterator = iterator;
-    this.#overlay = overlay;
+    this.#overlay = isReverse ? overlay.toReversed() : overlay;
   }
 
   /** Returns about `count` of the next rows. An empty result means the end of the scan. */
@@ -63,7 +66,7 @@ export class StateScan {
     for (const [key, record] of pairs) {
       if (this.#at < this.#overlay.length) {
         const id = stateRowId(key);
-        this.#takeOverlay(rows, (row) => row.id < id);
+        this.#takeOverlay(rows, (row) => (this.#isReverse ? row.id > id : row.id < id));
         const same = this.#overlay[this.#at];
         if (same?.id === id) {
           this.#at += 1;

@@ -12,7 +12,7 @@ import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
 import { crc32c, openRecord, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
-import type { Database, SplitRecord } from "../disk/database.ts";
+import type { Database, IterateOptions, SplitRecord } from "../disk/database.ts";
 import { StateDigest } from "./digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import {
@@ -445,21 +445,31 @@ export class StateStore {
    * null, the scan extends to the end of the table. The caller must close it.
    *
    * @param needsBody returns false for keys whose rows the scan should return with an empty body
+   * @param how with `keysOnly`, all bodies are empty
    */
   scan(
     table: number,
     start: Uint8Array,
     end: Uint8Array | null,
     needsBody?: (key: Uint8Array) => boolean,
+    how: Pick<IterateOptions, "reverse" | "keysOnly"> = {},
   ): StateScan {
-    const needsValue = needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
+    const needsValue = how.keysOnly
+      ? () => false
+      : needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
     const range = stateRange(this.#prefix, table, start, end);
     return new StateScan(
-      this.#database.iterate(range, { needsValue }),
+      this.#database.iterate(range, { ...how, needsValue }),
       this.#overlay.range(stateRowId(range.gte), stateRowId(range.lt)),
       null,
       needsValue,
+      how.reverse,
     );
+  }
+
+  /** Resolves to the approximate size on the disk of a table's rows with `start <= key < end`. */
+  sizeOfRange(table: number, start: Uint8Array, end: Uint8Array): Promise<number> {
+    return this.#database.sizeOf(stateRange(this.#prefix, table, start, end));
   }
 
   /** Returns all rows as they are now. The caller must close the result. */

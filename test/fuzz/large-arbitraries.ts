@@ -107,5 +107,6 @@ export const anyLargeQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     ...asOf,
     items: fc.array(fc.record({ key, record: live }), { maxLength: 3 }),
     more: fc.boolean(),
+    counted: fc.constant(undefined),
   }),
 );

@@ -200,14 +200,22 @@ export class MemoryService implements ClusterService {
     return service;
   }
 
-  async execute(
+  execute(
     routingKey: Uint8Array,
     command: Command,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
   ): Promise<Served<CommandOutcome>> {
+    return this.executeShard(this.shardOf(routingKey), command, context, idempotency);
+  }
+
+  async executeShard(
+    shard: ShardId,
+    command: Command,
+    context: RequestContext,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<Served<CommandOutcome>> {
     await this.intercept(context, command);
-    const shard = this.shardOf(routingKey);
     const bytes = encodeCommandEnvelope({
       level: this.featureLevel,
       request: null,

@@ -9,6 +9,7 @@ import { MemoryDatabase } from "./memory-database.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { ScanQuery } from "../../storage/commands/queries.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
+import { comparable } from "../support/comparable.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
 const directory = await mkdtemp(join(tmpdir(), "flotilla-scans-"));
@@ -53,12 +54,34 @@ for (const { name, open } of databases) {
       harness.run(make.put("d", "3"), make.put("b", "3"), make.delete("g"), make.put("g", "3"));
       const expected = ["a=1", "b=3", "c=2", "d=3", "g=3"];
       const during = scan(harness);
+      const [reversed, counted] = [
+        scan(harness, { mode: "reverse" }),
+        scan(harness, { mode: "count", limit: 3 }),
+      ];
       assert.deepEqual((await during).pairs, expected);
+      assert.deepEqual((await reversed).pairs, expected.toReversed());
+      assert.deepEqual(
+        comparable((await counted).counted),
+        comparable({ count: 3, next: bytes("d") }),
+      );
       await written;
       assert.deepEqual((await scan(harness)).pairs, expected);
       await harness.persist();
       assert.deepEqual((await scan(harness)).pairs, expected);
       await harness.database.close();
+    });
+
+    it("stops a count that passes many stored bytes", async () => {
+      const database = await open();
+      const harness = await ShardHarness.create({}, database);
+      harness.run(...Array.from({ length: 600 }, (_, at) => make.put(`k${1000 + at}`, `${at}`)));
+      await harness.persist();
+      await (database instanceof LevelDatabase ? database.flush() : null);
+      const first = await scan(harness, { mode: "count", bytesMax: 1 });
+      const rest = await scan(harness, { mode: "count", start: first.counted?.next ?? bytes("") });
+      assert.deepEqual([first.more, rest.more], [true, false]);
+      assert.equal((first.counted?.count ?? 0) + (rest.counted?.count ?? 0), 600);
+      await database.close();
     });
 
     it("returns a consistent state, despite concurrent changes and writes", async () => {

@@ -37,6 +37,7 @@ export const anyQuery: fc.Arbitrary<Query> = fc.oneof(
     keysOnly: fc.boolean(),
     withGroups: fc.constantFrom(true as const, undefined),
     at: fc.option(revision, { nil: undefined }),
+    mode: fc.constantFrom(undefined, "reverse" as const, "count" as const),
   }),
   fc.record({ type: fc.constant("lock" as const), lock: bytes }),
   fc.record({
@@ -74,6 +75,14 @@ export const anyQueryResult: fc.Arbitrary<QueryResult> = fc.oneof(
     ...asOf,
     items: fc.array(item, { maxLength: 4 }),
     more: fc.boolean(),
+    counted: fc.constant(undefined),
+  }),
+  fc.record({
+    type: fc.constant("scan" as const),
+    ...asOf,
+    items: fc.constant([]),
+    more: fc.boolean(),
+    counted: fc.record({ count: counted, next: fc.option(bytes) }),
   }),
   fc.record({ type: fc.constant("lock" as const), ...asOf, lock }),
   fc.record({

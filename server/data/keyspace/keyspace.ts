@@ -24,6 +24,7 @@ import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, CallOptions } from "./call.ts";
 import { choicesOf } from "./choices.ts";
+import { type CountPage, countKeys, countListed } from "./count.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
 import { Gathering } from "./gathering.ts";
@@ -69,6 +70,8 @@ export type KeyQuery = Extract<Query, { type: "get" | "get_many" | "lock" }>;
 export type KeysWatch = Omit<WatchRequest, "filter" | "part" | "nextSlice" | "failsIfStalled"> & {
   readonly selectors: readonly KeySelector[];
 };
+
+type SnapshotRequest = ScanRequest & { readonly tag?: string };
 
 /** Maximum number of keys and prefixes of one watch. Every change is compared with all of them. */
 const selectorsMax = 100;
@@ -198,6 +201,7 @@ export class Keyspace {
   /** Begins to list a range of keys in byte order. */
   async scan(request: ScanRequest, call: Call): Promise<Listing> {
     await this.#guard.started(call.context());
+    requireFeature(this.#guard.map, request.reverse ? "list_modes" : null, "a reverse list");
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const bytesMax = Math.min(request.bytesMax, this.limits.pageBytesMax);
     return new Listing(this.#guard, { ...request, limit, bytesMax }, call);
@@ -207,7 +211,23 @@ export class Keyspace {
    * Like `scan`, but all keys are as they were at one moment: that of the request, or now.
    * `tag` is the `clusterTag` of the request's moment, if it is known.
    */
-  async snapshot(request: ScanRequest & { readonly tag?: string }, call: Call): Promise<Listing> {
+  async snapshot(request: SnapshotRequest, call: Call): Promise<Listing> {
+    return this.scan(await this.atMoment(request, call), call);
+  }
+
+  /** Counts the first keys of a range. A page with a `moment` counts as of that moment. */
+  async count(request: ScanRequest, call: Call): Promise<CountPage> {
+    await this.#guard.started(call.context());
+    requireFeature(this.#guard.map, "list_modes", "counting keys");
+    if (request.delimiter === null && request.partial === undefined) {
+      return countKeys(this.#guard, request, call);
+    }
+    const listing = await this.scan({ ...request, keysOnly: true }, call);
+    return countListed(listing, Math.min(request.limit, this.limits.pageItemsMax));
+  }
+
+  /** Returns the request with a moment: its own, or now. */
+  async atMoment(request: SnapshotRequest, call: Call): Promise<ScanRequest> {
     const context = call.context();
     await this.#guard.started(context);
     requireFeature(this.#guard.map, "closed_revisions", "a list of one moment");
@@ -216,7 +236,7 @@ export class Keyspace {
       throw snapshotExpired("the cluster has been replaced");
     }
     const moment = request.moment ?? (await this.#moments.now(request.prefix, context));
-    return this.scan({ ...request, moment }, call);
+    return { ...request, moment };
   }
 
   /** Runs independent operations; see `Batch`. */

@@ -1,5 +1,5 @@
 import type { ScanItem } from "../../../storage/commands/queries.ts";
-import { endOfPrefix, keyAfter } from "../../../storage/disk/key-ranges.ts";
+import { endOfPrefix } from "../../../storage/disk/key-ranges.ts";
 import type { Call } from "./call.ts";
 import type { Guard } from "./guard.ts";
 import { MergedScan, type ScanRange } from "./merged-scan.ts";
@@ -45,7 +45,8 @@ export class Listing {
   #stepBytes = 0;
   readonly #prefixLength: number;
   readonly #delimiter: Uint8Array | null;
-  /** The key at which the next page starts. */
+  readonly #isReverse: boolean;
+  /** The `start` of the next page, or its `end` in a reverse list. */
   position: Uint8Array;
   /** The moment that the list shows, if it is a snapshot. */
   readonly moment: ListMoment | undefined;
@@ -56,6 +57,7 @@ export class Listing {
     this.moment = request.moment;
     this.#prefixLength = request.prefix.length;
     this.#delimiter = request.delimiter?.length === 0 ? null : request.delimiter;
+    this.#isReverse = request.reverse === true;
     this.#call = call;
     this.#scan = new MergedScan(guard, call, { ...request, ...range });
   }
@@ -88,10 +90,10 @@ export class Listing {
       folded === null ? resultBytes.item + item.record.value.length : resultBytes.prefix;
     if (folded === null) {
       await this.#scan.take();
-      this.position = keyAfter(item.key);
+      this.position = this.#scan.boundAfter(item.key);
       return { type: "item", ...item };
     }
-    const end = endOfPrefix(folded);
+    const end = this.#isReverse ? folded : endOfPrefix(folded);
     if (end === null) {
       await this.#takeAll();
     } else {

@@ -18,6 +18,8 @@ export interface ScanRange {
   /** The first key after the range. Null: the range has no end. */
   readonly end: Uint8Array | null;
   readonly keysOnly: boolean;
+  /** Begins with the last key. Needs the feature `list_modes`. */
+  readonly reverse?: boolean;
   /** Asks for the TTL groups of the keys. They are left out while older nodes run. */
   readonly withGroups?: true;
   /** Number of keys that the caller expects to read. */
@@ -30,18 +32,22 @@ export interface ScanRange {
   readonly partial?: { readonly skipped: readonly number[] } | undefined;
 }
 
+interface Bounds {
+  start: Uint8Array;
+  end: Uint8Array | null;
+}
+
 /**
  * The keys of one shard in the range. `items` is the current chunk, `at` the position in it, and
- * `start` the key from which the next chunk is read.
+ * the bounds are those of the keys that no chunk has had yet.
  */
-interface ShardPart {
+interface ShardPart extends Bounds {
   readonly shard: ShardId;
   readonly held: HeldPart;
   items: readonly ScanItem[];
   at: number;
-  start: Uint8Array;
   hasMore: boolean;
-  /** The next damaged keys. A partial scan reads up to them, and continues after them. */
+  /** The next damaged keys. A partial, ascending scan reads up to them, and then skips them. */
   gap?: DamagedKeys | undefined;
   /** Number of keys that the scan had returned when the current chunk was read. */
   takenBefore: number;
@@ -73,9 +79,10 @@ export class MergedScan {
   #parts: ShardPart[] | null = null;
   /** Number of keys that the scan has returned. */
   #taken = 0;
-  /** The last key that the scan has returned, unless it has skipped to `#start` since. */
+  /** The last key that the scan has returned, unless it has skipped since. */
   #last: Uint8Array | null = null;
-  #start: Uint8Array;
+  /** The range without the keys that the scan has skipped. */
+  readonly #rest: Bounds;
   /** `Router.lastMove` when the parts were chosen. */
   #lastMove = 0;
 
@@ -85,7 +92,7 @@ export class MergedScan {
     this.#range = range;
     const all = guard.map.shardsOf(range.prefix);
     this.missing = all.filter((shard) => range.partial?.skipped.includes(shard));
-    this.#start = range.start;
+    this.#rest = { start: range.start, end: range.end };
     const shards = Math.max(1, all.length - this.missing.length);
     this.#chunkItems = Math.min(range.limit, chunkItemsMin + Math.ceil(range.limit / shards));
     this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(range.bytesMax / shards));
@@ -109,21 +116,47 @@ export class MergedScan {
     }
   }
 
-  /** Skips all keys of the scan that come before `key`. */
+  /** Skips all keys below `key`. A reverse scan skips all others. */
   async skipTo(key: Uint8Array): Promise<void> {
     const parts = await this.#filled();
     this.#parts = [];
-    [this.#last, this.#start] = [null, key];
+    this.#last = null;
+    this.#narrow(this.#rest, key);
+    const isSkipped = (item: ScanItem | undefined): boolean =>
+      item !== undefined && Buffer.compare(item.key, key) < 0 !== (this.#range.reverse === true);
     for (const part of parts) {
-      while (part.at < part.items.length && isBefore(part.items[part.at], key)) {
+      while (isSkipped(part.items[part.at])) {
         part.at += 1;
       }
-      if (part.at >= part.items.length && Buffer.compare(part.start, key) < 0) {
-        part.start = key;
+      if (part.at >= part.items.length && this.#narrow(part, key)) {
         part.items = [];
       }
     }
     await this.#refillAll(parts);
+  }
+
+  /** Moves the bound at which the scan reads forward to `key`. Returns whether it has moved. */
+  #narrow(bounds: Bounds, key: Uint8Array): boolean {
+    const { reverse } = this.#range;
+    const moves = reverse
+      ? bounds.end === null || Buffer.compare(key, bounds.end) < 0
+      : Buffer.compare(bounds.start, key) < 0;
+    if (moves) {
+      bounds[reverse ? "end" : "start"] = key;
+    }
+    return moves;
+  }
+
+  /** Returns the bound between a key and those that the scan returns later. */
+  boundAfter(key: Uint8Array): Uint8Array {
+    return this.#range.reverse ? key : keyAfter(key);
+  }
+
+  /** Orders two parts by their next keys. */
+  #compare(one: ShardPart | undefined, other: ShardPart): number {
+    const [a, b] = [one?.items[one.at], other.items[other.at]];
+    const order = a === undefined || b === undefined ? 0 : Buffer.compare(a.key, b.key);
+    return this.#range.reverse ? -order : order;
   }
 
   get #hasMoved(): boolean {
@@ -132,20 +165,33 @@ export class MergedScan {
 
   async #refillAll(parts: readonly ShardPart[]): Promise<void> {
     await Promise.all(parts.map((part) => this.#refill(part)));
-    this.#parts = this.#hasMoved ? null : sorted(parts);
+    const filled = parts.filter((part) => part.at < part.items.length);
+    this.#parts = this.#hasMoved ? null : filled.sort((a, b) => this.#compare(a, b));
   }
 
   async #filled(): Promise<ShardPart[]> {
     while (this.#parts === null) {
       const { map } = this.#guard;
-      const start = this.#last === null ? this.#start : keyAfter(this.#last);
+      if (this.#last !== null) {
+        this.#narrow(this.#rest, this.boundAfter(this.#last));
+      }
       this.#lastMove = map.lastMove;
       this.#held.forEach((held) => held.release());
       const shards = map.shardsOf(this.#range.prefix).filter((id) => !this.missing.includes(id));
       const parts = shards.map((shard): ShardPart => {
         const held = this.#held.get(shard) ?? this.#call.part();
         this.#held.set(shard, held);
-        return { shard, held, items: [], at: 0, start, hasMore: true, takenBefore: this.#taken };
+        const { start, end } = this.#rest;
+        return {
+          shard,
+          held,
+          items: [],
+          at: 0,
+          start,
+          end,
+          hasMore: true,
+          takenBefore: this.#taken,
+        };
       });
       await this.#refillAll(parts);
     }
@@ -161,16 +207,14 @@ export class MergedScan {
       this.#parts = null;
       return;
     }
-    const item = part.items[part.at];
-    if (item === undefined) {
+    if (part.at >= part.items.length) {
       return;
     }
     let low = 0;
     let high = parts.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const other = parts[middle];
-      if (isBefore(other?.items[other.at], item.key)) {
+      if (this.#compare(parts[middle], part) < 0) {
         low = middle + 1;
       } else {
         high = middle;
@@ -192,7 +236,7 @@ export class MergedScan {
         throw error;
       }
       const keys = error instanceof KeysLost ? error.keys : null;
-      if (keys !== null && isAhead(keys, part, this.#range.end)) {
+      if (keys !== null && !this.#range.reverse && isAhead(keys, part)) {
         part.gap = keys;
       } else {
         [part.hasMore, part.gap] = [false, undefined];
@@ -216,7 +260,7 @@ export class MergedScan {
       return;
     }
     const { keysOnly, withGroups, consistency } = this.#range;
-    const end = part.gap?.start ?? this.#range.end;
+    const end = part.gap?.start ?? part.end;
     if (end !== null && Buffer.compare(part.start, end) >= 0) {
       part.hasMore = false;
       return;
@@ -233,6 +277,7 @@ export class MergedScan {
         keysOnly,
         withGroups: hasGroups ? withGroups : undefined,
         at: this.#range.moment?.revision,
+        mode: this.#range.reverse ? "reverse" : undefined,
       },
       consistency,
       { ...this.#call.step(), hold: part.held.hold },
@@ -243,7 +288,9 @@ export class MergedScan {
     part.at = 0;
     part.takenBefore = this.#taken;
     part.hasMore = value.more;
-    part.start = last === undefined ? part.start : keyAfter(last.key);
+    if (last !== undefined) {
+      this.#narrow(part, this.boundAfter(last.key));
+    }
   }
 
   /**
@@ -259,24 +306,10 @@ export class MergedScan {
 }
 
 /** Returns whether damaged keys are among those that a part reads next, so that skipping helps. */
-function isAhead({ start, end }: DamagedKeys, part: ShardPart, last: Uint8Array | null): boolean {
-  const limit = part.gap?.start ?? last;
+function isAhead({ start, end }: DamagedKeys, part: ShardPart): boolean {
+  const limit = part.gap?.start ?? part.end;
   return (
     (end === null || Buffer.compare(part.start, end) < 0) &&
     (limit === null || Buffer.compare(start, limit) < 0)
   );
-}
-
-function sorted(parts: readonly ShardPart[]): ShardPart[] {
-  return parts
-    .filter((part) => part.at < part.items.length)
-    .sort((a, b) => compareItems(a.items[a.at], b.items[b.at]));
-}
-
-function compareItems(a: ScanItem | undefined, b: ScanItem | undefined): number {
-  return a === undefined || b === undefined ? 0 : Buffer.compare(a.key, b.key);
-}
-
-function isBefore(item: ScanItem | undefined, key: Uint8Array): boolean {
-  return item !== undefined && Buffer.compare(item.key, key) < 0;
 }

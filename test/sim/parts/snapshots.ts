@@ -12,29 +12,32 @@ interface SeenList {
   readonly seen: readonly SeenKey[];
 }
 
-/** Clients that list all keys as of one moment, in pages through any nodes. */
+const allKeys = {
+  prefix: bytes(""),
+  delimiter: null,
+  keysOnly: false,
+  bytesMax: 2 ** 20,
+  consistency: { type: "linearizable" },
+} as const;
+
+/** Clients that list and count all keys as of one moment, in pages through any nodes. */
 export function snapshotLists(stage: Stage): Part {
   const { chronicle, generation, time } = stage;
   const random = stage.random.fork();
   const loops = new Loops(stage, random);
   const lists: SeenList[] = [];
+  let turns = 0;
   const list = async (): Promise<void> => {
     const [known, limit, seen] = [
       chronicle.revision,
       random.pick([3, 10, 1000]),
       new Array<SeenKey>(),
     ];
-    const range = {
-      prefix: bytes(""),
-      end: null,
-      delimiter: null,
-      keysOnly: false,
-      limit,
-      bytesMax: 2 ** 20,
-    };
-    let place: Pick<ScanRequest, "start" | "moment"> = { start: bytes("") };
+    const range = { ...allKeys, limit };
+    const reverse = turns++ % 3 === 1;
+    let place: Pick<ScanRequest, "start" | "end" | "moment"> = { start: bytes(""), end: null };
     for (let hasMore = true; hasMore; await time.pause(random.next() * 5)) {
-      const request = { ...range, ...place, consistency: { type: "linearizable" } } as const;
+      const request = { ...range, ...place, reverse };
       const ending = await stage.request(
         "keys",
         false,
@@ -47,7 +50,8 @@ export function snapshotLists(stage: Stage): Part {
           return {
             page,
             hasMore: await listing.hasMore(),
-            start: listing.position,
+            start: reverse ? request.start : listing.position,
+            end: reverse ? listing.position : null,
             moment: listing.moment,
           };
         },
@@ -66,12 +70,45 @@ export function snapshotLists(stage: Stage): Part {
       () => `${revision} is before ${known}`,
     );
     lists.push({ revision, seen });
+    if (turns % 3 === 0) {
+      await checkCount(
+        stage,
+        generation,
+        { ...range, moment: place.moment, start: bytes(""), end: null },
+        seen.length,
+      );
+    }
   };
   return {
     work: () => loops.repeat(60, list),
     stop: loops.stop,
     check: () => checkLists(stage, lists),
   };
+}
+
+/** Counts the keys of a moment at which a list has shown `listed` keys. */
+async function checkCount(
+  stage: Stage,
+  generation: Stage["generation"],
+  range: ScanRequest,
+  listed: number,
+): Promise<void> {
+  let sum = 0;
+  for (let next: Uint8Array | null = range.start; next !== null;) {
+    const request: ScanRequest = { ...range, start: next };
+    const ending = await stage.request(
+      "keys",
+      false,
+      ({ keyspace }, call) => keyspace.count(request, call),
+      generation,
+    );
+    if (ending.type !== "done" || stage.recoveryTerm > 0) {
+      return;
+    }
+    [sum, next] = [sum + ending.value.count, ending.value.next];
+  }
+  check(sum === listed, "snapshots", () => `${listed} keys count as ${sum}`);
+  stage.count("checked", "snapshot counts");
 }
 
 function checkLists(stage: Stage, lists: readonly SeenList[]): void {

@@ -3,6 +3,7 @@ import type { Consistency, Served } from "../../../server/base/api/service.ts";
 import { parseSession, sessionHeader } from "../../../server/protocols/http/forms/session-token.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import type { ScanRequest } from "../../../server/data/keyspace/listing.ts";
 import type { Prng } from "../../support/prng.ts";
 import { make } from "../../support/shard-harness.ts";
 import type { Asker } from "../node/asking.ts";
@@ -26,21 +27,29 @@ export interface ReadersOptions {
   readonly count: (group: string, kind: string) => void;
 }
 
-/** One page of a list, and the start of the next one. */
+/** One page of a list, and the bound of the next one. */
 export interface Page {
   readonly keys: readonly SeenKey[];
   readonly next: Uint8Array | null;
 }
 
+// Larger chunks would wait for the real event loop; see `runWork`.
+const defaults = { end: null, keysOnly: false, bytesMax: 128_000, delimiter: null };
+
 /** Reads a page of a list. */
 export async function readPage(
   keyspace: Keyspace,
   call: Call,
-  range: { prefix: string; start: Uint8Array; limit: number; consistency: Consistency },
+  range: {
+    prefix: string;
+    start: Uint8Array;
+    end?: Uint8Array | null;
+    reverse?: boolean;
+    limit: number;
+    consistency: Consistency;
+  },
 ): Promise<Page> {
-  // Larger chunks would wait for the real event loop; see `runWork`.
-  const rest = { end: null, keysOnly: false, bytesMax: 128_000, delimiter: null };
-  const listing = await keyspace.scan({ ...range, ...rest, prefix: bytes(range.prefix) }, call);
+  const listing = await keyspace.scan({ ...defaults, ...range, prefix: bytes(range.prefix) }, call);
   const keys: SeenKey[] = [];
   while (keys.length < range.limit) {
     const item = await listing.next();
@@ -56,6 +65,7 @@ export async function readPage(
 export class Readers {
   readonly #options: ReadersOptions;
   #token: string | undefined;
+  #lists = 0;
   /** The newest revision of each key that the session has seen. */
   readonly #seen = new Map<string, number>();
 
@@ -64,22 +74,33 @@ export class Readers {
   }
 
   /** Lists keys in pages, each through another node. Resolves to null if a page fails. */
-  async list(prefix: string, limit: number, consistency: Consistency): Promise<true | null> {
+  async list(
+    prefix: string,
+    limit: number,
+    consistency: Consistency,
+    reverse = false,
+  ): Promise<true | null> {
     const { time, chronicle, count } = this.#options;
     const sinceMs = time.now;
     const keys: SeenKey[] = [];
-    for (let next: Uint8Array | null = bytes(prefix); next !== null;) {
-      const start: Uint8Array = next;
-      const range = { prefix, start, limit, consistency };
+    let next: Uint8Array | null = null;
+    do {
+      const place = next && (reverse ? { end: next } : { start: next });
+      const range = { prefix, start: bytes(prefix), ...place, reverse, limit, consistency };
       const page: Page | null = await this.#ask((all, call) => readPage(all, call, range));
       if (page === null) {
         return null;
       }
       keys.push(...page.keys);
       ({ next } = page);
-    }
+    } while (next !== null);
+    const isInOrder = keys.every(
+      ({ key }, at) =>
+        at === 0 || Buffer.compare(keys[at - 1]?.key ?? key, key) === (reverse ? 1 : -1),
+    );
+    check(isInOrder, "lists", () => `the keys of ${prefix} are out of order`);
     chronicle.checkRange("lists", prefix, keys, sinceMs);
-    count("checked", "lists");
+    count("checked", reverse ? "reverse lists" : "lists");
     return true;
   }
 
@@ -91,7 +112,27 @@ export class Readers {
       stones.length > 0 ? "stale" : "lease",
     ] as const);
     const prefix = type === "stale" ? "stone" : random.pick(["stone", "stone", "", "{"]);
-    return this.list(prefix, random.pick([7, 1000]), { type });
+    const [limit, turn] = [random.pick([7, 1000]), this.#lists++ % 4];
+    return turn === 3 && stones.length > 0
+      ? this.#countStones(limit === 7 ? 1 : limit, { type })
+      : this.list(prefix, limit, { type }, turn === 1);
+  }
+
+  /** Counts in pages, each through another node. */
+  async #countStones(limit: number, consistency: Consistency): Promise<void> {
+    const { stones, count } = this.#options;
+    const prefix = bytes("stone");
+    let sum = 0;
+    for (let next: Uint8Array | null = prefix; next !== null;) {
+      const range: ScanRequest = { ...defaults, prefix, start: next, limit, consistency };
+      const page = await this.#ask((all, call) => all.count(range, call));
+      if (page === null) {
+        return;
+      }
+      [sum, next] = [sum + page.count, page.next];
+    }
+    check(sum === stones.length, "lists", () => `${stones.length} stones count as ${sum}`);
+    count("checked", "counts");
   }
 
   /** Reads a key that is older than any replica's state. */

@@ -230,6 +230,7 @@ class AsyncClient:
     renew_group = _call(keys.renew_group)
     delete_group = _call(keys.delete_group)
     list = _iterator(keys.scan)
+    count = _call(keys.count)
     delete_prefix = _call(keys.delete_prefix)
     batch = _call(several.batch)
     txn = _call(several.txn)

@@ -12,6 +12,8 @@ const momentVersion = 2;
 const momentBytes = 17;
 /** Like `momentVersion`, with the tag of the cluster between the moment and the key. */
 const taggedVersion = 3;
+/** Precedes the cursor of a reverse list, whose key is an end, not a start. */
+const reverseMark = "r";
 
 /** Returns the query parameter `cursor`. */
 export function cursorParameter(): Parameter<string | null> {
@@ -31,6 +33,16 @@ export function writeCursor(position: Uint8Array, moment?: ListMoment, tag = "")
     head.writeDoubleBE(moment.lastMove, head.writeDoubleBE(moment.revision, 1));
   }
   return Buffer.concat([head, Buffer.from(tag, "latin1"), position]).toString("base64url");
+}
+
+/** Returns a cursor as a list of this direction sends it. */
+export function directed(cursor: string, isReverse: boolean): string {
+  return isReverse ? reverseMark + cursor : cursor;
+}
+
+/** Undoes `directed`. For a cursor of the other direction, the result is no valid cursor. */
+export function undirected(cursor: string, isReverse: boolean): string {
+  return isReverse ? (cursor.startsWith(reverseMark) ? cursor.slice(1) : "") : cursor;
 }
 
 /**

@@ -177,7 +177,7 @@ function readDocs(form: ReturnType<typeof getForm>): RouteDocs {
 function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof scanForm>): RouteDocs {
   return {
     id: "listKeys",
-    summary: "List keys in byte order, page by page",
+    summary: "List or count keys in byte order, page by page",
     description:
       "With Accept: application/x-ndjson a stream of all of them, one per line; an error in the middle is the last line. With key64: reads that key, as GET /v1/kv/{key} does.",
     tags: ["ranges"],
@@ -193,6 +193,7 @@ function scanDocs(read: ReturnType<typeof getForm>, range: ReturnType<typeof sca
           "application/json": Type.Object({
             items: Type.Array(liveRecordSchema),
             prefixes: Type.Optional(Type.Array(Type.Object(keySchema))),
+            count: Type.Optional(Type.Integer()),
             more: Type.Boolean(),
             missing_shards: Type.Optional(Type.Array(Type.Integer())),
             lost_ranges: Type.Optional(

@@ -4,9 +4,16 @@ import { problemOf } from "../forms/problem.ts";
 import { metadataBytes, type ScanItem } from "../../../../storage/commands/queries.ts";
 import { guardedItem } from "../deprecated/large-values.ts";
 import { jsonGroup, jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
-import { type Listed, type Listing, rangeOf } from "../../../data/keyspace/listing.ts";
+import {
+  type Listed,
+  type Listing,
+  rangeOf,
+  type ScanRequest,
+} from "../../../data/keyspace/listing.ts";
 import {
   cursorParameter,
+  directed,
+  undirected,
   nextLink,
   readCursor,
   readMomentCursor,
@@ -26,6 +33,7 @@ import {
   switchParameter,
   wordParameter,
 } from "../forms/query.ts";
+import type { Call } from "../../../data/keyspace/call.ts";
 import type { Exchange } from "../kit/exchange.ts";
 import { commonHeaders, sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
@@ -63,6 +71,10 @@ export function scanForm(kit: RouteKit) {
       max: pageBytesMax,
     }),
     keys_only: switchParameter("Leave out the values."),
+    reverse: switchParameter("Begin with the last key. `start` is still the lower bound."),
+    count: switchParameter(
+      "Answer with `count` in place of the keys and prefixes. Add up the pages. `limit` makes them shorter.",
+    ),
     partial: switchParameter(
       "Leave out the shards that cannot be read, and name them in `missing_shards`. Damaged keys are left out, too, and named in `lost_ranges`.",
     ),
@@ -92,8 +104,19 @@ export async function scan(
   reply: FastifyReply,
 ): Promise<void> {
   const wantsLines = request.headers.accept?.includes("application/x-ndjson") === true;
-  const limit = form.limit ?? (wantsLines ? Infinity : kit.config.pageItemsDefault);
-  const listing = await listingOf(kit, form, request, { limit, wantsLines });
+  if (form.count && wantsLines) {
+    throw new ServiceError("bad_request", "count needs pages of JSON");
+  }
+  const limit = form.limit ?? (wantsLines || form.count ? Infinity : kit.config.pageItemsDefault);
+  const call = callOf(request, form.timeout);
+  const range = await rangeOfForm(kit, form, request, { call, limit, wantsLines });
+  if (form.count) {
+    const { count, next, listing } = await kit.keyspace.count(range, call);
+    const { rest, links } = endOfPage(kit, request, range, next, listing);
+    sendJson(reply, request.exchange, 200, { items: [], count, ...rest }, links);
+    return;
+  }
+  const listing = await kit.keyspace.scan(range, call);
   if (wantsLines) {
     // Read the first key before the status is sent, so that an error still gets its own status.
     await listing.hasMore();
@@ -122,37 +145,56 @@ export async function scan(
       hasRoom = request.exchange.hold(formsOfItem * listed.prefix.length) === null;
     }
   }
-  const more = await listing.hasMore();
-  const tag = listing.moment && kit.keyspace.writtenTag;
-  const cursor = more ? writeCursor(listing.position, listing.moment, tag) : null;
-  const page = {
-    items,
-    ...(form.delimiter === null ? {} : { prefixes }),
-    more,
-    ...(form.partial ? { missing_shards: listing.missingShards } : {}),
-    ...(listing.lostKeys.length > 0 ? { lost_ranges: listing.lostKeys.map(jsonLost) } : {}),
+  const next = (await listing.hasMore()) ? listing.position : null;
+  const { rest, links } = endOfPage(kit, request, range, next, listing);
+  const page = { items, ...(form.delimiter === null ? {} : { prefixes }), ...rest };
+  await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+}
+
+/** Returns the fields and headers that say what a page lacks. `next` is null on the last page. */
+function endOfPage(
+  kit: RouteKit,
+  request: FastifyRequest,
+  { moment, reverse = false, partial }: ScanRequest,
+  next: Uint8Array | null,
+  listing: Listing | null,
+) {
+  const tag = moment && kit.keyspace.writtenTag;
+  const cursor = next && directed(writeCursor(next, moment, tag), reverse);
+  const lost = listing?.lostKeys ?? [];
+  const rest = {
+    more: cursor !== null,
+    ...(partial ? { missing_shards: listing?.missingShards } : {}),
+    ...(lost.length > 0 ? { lost_ranges: lost.map(jsonLost) } : {}),
     ...(cursor === null ? {} : { next_cursor: cursor }),
   };
-  const links = cursor === null ? [] : [...nextLink(request.raw, cursor)];
-  await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+  return { rest, links: cursor === null ? [] : [...nextLink(request.raw, cursor)] };
 }
 
 function jsonLost({ shard, start, end }: Listing["lostKeys"][number]): object {
   return { shard, range_start: jsonKey(start), ...(end !== null && { range_end: jsonKey(end) }) };
 }
 
-function listingOf(
+async function rangeOfForm(
   kit: RouteKit,
   form: ScanForm,
   request: FastifyRequest,
-  { limit, wantsLines }: { readonly limit: number; readonly wantsLines: boolean },
-): Promise<Listing> {
-  const { consistency, cursor } = form;
+  {
+    call,
+    limit,
+    wantsLines,
+  }: { readonly call: Call; readonly limit: number; readonly wantsLines: boolean },
+): Promise<ScanRequest> {
+  const { consistency } = form;
+  const reverse = form.reverse && !form.count;
+  const cursor = form.cursor === null ? null : undirected(form.cursor, reverse);
   const { prefix, start, end } = rangeOf(form.prefix ?? new Uint8Array(0), form.start, form.end);
-  const call = callOf(request, form.timeout);
+  const from = (key: Uint8Array) => (reverse ? { end: key } : { start: key });
   const range = {
     prefix,
+    start,
     end,
+    reverse,
     delimiter: form.delimiter,
     keysOnly: form.keys_only,
     withGroups: true,
@@ -161,15 +203,16 @@ function listingOf(
     partial: partialOf(form, wantsLines),
   } as const;
   if (consistency !== "snapshot") {
-    const from = cursor === null ? start : readCursor(cursor, prefix, end);
+    const place = cursor === null ? {} : from(readCursor(cursor, prefix, end));
     const level = consistencyOf({ ...form, consistency }, request.headers);
-    return kit.keyspace.scan({ ...range, start: from, consistency: level }, call);
+    return { ...range, ...place, consistency: level };
   }
   if (form.partial) {
     throw new ServiceError("bad_request", "a snapshot cannot be partial");
   }
-  const place = cursor === null ? { start } : readMomentCursor(cursor, prefix, end);
-  return kit.keyspace.snapshot({ ...range, ...place, consistency: { type: "linearizable" } }, call);
+  const read = cursor === null ? null : readMomentCursor(cursor, prefix, end);
+  const place = read && { ...read, start, ...from(read.start) };
+  return kit.keyspace.atMoment({ ...range, ...place, consistency: { type: "linearizable" } }, call);
 }
 
 /** Refuses the requests whose answer could not say that shards are missing. */

@@ -165,6 +165,7 @@ def scan(
     start: str | None = None,
     end: str | None = None,
     keys_only: bool = False,
+    reverse: bool = False,
     page_size: int | None = None,
     consistency: Consistency | None = None,
     timeout: Duration | None = None,
@@ -175,6 +176,7 @@ def scan(
         "start": start,
         "end": end,
         "keys_only": "true" if keys_only else None,
+        "reverse": "true" if reverse else None,
         "limit": page_size,
         "consistency": consistency_text(consistency),
     }
@@ -184,6 +186,32 @@ def scan(
             yield Emit(entry_of(key_of(item), item))
         if not page["more"]:
             return
+        query["cursor"] = page["next_cursor"]
+
+
+def count(
+    cluster: Cluster,
+    prefix: str = "",
+    *,
+    start: str | None = None,
+    end: str | None = None,
+    consistency: Consistency | None = None,
+    timeout: Duration | None = None,
+) -> Plan[int]:
+    """Returns the number of keys that `list` would yield. `timeout` is for each request."""
+    query: dict[str, str | int | None] = {
+        "prefix": prefix or None,
+        "start": start,
+        "end": end,
+        "count": "true",
+        "consistency": consistency_text(consistency),
+    }
+    total = 0
+    while True:
+        page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
+        total += int(page["count"])
+        if not page["more"]:
+            return total
         query["cursor"] = page["next_cursor"]
 
 

@@ -1,0 +1,82 @@
+import { assert } from "../../../cluster/assert.ts";
+import type { ShardId } from "../../../cluster/types.ts";
+import type { Counted } from "../../../storage/commands/queries.ts";
+import { snapshotExpired } from "../../routing/failures.ts";
+import type { Call } from "./call.ts";
+import type { Guard } from "./guard.ts";
+import { type Listing, rangeOf } from "./listing.ts";
+import type { ScanRange } from "./merged-scan.ts";
+
+/** One page of a count. `listing` is null if the shards have counted by themselves. */
+export interface CountPage extends Counted {
+  readonly listing: Listing | null;
+}
+
+/** Keys and stored bytes that the shards pass for one page if their shares are equal. */
+const pageKeys = 32_768;
+const pageBytes = 64 * 1024 * 1024;
+
+/** Counts the first keys of a range. The shards send only numbers. */
+export async function countKeys(guard: Guard, request: ScanRange, call: Call): Promise<CountPage> {
+  const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
+  const isEmpty = range.end !== null && Buffer.compare(range.start, range.end) >= 0;
+  let counted: Counted | null = isEmpty ? { count: 0, next: null } : null;
+  while (counted === null) {
+    counted = await countOnRing(guard, range, call);
+  }
+  return { ...counted, listing: null };
+}
+
+/** Resolves to null if keys have moved meanwhile. */
+async function countOnRing(guard: Guard, range: ScanRange, call: Call): Promise<Counted | null> {
+  const { lastMove } = guard.map;
+  if (lastMove !== (range.moment?.lastMove ?? lastMove)) {
+    throw snapshotExpired("keys have moved to another shard");
+  }
+  const shards = guard.map.shardsOf(range.prefix);
+  const answers = new Map<ShardId, Counted>();
+  const page: { next: Uint8Array | null } = { next: null };
+  const isBeyond = (end: Uint8Array | null): boolean =>
+    page.next !== null && (end === null || Buffer.compare(page.next, end) < 0);
+  const ask = async (shard: ShardId, share: number): Promise<void> => {
+    const { next } = page;
+    const query = {
+      type: "scan",
+      mode: "count",
+      start: range.start,
+      end: next ?? range.end,
+      limit: Math.ceil(share * Math.min(range.limit, pageKeys / shards.length)),
+      bytesMax: Math.ceil((share * pageBytes) / shards.length),
+      keysOnly: true,
+      at: range.moment?.revision,
+    } as const;
+    const value = await guard.queryShard(shard, query, range.consistency, call.step());
+    call.saw({ shard, lastMove: guard.map.lastMove, value });
+    assert(value.counted !== undefined, "a shard answers a count with a number");
+    const reached = value.counted.next ?? next;
+    answers.set(shard, { count: value.counted.count, next: reached });
+    page.next = isBeyond(reached) ? page.next : reached;
+  };
+  for (let open = shards; open.length > 0;) {
+    // The others may do twice as much as the first shard, so that they seldom stop before it.
+    const share = answers.size === 0 ? 1 : 2;
+    // In a long range, one shard works at a time, which leaves room for other requests.
+    const asked = answers.size === 0 || page.next !== null ? open.slice(0, 1) : open;
+    await Promise.all(asked.map((shard) => ask(shard, share)));
+    if (guard.map.lastMove !== lastMove) {
+      return null;
+    }
+    const passed = [...answers].filter(([, { count, next }]) => count > 0 && isBeyond(next));
+    open = [...shards.filter((shard) => !answers.has(shard)), ...passed.map(([shard]) => shard)];
+  }
+  return { count: [...answers.values()].reduce((sum, { count }) => sum + count, 0), ...page };
+}
+
+/** Counts up to `limit` results of a list. Shards cannot do so: they share common prefixes. */
+export async function countListed(listing: Listing, limit: number): Promise<CountPage> {
+  let count = 0;
+  while (count < limit && (await listing.next()) !== null) {
+    count += 1;
+  }
+  return { count, next: (await listing.hasMore()) ? listing.position : null, listing };
+}
