@@ -18,6 +18,11 @@ export function lacksSeparator(prefix: string): boolean {
   return /[\p{L}\p{N}\p{M}]$/u.test(prefix);
 }
 
+/** Records that the user has had a warning about this prefix. */
+export function acceptPrefix(client: object, prefix: string): void {
+  openPrefixes.set(client, new Set([prefix]));
+}
+
 /** Warns if the prefix of a view or a queue has no final separator. */
 export function checkSeparator(client: object, prefix: string, what = "view"): void {
   if (lacksSeparator(prefix)) {

@@ -260,7 +260,12 @@ const queueCommands: readonly CommandDescription[] = [
     usage: "enqueue <prefix> [value]",
     summary: "add a job to a queue, which is all keys with a prefix",
     group: "Coordination",
-    examples: ["flotilla enqueue '{mail}jobs/' 'resize cat.png'"],
+    options: { "--delay <duration>": "let no worker start the job before this time has passed" },
+    examples: [
+      "flotilla enqueue '{mail}jobs/' 'resize cat.png'",
+      "flotilla enqueue mail/ 'remind ada' --delay 2h",
+      "flotilla enqueue mail/ 'greet bob'",
+    ],
     load: async () => (await import("./queues.ts")).enqueue,
   },
   {
@@ -270,11 +275,37 @@ const queueCommands: readonly CommandDescription[] = [
     group: "Coordination",
     options: {
       "--ttl <duration>": "time after which another machine gets the job if this one fails (10s)",
-      "--count <n>": "stop after this number of jobs",
+      "--attempts <n>": "after this number of failures, move a job to the prefix of --failed",
+      "--backoff <duration>": "retry a failed job after this time, which doubles with each failure",
+      "--failed <prefix>": "the prefix for dead letters: jobs whose last attempt has failed",
+      "--concurrency <n>": "run up to this number of commands at the same time (1)",
+      "--count <n>": "stop after this number of jobs are done or dead letters",
+      "--yes": "do not ask about a prefix without a final separator",
       ...graceOption,
     },
-    examples: ["flotilla work '{mail}jobs/' --count 1 -- cat"],
-    load: async () => (await import("./queues.ts")).work,
+    examples: [
+      "flotilla work '{mail}jobs/' --count 1 -- cat",
+      "flotilla work mail/ --attempts 2 --backoff 100ms --failed mail-failed/ --count 1 -- false",
+    ],
+    load: async () => (await import("./work.ts")).work,
+  },
+  {
+    usage: "queue <prefix>",
+    summary: "count the jobs of a queue that are waiting, delayed and taken",
+    group: "Coordination",
+    options: {
+      "--jobs": "list the jobs with their attempts and last errors",
+      "--limit <n>": "list at most this number of jobs (1000 in a table)",
+    },
+    examples: ["flotilla queue mail/", "flotilla queue mail-failed/ --jobs"],
+    load: async () => (await import("./queues.ts")).queue,
+  },
+  {
+    usage: "requeue <from> <to>",
+    summary: "move dead letters back to a queue, with fresh attempts",
+    group: "Coordination",
+    examples: ["flotilla requeue mail-failed/ mail/"],
+    load: async () => (await import("./queues.ts")).requeue,
   },
 ];
 

@@ -49,6 +49,11 @@ export class ProgramGuard {
     return new ProgramGuard(child);
   }
 
+  /** A file that only this guard's programs have open, as their mark. It may not exist. */
+  get markPath(): string {
+    return `/proc/${this.#process.pid}/comm`;
+  }
+
   /** Throws if the guard process has ended. */
   check(): void {
     if (this.#isGone) {

@@ -1,6 +1,8 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { closeSync, openSync } from "node:fs";
+import type { Readable } from "node:stream";
+import { finished } from "node:stream/promises";
 import type { Lock } from "../../lock.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
@@ -12,6 +14,10 @@ import { systemMs } from "./supervisor.ts";
 const termShare = 0.25;
 /** Without a renewal, a program gets SIGKILL when this share of the time to live remains. */
 const killShare = 0.125;
+/** Leaves room for the exit code in the 1,000 bytes that a node keeps of an error. */
+const errorBytesMax = 900;
+/** Time to wait for the end of the standard error, which a process outside the tree may hold. */
+const drainMs = 1000;
 
 /** The inputs of a run besides the claim. */
 export interface RunOptions {
@@ -19,6 +25,8 @@ export interface RunOptions {
   readonly env: Readonly<Record<string, string>>;
   /** The standard input. By default, the program reads that of this process. */
   readonly stdin?: Uint8Array | AsyncIterable<Uint8Array>;
+  /** Whether the standard error passes through this process, which keeps its end. */
+  readonly keepsErrors?: boolean;
 }
 
 /** How a program has ended. */
@@ -27,6 +35,10 @@ export interface Outcome {
   readonly code: number;
   /** Whether the program was stopped because its claim was lost or could not be renewed. */
   readonly wasCut: boolean;
+  /** The signal that has ended the program. */
+  readonly signal?: NodeJS.Signals | undefined;
+  /** The end of the standard error, with `keepsErrors`. */
+  readonly errors?: string | undefined;
 }
 
 /** Runs the program of a command line, and makes sure that it runs only while a claim is held. */
@@ -56,7 +68,7 @@ export class Runner {
       return { code: exitCodes.error, wasCut: true };
     }
     const guard = this.#guard;
-    const path = `/proc/${process.pid}/comm`;
+    const path = guard.markPath;
     const hasSession = !this.#hasTerminal;
     const marks = { id: randomUUID(), path: canOpen(path) ? path : null, hasSession };
     const ended = guard.begin(marks, this.#graceMs);
@@ -69,12 +81,18 @@ export class Runner {
     extend();
     claim.onRenewed = extend;
     claim.signal.addEventListener("abort", lose);
-    const code = await this.#exitCodeOf(() => this.#spawn(claim, marks, options));
+    let tail: (() => Promise<string>) | undefined;
+    const exit = await this.#exitOf(() => {
+      const child = this.#spawn(claim, marks, options);
+      tail = child.stderr === null ? undefined : relay(child.stderr);
+      return child;
+    });
     guard.order({ type: "exited" });
     const wasCut = await ended;
     claim.onRenewed = null;
     claim.signal.removeEventListener("abort", lose);
-    if (code === null) {
+    const errors = await tail?.();
+    if (exit === null) {
       throw new Exit(exitCodes.usage, `${this.#words[0]} cannot be started`);
     }
     if (this.#inputFailure !== null) {
@@ -83,7 +101,7 @@ export class Runner {
     if (wasCut) {
       guard.check();
     }
-    return { code, wasCut };
+    return { ...exit, wasCut, errors };
   }
 
   /**
@@ -106,17 +124,21 @@ export class Runner {
   }
 
   /** Returns null if the program cannot be started. */
-  #exitCodeOf(start: () => ChildProcess): Promise<number | null> {
-    return new Promise<number>((resolve, reject) => {
+  #exitOf(start: () => ChildProcess): Promise<Pick<Outcome, "code" | "signal"> | null> {
+    return new Promise<Pick<Outcome, "code" | "signal">>((resolve, reject) => {
       const child = start();
-      child.once("error", reject).once("exit", (code) => resolve(code ?? exitCodes.error));
+      child
+        .once("error", reject)
+        .once("exit", (code, signal) =>
+          resolve({ code: code ?? exitCodes.error, signal: signal ?? undefined }),
+        );
       if (child.pid !== undefined) {
         this.#guard.order({ type: "started", pid: child.pid });
       }
     }).catch(() => null);
   }
 
-  #spawn(claim: Lock, marks: Marks, { env, stdin }: RunOptions): ChildProcess {
+  #spawn(claim: Lock, marks: Marks, { env, stdin, keepsErrors }: RunOptions): ChildProcess {
     const [program = "", ...args] = this.#words;
     const mark = marks.path === null ? [] : [openSync(marks.path, "r")];
     const unused = Array<"ignore">(mark.length * (markDescriptor - 3)).fill("ignore");
@@ -124,7 +146,13 @@ export class Runner {
     const runs = `${process.env["FLOTILLA_LOCK_RUNS"] ?? ""} ${marks.id}`.trim();
     try {
       const child = spawn(program, args, {
-        stdio: [stdin === undefined ? "inherit" : "pipe", "inherit", "inherit", ...unused, ...mark],
+        stdio: [
+          stdin === undefined ? "inherit" : "pipe",
+          "inherit",
+          keepsErrors === true ? "pipe" : "inherit",
+          ...unused,
+          ...mark,
+        ],
         env: { ...process.env, ...env, FLOTILLA_LOCK_TOKEN: claim.token, FLOTILLA_LOCK_RUNS: runs },
         detached: marks.hasSession,
       });
@@ -157,6 +185,20 @@ export class Runner {
       }
     }
   }
+}
+
+/** Copies a stream to the standard error. The returned function ends that, and gives its end. */
+function relay(stream: Readable): () => Promise<string> {
+  let tail = Buffer.alloc(0);
+  stream.on("data", (chunk: Buffer) => {
+    tail = Buffer.concat([tail, chunk]).subarray(-errorBytesMax);
+    stream.pause();
+    process.stderr.write(chunk, () => stream.resume());
+  });
+  return async () => {
+    await finished(stream, { signal: AbortSignal.timeout(drainMs) }).catch(() => stream.destroy());
+    return tail.toString().replaceAll("\ufffd", "").trim();
+  };
 }
 
 function canOpen(path: string): boolean {
