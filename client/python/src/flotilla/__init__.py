@@ -13,6 +13,7 @@ from ._core.errors import (
     QueueEmptyError,
 )
 from ._core.operations import Append, Compare, Delete, Get, Increment, Operation, Put, TxnResult
+from ._core.queues import JobInfo, QueueCounts
 from ._core.values import Entry, Event, Holder, Written
 
 __all__ = [
@@ -33,6 +34,7 @@ __all__ = [
     "Holder",
     "Increment",
     "Job",
+    "JobInfo",
     "Lock",
     "LockLostError",
     "LockedError",
@@ -41,6 +43,7 @@ __all__ = [
     "Operation",
     "OutcomeUnknownError",
     "Put",
+    "QueueCounts",
     "QueueEmptyError",
     "TxnResult",
     "Written",

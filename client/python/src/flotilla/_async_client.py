@@ -8,12 +8,12 @@ from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanage
 from dataclasses import dataclass
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, several
+from ._core import claims, keys, large, queues, several
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
-from ._core.values import Entry, Event, Key
+from ._core.values import Duration, Entry, Event, Key
 from ._io.asynchronous import AsyncDriver, Delay, Items
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -57,16 +57,16 @@ class AsyncLock(claims.Held):
             await asyncio.wait([self._keeper], timeout=1)
 
 
-class AsyncJob(AsyncLock):
+class AsyncJob(AsyncLock, claims.Taken):
     """A job of a queue. Its claim is a lock with the name of its key."""
-
-    @property
-    def entry(self) -> Entry:
-        return cast(Entry, self._claim.entry)
 
     async def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         await self._driver.run(claims.finish(self._cluster, self._claim, writes))
+
+    async def fail(self, error: BaseException | str) -> claims.JobState:
+        """Reports a failure. The job returns after its backoff, or becomes a dead letter."""
+        return await self._driver.run(claims.fail(self._cluster, self._claim, error))
 
     async def _complete(self) -> None:
         if not self._claim.is_over:
@@ -89,10 +89,13 @@ class _Block(claims.Block, Generic[L]):
         self._held = self._kind(self._client, claim)
         return self._held
 
-    async def __aexit__(self, failure: object, *_: object) -> None:
+    async def __aexit__(self, failure: object, error: object, *_: object) -> None:
         try:
             if failure is None:
                 await self._held._complete()
+            else:
+                plan = claims.fail_block(self._client._cluster, self._held._claim, error)
+                await self._client._driver.run(plan)
         finally:
             if not self._held._claim.is_inherited:
                 await self._held.release()
@@ -221,6 +224,65 @@ class AsyncClient:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
+    async def work(
+        self,
+        prefix: Key,
+        function: Callable[[AsyncJob], Awaitable[object]],
+        *,
+        ttl: Duration = 10,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+        failed: str | None = None,
+        concurrency: int | None = None,
+        stop: asyncio.Event | None = None,
+    ) -> None:
+        """Awaits `function` for each job, until `stop` is set and the current jobs have ended.
+
+        With `attempts` or `backoff`, an exception is logged and reported, and the worker goes on.
+        Otherwise it ends the worker. A cancellation gives the current jobs back.
+        """
+        worker = queues.Worker(prefix, claims.Policy(attempts, backoff, failed), concurrency)
+        take = functools.partial(
+            claims.take,
+            self._cluster,
+            prefix,
+            ttl=ttl,
+            attempts=attempts,
+            backoff=backoff,
+            failed=failed,
+        )
+        stop, busy = stop or asyncio.Event(), set[object]()
+        stopped = asyncio.create_task(stop.wait())
+
+        async def loop() -> None:
+            while not (stop.is_set() or stopped.done()):
+                running = None
+                try:
+                    async with _Block(self, lambda: take(wait=worker.wait), AsyncJob) as job:
+                        busy.add(asyncio.current_task())
+                        worker.has_contact, running = True, job._claim
+                        await function(job)
+                        running = None
+                except Exception as error:
+                    if not worker.survives(error, running):
+                        raise
+                busy.discard(asyncio.current_task())
+
+        loops = [asyncio.create_task(loop()) for _ in range(worker.loops)]
+        try:
+            await asyncio.wait([stopped, *loops], return_when=asyncio.FIRST_COMPLETED)
+            for task in stopped, *loops:
+                if task not in busy:
+                    task.cancel()
+            await asyncio.wait(loops)
+        finally:
+            for task in stopped, *loops:
+                task.cancel()
+            results = await asyncio.gather(stopped, *loops, return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+
     get = _call(keys.get)
     put = _call(keys.put)
     delete = _call(keys.delete)
@@ -240,5 +302,8 @@ class AsyncClient:
     holder = _call(claims.holder)
     enqueue = _call(claims.enqueue)
     take = _claim(claims.take, AsyncJob)
+    queue = _call(queues.queue)
+    jobs = _iterator(queues.jobs)
+    requeue = _call(queues.requeue)
     upload = _upload(large.upload)
     download = _stream(large.download, _download)

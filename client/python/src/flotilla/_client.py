@@ -2,7 +2,9 @@
 
 import functools
 import inspect
+import threading
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import (
     AbstractContextManager,
     AsyncContextDecorator,
@@ -13,12 +15,12 @@ from contextlib import (
 from dataclasses import dataclass
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, several
+from ._core import claims, keys, large, queues, several
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
-from ._core.values import Entry, Event, Key
+from ._core.values import Duration, Entry, Event, Key
 from ._io.blocking import Items, Keeper, run
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -49,16 +51,16 @@ class Lock(claims.Held):
             self._keeper.end()
 
 
-class Job(Lock):
+class Job(Lock, claims.Taken):
     """A job of a queue. Its claim is a lock with the name of its key."""
-
-    @property
-    def entry(self) -> Entry:
-        return cast(Entry, self._claim.entry)
 
     def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         run(self._pool, claims.finish(self._cluster, self._claim, writes))
+
+    def fail(self, error: BaseException | str) -> claims.JobState:
+        """Reports a failure. The job returns after its backoff, or becomes a dead letter."""
+        return run(self._pool, claims.fail(self._cluster, self._claim, error))
 
     def _complete(self) -> None:
         if not self._claim.is_over:
@@ -69,22 +71,26 @@ class _Block(claims.Block, Generic[L]):
     def __init__(self, client: "Client", plan: Callable[[], Plan[claims.Claim]], kind: type[L]):
         super().__init__(plan)
         self._client, self._kind = client, kind
+        #: Ends the wait for the claim.
+        self.is_stopped: Callable[[], bool] = lambda: False
 
     def __enter__(self) -> L:
         plan = self._use()
         keeper = self._keeper = Keeper(self._client._pool, self._client._cluster, self)
         try:
-            self._held = self._kind(keeper, keeper.obtain(plan))
+            self._held = self._kind(keeper, keeper.obtain(plan, self.is_stopped))
             return self._held
         except BaseException:
             keeper.end()
             raise
 
-    def __exit__(self, failure: object, *_: object) -> None:
+    def __exit__(self, failure: object, error: object, *_: object) -> None:
         try:
             if failure is None:
                 self._held._complete()
             elif not self._held._claim.is_inherited:
+                client = self._client
+                run(client._pool, claims.fail_block(client._cluster, self._held._claim, error))
                 self._held.release()
             self._keeper.end()
         except BaseException:
@@ -211,6 +217,34 @@ def _download(entry: Entry, items: Items[bytes]) -> Download:
     return Download(entry, _Pieces(items, cast(int, entry.size)))
 
 
+def _work(
+    client: "Client",
+    worker: queues.Worker,
+    take: Callable[..., Plan[claims.Claim]],
+    function: Callable[[Job], object],
+    is_stopped: Callable[[], bool],
+) -> None:
+    while not is_stopped():
+        block = _Block(client, lambda: take(wait=worker.wait), Job)
+        block.is_stopped = is_stopped
+        running = None
+        try:
+            with block as job:
+                worker.has_contact, running = True, job._claim
+                if is_stopped():
+                    job.release()
+                elif inspect.iscoroutine(result := function(job)):
+                    result.close()
+                    job.release()
+                    break
+                running = None
+        except Exception as error:
+            if not worker.survives(error, running):
+                raise
+    if not is_stopped():
+        raise TypeError("an `async def` needs the method `work` of AsyncClient")
+
+
 class Client:
     """A connection to a cluster. Threads may share it, and it stays usable after a fork.
 
@@ -233,6 +267,51 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def work(
+        self,
+        prefix: Key,
+        function: Callable[[Job], object],
+        *,
+        ttl: Duration = 10,
+        attempts: int | None = None,
+        backoff: Duration | None = None,
+        failed: str | None = None,
+        concurrency: int | None = None,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Calls `function` for each job, until `stop` is set and the current jobs have ended.
+
+        With `attempts` or `backoff`, an exception is logged and reported, and the worker goes on.
+        Otherwise it ends the worker. A `concurrency` above 1 uses threads.
+        """
+        worker = queues.Worker(prefix, claims.Policy(attempts, backoff, failed), concurrency)
+        take = functools.partial(
+            claims.take,
+            self._cluster,
+            prefix,
+            ttl=ttl,
+            attempts=attempts,
+            backoff=backoff,
+            failed=failed,
+        )
+        ending = threading.Event()
+        events = stop or ending, ending
+
+        def loop() -> None:
+            _work(self, worker, take, function, lambda: any(each.is_set() for each in events))
+
+        if worker.loops == 1:
+            loop()
+            return
+        with ThreadPoolExecutor(worker.loops) as threads:
+            try:
+                loops = [threads.submit(loop) for _ in range(worker.loops)]
+                wait(loops, return_when=FIRST_EXCEPTION)
+            finally:
+                ending.set()
+        for each in loops:
+            each.result()
+
     get = _call(keys.get)
     put = _call(keys.put)
     delete = _call(keys.delete)
@@ -252,5 +331,8 @@ class Client:
     holder = _call(claims.holder)
     enqueue = _call(claims.enqueue)
     take = _claim(claims.take, Job)
+    queue = _call(queues.queue)
+    jobs = _iterator(queues.jobs)
+    requeue = _call(queues.requeue)
     upload = _upload(large.upload)
     download = _stream(large.download, _download)

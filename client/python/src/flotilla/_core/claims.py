@@ -1,9 +1,13 @@
 """Locks and queues. A job that was taken is a lock with the name of its key."""
 
+import contextlib
 import itertools
 import time
+import traceback
+import unicodedata
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
+from typing import Literal, cast
 
 from . import keys
 from .calls import Cluster, Request, call, this_process
@@ -50,6 +54,10 @@ class Claim:
     #: When the last request that has started the time to live was sent.
     renewed: float
     entry: Entry | None = None
+    attempt: int = 1
+    last_error: str | None = None
+    #: Whether an exception in the block of this job is reported as a failure.
+    retries: bool = False
     loss: str | None = None
     is_finishing: bool = False
     is_over: bool = False
@@ -79,6 +87,28 @@ class Claim:
             raise LockLostError(f"the lock {self.name!r} is lost: {reason}", "lock_lost")
 
 
+@dataclass(frozen=True)
+class Policy:
+    """The options of a take that say what becomes of a job that fails."""
+
+    attempts: int | None
+    backoff: Duration | None
+    failed: str | None
+
+    @property
+    def retries(self) -> bool:
+        return self != Policy(None, None, None)
+
+    def query(self) -> Document:
+        backoff = None if self.backoff is None else duration_text(self.backoff)
+        return {"attempts": self.attempts, "backoff": backoff, "failed": self.failed}
+
+
+def lacks_separator(prefix: Key) -> bool:
+    """Returns whether a prefix also covers longer names, as `mail` covers `mailbox/ada`."""
+    return any(unicodedata.category(last)[0] in "LNM" for last in key_text(prefix)[-1:])
+
+
 class Held:
     """What the locks and jobs of both clients have in common."""
 
@@ -97,6 +127,24 @@ class Held:
     def check(self) -> None:
         """Raises `LockLostError` unless the lock is held."""
         self._claim.check()
+
+
+class Taken(Held):
+    """What the jobs of both clients have in common."""
+
+    @property
+    def entry(self) -> Entry:
+        return cast(Entry, self._claim.entry)
+
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt, beginning with 1."""
+        return self._claim.attempt
+
+    @property
+    def last_error(self) -> str | None:
+        """The error of the previous attempt, if one has failed."""
+        return self._claim.last_error
 
 
 class Block:
@@ -151,17 +199,34 @@ def acquire(
         raise
 
 
-def take(cluster: Cluster, prefix: Key, *, ttl: Duration = 10, wait: Duration = 60) -> Plan[Claim]:
+def take(
+    cluster: Cluster,
+    prefix: Key,
+    *,
+    ttl: Duration = 10,
+    wait: Duration = 60,
+    attempts: int | None = None,
+    backoff: Duration | None = None,
+    failed: str | None = None,
+) -> Plan[Claim]:
     """Holds the first free job during a `with` block. Raises `QueueEmptyError` after `wait`.
 
-    The end of the block finishes the job. An exception gives it back to the queue.
+    The end of the block finishes the job. An exception gives it back to the queue. With `attempts`
+    or `backoff`, an `Exception` counts as a failure: the job returns after the backoff, or moves to
+    the prefix `failed` after its last attempt.
     """
+    policy = Policy(attempts, backoff, failed)
+    if lacks_separator(prefix) and not policy.retries:
+        name = key_text(prefix)
+        warn(f"the queue {name!r} includes keys such as '{name}box/1': end it with a separator")
     owner = f"python-{unique_name()}"
-    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner}
+    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner, **policy.query()}
     doubt = _Doubt()
     try:
         request = Request("POST", "/v1/queues", query)
-        return (yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait), doubt))
+        claim = yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait), doubt)
+        claim.retries = policy.retries
+        return claim
     except FlotillaError as error:
         # A node may have granted a job whose answer has not arrived.
         if doubt.may_hold or (error.code == "closed" and doubt.requests > 1):
@@ -232,7 +297,8 @@ def _confirm(cluster: Cluster, claim: Claim) -> Plan[None]:
 def _claim_of(document: Document, ttl: float, sent: float) -> Claim:
     name = key_of(document)
     entry = entry_of(name, document["record"]) if "record" in document else None
-    return Claim(name, document["owner"], int(document["token"]), ttl, sent, entry)
+    job = document.get("attempt", 1), document.get("last_error")
+    return Claim(name, document["owner"], int(document["token"]), ttl, sent, entry, *job)
 
 
 def _renew(cluster: Cluster, claim: Claim, timeout: float) -> Plan[None]:
@@ -331,6 +397,32 @@ def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> 
         claim.is_finishing = False
 
 
+JobState = Literal["waiting", "delayed", "failed"]
+
+
+def fail(cluster: Cluster, claim: Claim, error: BaseException | str) -> Plan[JobState]:
+    """Reports that an attempt has failed, and ends the claim."""
+    claim.check_process()
+    if isinstance(error, BaseException):
+        error = "".join(traceback.format_exception_only(error)).strip()
+    body = {"error": error[:1000].encode(errors="replace").decode()}
+    query: Document = {"key64": key64(claim.name), "token": claim.token}
+    request = Request("PATCH", "/v1/queues", query, body=body, urgent=True)
+    claim.is_finishing = True
+    try:
+        return cast(JobState, (yield from call(cluster, request.once(None))).json()["state"])
+    finally:
+        # If the report is lost, the claim must expire. A release would not count as an attempt.
+        claim.is_over = claim.is_settled = True
+
+
+def fail_block(cluster: Cluster, claim: Claim, error: object) -> Plan[None]:
+    """Reports the exception of a block. `KeyboardInterrupt` and the like are no failures."""
+    if claim.retries and isinstance(error, Exception) and not claim.is_over:
+        with contextlib.suppress(FlotillaError):
+            yield from fail(cluster, claim, error)
+
+
 def holder(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> Plan[Holder | None]:
     """Returns who holds a lock, or None if it is free."""
     answer = yield from call(cluster, Request("GET", "/v1/locks", {"key64": key64(name)}), timeout)
@@ -343,6 +435,7 @@ def enqueue(
     prefix: Key,
     value: Value,
     *,
+    delay: Duration | None = None,
     content_type: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[str]:
@@ -351,7 +444,9 @@ def enqueue(
     name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{unique_name()[:8]}"
     key = key_text(prefix) + name
     try:
-        yield from keys.put(cluster, key, value, content_type=content_type, timeout=timeout)
+        yield from keys.put(
+            cluster, key, value, delay=delay, content_type=content_type, timeout=timeout
+        )
     except FlotillaError as error:
         error.add_note(f"The key of the job is {key!r}.")
         raise

@@ -57,14 +57,16 @@ def put(
     value: Value,
     *,
     ttl: Ttl | None = None,
+    delay: Duration | None = None,
     content_type: str | None = None,
     if_revision: int | None = None,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[Written]:
-    """Stores a value. With `if_revision=0`, the key must not exist."""
+    """Stores a value. With `if_revision=0`, the key must not exist. `delay` holds a job back."""
     query = {"key64": key64(key), "ttl": ttl_text(ttl)}
+    query["delay"] = None if delay is None else duration_text(delay)
     headers = {"content-type": type_of(value, content_type), **write_headers(if_revision, fence)}
     request = Request("PUT", "/v1/kv", query, headers, value_bytes(value))
     answer = yield from call(cluster, request.once(idempotency_key), timeout)

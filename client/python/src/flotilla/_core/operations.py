@@ -6,11 +6,13 @@ from typing import Literal, TypeAlias
 from .errors import OutcomeUnknownError
 from .values import (
     Document,
+    Duration,
     Entry,
     Key,
     Ttl,
     Value,
     Written,
+    duration_text,
     entry_of,
     key64,
     key_text,
@@ -36,6 +38,7 @@ class Put:
     value: Value
     _: KW_ONLY
     ttl: Ttl | None = None
+    delay: Duration | None = None
     content_type: str | None = None
     if_revision: int | None = None
 
@@ -113,6 +116,8 @@ def operation_json(operation: Operation) -> Document:
             json.update(value_json(operation.value), op="put", content_type=content_type)
     if isinstance(operation, Put | Increment | Append) and operation.ttl is not None:
         json["ttl"] = ttl_text(operation.ttl)
+    if isinstance(operation, Put) and operation.delay is not None:
+        json["delay"] = duration_text(operation.delay)
     if isinstance(operation, Put | Delete) and operation.if_revision is not None:
         revision = operation.if_revision
         json.update({"if_match": f"{revision:d}"} if revision else {"if_none_match": "*"})

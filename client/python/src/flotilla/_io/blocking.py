@@ -112,11 +112,13 @@ class Keeper:
         self._claim: claims.Claim | None = None
         self._is_running = self._has_ended = False
 
-    def obtain(self, plan: Plan[claims.Claim]) -> claims.Claim:
+    def obtain(self, plan: Plan[claims.Claim], is_stopped: Callable[[], bool]) -> claims.Claim:
         start_thread(lambda: self._work(plan))
         while (result := self._next_result()) is None:
             if self._process != this_process():
                 raise NotDoneError("the wait has begun before a fork", "forked")
+            if is_stopped():
+                raise NotDoneError("the worker was stopped", "interrupted")
         if isinstance(result, BaseException):
             raise result
         return result
