@@ -6,6 +6,7 @@ import { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { runProgram } from "../../scripts/lib/program.ts";
 import { freePorts } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { runDrill } from "./bad-jobs.ts";
 import { runTrial } from "./trial.ts";
 
 const usage = `npm run test:queues -- [--jobs 10000] [--workers 8] [--node-kills 9] [--worker-kills 20]
@@ -16,7 +17,9 @@ more than once.
 --jobs N          number of jobs (10000)
 --workers N       number of worker processes (8)
 --node-kills N    number of nodes that are killed and restarted, one after the other (9)
---worker-kills N  number of worker processes that are killed and replaced (20)`;
+--worker-kills N  number of worker processes that are killed and replaced (20)
+--bad-jobs        instead, run workers in TypeScript, Python and the shell while nodes are killed and shards are added; 1 % of the
+                  jobs always fail, and ten kill their worker`;
 
 const { values } = parseArgs({
   options: {
@@ -24,9 +27,16 @@ const { values } = parseArgs({
     workers: { type: "string", default: "8" },
     "node-kills": { type: "string", default: "9" },
     "worker-kills": { type: "string", default: "20" },
+    "bad-jobs": { type: "boolean", default: false },
     help: { type: "boolean", default: false },
   },
 });
+
+function conclude(wrong: readonly string[], success: string): void {
+  wrong.forEach((line) => console.log(line));
+  console.log(wrong.length === 0 ? success : "FAILED");
+  process.exitCode = wrong.length === 0 ? 0 : 1;
+}
 
 await runProgram(async () => {
   if (values.help) {
@@ -46,6 +56,16 @@ await runProgram(async () => {
   try {
     await cluster.start();
     await cluster.ready(limits.settleMs);
+    if (values["bad-jobs"]) {
+      const { wrong, ...counts } = await runDrill(cluster, {
+        jobs: Number(values.jobs),
+        killers: 10,
+        nodeKills: Number(values["node-kills"]),
+        onProgress: (started) => console.log(`${started} jobs have started`),
+      });
+      console.log(counts);
+      return conclude(wrong, "each job has ended exactly once");
+    }
     const { wrong, seconds, killedNodes, killedWorkers, late } = await runTrial(cluster, {
       workers: Number(values.workers),
       jobs: Number(values.jobs),
@@ -57,9 +77,7 @@ await runProgram(async () => {
     console.log(
       `${values.jobs} jobs in ${seconds.toFixed(1)} s; killed: ${killedNodes} nodes, ${killedWorkers} workers; ${late} late requests refused`,
     );
-    wrong.forEach((line) => console.log(line));
-    console.log(wrong.length === 0 ? "each job was finished exactly once" : "FAILED");
-    process.exitCode = wrong.length === 0 ? 0 : 1;
+    conclude(wrong, "each job was finished exactly once");
   } finally {
     await cluster.stopAll();
     await rm(dataDirectory, { recursive: true, force: true });
