@@ -30,6 +30,6 @@ def test_both_clients_have_the_same_methods():
         for kind in (flotilla.Client, flotilla.AsyncClient)
     )
     assert blocking == other
-    for name in blocking - {"close"}:
+    for name in blocking - {"close", "work"}:
         first, second = (getattr(kind, name) for kind in (flotilla.Client, flotilla.AsyncClient))
         assert first.__wrapped__ is second.__wrapped__, name

@@ -240,7 +240,7 @@ def test_a_lock_keeps_its_place_while_it_waits_and_names_its_token_later():
     assert finish.headers["flotilla-fence"] == "k=7"
     [release], _ = run(claims.release(CLUSTER, claim, check=False))
     assert query_of(release).items() >= {**KEY, "owner": "me", "token": "7"}.items()
-    assert query_of(next(claims.take(CLUSTER, "k", ttl=90)))["ttl"] == "90000ms"
+    assert query_of(next(claims.take(CLUSTER, "k/", ttl=90)))["ttl"] == "90000ms"
 
 
 def test_a_watch_has_all_selectors_and_resumes_without_the_state():

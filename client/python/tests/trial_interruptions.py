@@ -70,7 +70,7 @@ def work(client, key, kind):
         with client.lock(key + "lock", ttl=TTL, wait=PATIENCE / 2) as lock:
             lock.check()
     elif kind == "take":
-        with contextlib.suppress(GiveBackError), client.take(key + "job", ttl=TTL, wait=30):
+        with contextlib.suppress(GiveBackError), client.take(key + "job/", ttl=TTL, wait=30):
             raise GiveBackError
     elif kind == "get":
         assert client.get(key + "value").text == key
@@ -89,7 +89,7 @@ async def async_work(client, key, kind):
             await asyncio.sleep(0.001)
     elif kind == "take":
         with contextlib.suppress(GiveBackError):
-            async with client.take(key + "job", ttl=TTL, wait=30):
+            async with client.take(key + "job/", ttl=TTL, wait=30):
                 raise GiveBackError
     elif kind == "get":
         assert (await client.get(key + "value")).text == key
@@ -116,7 +116,7 @@ def trial(key):
     started = Trial(key)
     with flotilla.Client(timeout=PATIENCE) as client, ThreadPoolExecutor() as pool:
         client.put(key + "value", key)
-        client.put(key + "job", "a")
+        client.put(key + "job/", "a")
         rival = pool.submit(compete)
         yield started
         started.is_over.set()
