@@ -142,6 +142,8 @@ export const featureLevels = {
   switchover: 6,
   /** An Idempotency-Key protects requests on a prefix: a new job, a take and a deletion. */
   kept_choices: 6,
+  /** A key can have a delay and failed attempts. A claim has terms, and spares a newer value. */
+  job_states: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -21,6 +21,8 @@ export interface Choice {
   readonly key: Uint8Array | null;
   /** If no key is free: the last move that had changed the arcs of the shard. */
   readonly lastMove: number;
+  /** If no key is free: whether one may become free without a change that watches report. */
+  readonly isUnsettled: boolean;
 }
 
 /** A request for a key. `choose` gets null if no quorum confirms that this node leads. */
@@ -96,8 +98,12 @@ export class FreeKeys {
       const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
         const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
-        const keys = await this.#search(shard, prefix, served.length, { deadlineMs, lastMove });
-        served.forEach(({ choose }, at) => choose(keys && { key: keys[at] ?? null, lastMove }));
+        const found = await this.#search(shard, prefix, served.length, { deadlineMs, lastMove });
+        served.forEach(({ choose }, at) =>
+          choose(
+            found && { key: found.keys[at] ?? null, lastMove, isUnsettled: found.isUnsettled },
+          ),
+        );
       } catch (error) {
         served.forEach(({ fail }) => fail(error));
       }
@@ -114,7 +120,7 @@ export class FreeKeys {
     prefix: Uint8Array,
     limit: number,
     { deadlineMs, lastMove }: { readonly deadlineMs: number; readonly lastMove: number },
-  ): Promise<readonly Uint8Array[] | null> {
+  ): Promise<{ readonly keys: readonly Uint8Array[]; readonly isUnsettled: boolean } | null> {
     const { localReads, machine, clock } = this.#options;
     try {
       let isCurrent = await localReads.confirm(shard, deadlineMs);
@@ -130,14 +136,21 @@ export class FreeKeys {
       }
       this.#forgetOld();
       const nameOf = ({ key, revision }: FreeKey): string => `${shard} ${revision} ${textOf(key)}`;
-      const isOpen = (key: FreeKey): boolean => !this.#reserved.has(nameOf(key));
-      const free = await this.#searches.run(() => from.freeKeys(prefix, limit, isOpen));
+      let passed = 0;
+      const isOpen = (key: FreeKey): boolean => {
+        const isReserved = this.#reserved.has(nameOf(key));
+        passed += Number(isReserved);
+        return !isReserved;
+      };
+      const free = await this.#searches.run(() =>
+        from.freeKeys(prefix, limit, isOpen, () => passed++),
+      );
       // A search whose result is not used must reserve nothing: the next one would skip these keys.
       if (!this.#options.leads(shard) || machine(shard)?.ownership.lastMove !== lastMove) {
         return null;
       }
       free.forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
-      return free.map(({ key }) => key);
+      return { keys: free.map(({ key }) => key), isUnsettled: passed + free.length > 0 };
     } catch (error) {
       if (error instanceof ServiceError && error.code !== "key_locked") {
         return null;
@@ -157,9 +170,12 @@ export class FreeKeys {
   }
 }
 
-/** Encodes a choice as 1 and the key, or as 0 and the digits of the last move, if there was one. */
-function encodeChoice({ key, lastMove }: Choice): Uint8Array {
-  const digits = Buffer.from(lastMove === 0 ? "" : String(lastMove));
+/**
+ * Encodes a choice as 1 and the key, or as 0 and the digits of the last move, if there was one. A
+ * space follows them if the queue is settled. Earlier releases ignore it, and never send it.
+ */
+function encodeChoice({ key, lastMove, isUnsettled }: Choice): Uint8Array {
+  const digits = Buffer.from(`${lastMove === 0 ? "" : lastMove}${isUnsettled ? "" : " "}`);
   return Buffer.concat([Uint8Array.of(key === null ? 0 : 1), key ?? digits]);
 }
 
@@ -167,6 +183,6 @@ function encodeChoice({ key, lastMove }: Choice): Uint8Array {
 export function decodeChoice(bytes: Uint8Array): Choice {
   const rest = bytes.subarray(1);
   return bytes[0] === 1
-    ? { key: rest, lastMove: 0 }
-    : { key: null, lastMove: Number(textOf(rest)) };
+    ? { key: rest, lastMove: 0, isUnsettled: false }
+    : { key: null, lastMove: Number(textOf(rest)), isUnsettled: rest.at(-1) !== 0x20 };
 }

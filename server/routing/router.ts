@@ -371,13 +371,17 @@ export class Router {
     shard: ShardId,
     prefix: Uint8Array,
     context: RequestContext,
+    onUnsettled?: () => void,
   ): Promise<Uint8Array | null> {
     const routed = routedTo(shard, null, context);
     for (;;) {
       const { value } = await this.#retries.run(routed, (leader) =>
         this.#attempts.chooseKey(routed, leader, prefix),
       );
-      const { key, lastMove } = decodeChoice(value);
+      const { key, lastMove, isUnsettled } = decodeChoice(value);
+      if (isUnsettled) {
+        onUnsettled?.();
+      }
       if (key !== null || this.#leadOf(shard, lastMove) === 0) {
         return key;
       }

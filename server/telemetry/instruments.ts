@@ -235,6 +235,11 @@ function declareTransactions(declare: Declarations<Scraped>) {
       "Steps of transactions that this node has sent to shards, by result. They do not count as operations.",
       ["step", "result"],
     ),
+    queueEvents: declare.counter(
+      "queue_events_total",
+      "Jobs that this node has handed out (taken), whose failure it was told (failed), or that it has moved after their last attempt (dead_letter).",
+      ["event"],
+    ),
     transactionResolutions: declare.counter(
       "transaction_resolutions_total",
       "Transactions that this node has ended because their coordinator had left them open, by outcome: committed, aborted. Several nodes can count the same one.",

@@ -78,6 +78,10 @@ export class WorkMetrics implements WorkObserver {
     this.#into.transactionResolutions.inc({ outcome }, 1);
   }
 
+  onJob(event: "taken" | "failed" | "dead_letter"): void {
+    this.#into.queueEvents.inc({ event }, 1);
+  }
+
   onBackup(result: "ok" | "failed"): void {
     this.#into.backupReads.inc({ result }, 1);
   }

@@ -1,9 +1,10 @@
 import type { Revision } from "../../cluster/types.ts";
-import type { TransactionOperation } from "../commands/commands.ts";
 import type { Commit } from "../commands/step-commands.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { textOf } from "../disk/key-ranges.ts";
-import type { StoredRecord } from "../machine/key-table.ts";
+import { type BranchOperation, isRewritten, withHolders } from "../machine/claims.ts";
+import { decodeStoredRecord, type StoredRecord } from "../machine/key-table.ts";
+import { decodeStoredLock } from "../machine/lock-row.ts";
 import { recordAfterAll } from "../machine/transactions.ts";
 import { decodeStoredGroup } from "../machine/ttl-groups.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
@@ -17,7 +18,7 @@ export type CommitOf = (id: string) => Commit | null;
 export interface DecidedKey {
   readonly key: Uint8Array;
   readonly revision: Revision;
-  readonly operations: TransactionOperation[];
+  readonly operations: BranchOperation[];
 }
 
 /**
@@ -38,7 +39,12 @@ export class DecidedWrites {
         continue;
       }
       const { revision, succeeded } = commit;
-      const branch = partOf(part)[succeeded ? "success" : "failure"];
+      const branch = withHolders(partOf(part)[succeeded ? "success" : "failure"], (key) => {
+        const [lock, row] = [state.get(stateTable.locks, key), state.get(stateTable.keys, key)];
+        return (
+          lock !== null && isRewritten(decodeStoredLock(lock).terms, row && decodeStoredRecord(row))
+        );
+      });
       for (const operation of branch.filter(({ type }) => type !== "get")) {
         const { key } = operation;
         const decided = keys.get(textOf(key)) ?? { key, revision, operations: [] };

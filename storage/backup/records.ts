@@ -28,6 +28,7 @@ import {
   segmentForms,
   type SegmentRecord,
 } from "./segment-records.ts";
+import { type MaybeJob, readJobState, withJob, writeJobState } from "../commands/job-state.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
@@ -97,7 +98,7 @@ export interface GroupRecord {
 export const standbyBackupId = "standby";
 
 /** A key. The jobs of a queue are keys, too. */
-export interface KeyBackupRecord extends MaybeLarge {
+export interface KeyBackupRecord extends MaybeLarge, MaybeJob {
   readonly type: "key";
   readonly key: Uint8Array;
   readonly value: Uint8Array;
@@ -142,6 +143,7 @@ const keyField = new field.Field<KeyBackupRecord>(
   (writer, record) => {
     writer.bytes(record.key);
     writer.bytes(record.value);
+    writeJobState(writer, record);
     writeManifest(writer, record);
     contentTypeField.write(writer, record.contentType);
     writer.varuint(record.version);
@@ -154,18 +156,21 @@ const keyField = new field.Field<KeyBackupRecord>(
   (reader) => {
     const key = reader.bytes();
     const value = reader.bytes();
-    return withManifest<KeyBackupRecord>(readManifest(reader), {
-      type: "key",
-      key,
-      value,
-      contentType: contentTypeField.read(reader),
-      version: reader.varuint(),
-      createRevision: revision.read(reader),
-      modRevision: revision.read(reader),
-      ttlMs: nullable.read(reader),
-      remainingMs: nullable.read(reader),
-      group: optionalBytes.read(reader),
-    });
+    return withJob(
+      readJobState(reader),
+      withManifest<KeyBackupRecord>(readManifest(reader), {
+        type: "key",
+        key,
+        value,
+        contentType: contentTypeField.read(reader),
+        version: reader.varuint(),
+        createRevision: revision.read(reader),
+        modRevision: revision.read(reader),
+        ttlMs: nullable.read(reader),
+        remainingMs: nullable.read(reader),
+        group: optionalBytes.read(reader),
+      }),
+    );
   },
 );
 
@@ -186,7 +191,12 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   role: { code: 3, fields: { role: roleField } },
   user: { code: 4, fields: { user: userField } },
   group: { code: 5, fields: { name: bytes, ttlMs: uint, remainingMs: uint } },
-  key: { code: 6, fields: keyField },
+  key: {
+    code: 6,
+    fields: keyField,
+    // Release 0.4.0 asks for a newer release if it meets this code, and does not report damage.
+    later: { code: 17, isNeeded: ({ job }) => job !== undefined, fields: keyField },
+  },
   answer: {
     code: 7,
     fields: { name: bytes, resource: bytes, client: text, fingerprint: text, outcome: bytes },

@@ -3,6 +3,7 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import { type FeedAnswer, type FeedChange, feedChangeField } from "../feed/changes.ts";
 import { type NamedSettings, settingsFields } from "./namespace-records.ts";
+import { type QueueJobState, jobStateField } from "../commands/job-state.ts";
 
 /** A change in a segment. That of a large value follows its `upload` and all its chunks. */
 export interface ChangeRecord {
@@ -75,6 +76,20 @@ export function changeOfAnswer(answer: RestoredAnswer): ChangeRecord {
   const { atMs, ...rest } = decodeWith(placedOutcome.read, answer.outcome);
   const change = { type: "answer", key, resource, client, fingerprint, ...rest } as const;
   return { type: "change", namespace: 0, atMs, change };
+}
+
+/**
+ * Returns the fields of the `answer` record that precedes the change of a key with a job state,
+ * for the same reason. It has an empty name, which no kept answer has.
+ */
+export function answerOfJob(key: Uint8Array, job: QueueJobState): RestoredAnswer {
+  const outcome = encodeWith(jobStateField.write, job);
+  return { name: new Uint8Array(0), resource: key, client: "", fingerprint: "", outcome };
+}
+
+/** Reverses `answerOfJob`, or returns undefined for a kept answer. Throws like `changeOfAnswer`. */
+export function jobOfAnswer({ name, outcome }: RestoredAnswer): QueueJobState | undefined {
+  return name.length === 0 ? decodeWith(jobStateField.read, outcome) : undefined;
 }
 
 const namespace = struct<SegmentNamespace>({

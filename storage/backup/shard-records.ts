@@ -7,6 +7,7 @@ import {
   decodeStoredRecord,
   groupOf,
   hasOwnDeadline,
+  storedDelayOf,
   type StoredRecord,
 } from "../machine/key-table.ts";
 import { decodeStoredGroup, groupNameIn } from "../machine/ttl-groups.ts";
@@ -23,6 +24,7 @@ import type { NamedSettings } from "./namespace-records.ts";
 import { type BackupRecord, blockBytes, encodeFailure, RecordWriter } from "./records.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { UploadRecord } from "./large-records.ts";
+import { jobWithRest, withJob } from "../commands/job-state.ts";
 
 /** Some encoded records, and their numbers. */
 export interface RecordBlock {
@@ -207,7 +209,10 @@ async function* keysOf(
             ? stored
             : intact.attempt(() => writes.recordAfter(stored, decided));
         const keepsTime = record?.deadlineRevision === stored.deadlineRevision;
-        addKey(records, intact, key, record, keepsTime ? remainingMs : undefined);
+        addKey(records, intact, key, record, {
+          remainingMs: keepsTime || !record ? remainingMs : fullTimeOf(record),
+          keepsDelay: record?.job === stored.job,
+        });
       }
       yield records;
     }
@@ -240,15 +245,21 @@ function addNewKeys(
   }
 }
 
+/** The time to live that a key has left, and whether its delay is the one in the state. */
+interface KeyTimes {
+  readonly remainingMs: number | null;
+  readonly keepsDelay: boolean;
+}
+
 /** Adds a key, unless it is deleted (null), or damage has taken its record (undefined) or group. */
 function addKey(
   records: BackupRecord[],
   intact: IntactRows,
   key: Uint8Array,
   stored: StoredRecord | null | undefined,
-  remainingMs = stored ? fullTimeOf(stored) : null,
+  times: KeyTimes = { remainingMs: stored ? fullTimeOf(stored) : null, keepsDelay: false },
 ): void {
-  const record = stored && keyRecord(intact, key, stored, remainingMs);
+  const record = stored && keyRecord(intact, key, stored, times);
   if (record === undefined) {
     intact.leaveOut(key);
   } else if (record !== null) {
@@ -272,7 +283,7 @@ function keyRecord(
   intact: IntactRows,
   key: Uint8Array,
   stored: StoredRecord,
-  remainingMs: number | null,
+  { remainingMs, keepsDelay }: KeyTimes,
 ): BackupRecord | undefined {
   const { value, contentType, version, createRevision, modRevision } = stored;
   const id = groupOf(stored);
@@ -284,18 +295,25 @@ function keyRecord(
     throw new StoreFailure("corrupt", "a key of the shard is in a TTL group that does not exist");
   }
   const ttlMs = id === null ? stored.ttlMs : null;
-  return withManifest<BackupRecord>(stored.large, {
-    type: "key",
-    key,
-    value,
-    contentType,
-    version,
-    createRevision,
-    modRevision,
-    ttlMs,
-    remainingMs,
-    group,
-  });
+  const job = jobWithRest(
+    stored,
+    (whole) => (keepsDelay && intact.isWhole ? storedDelayOf(intact.state, key) : null) ?? whole,
+  );
+  return withJob(
+    job,
+    withManifest<BackupRecord>(stored.large, {
+      type: "key",
+      key,
+      value,
+      contentType,
+      version,
+      createRevision,
+      modRevision,
+      ttlMs,
+      remainingMs,
+      group,
+    }),
+  );
 }
 
 type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;

@@ -5,6 +5,7 @@ import type { ChoiceCommand, ChoiceResult } from "./choice-command.ts";
 import type { CloseCommand } from "./close-command.ts";
 import type { GateCommand } from "./closure.ts";
 import type {
+  Deletion,
   KeyCommand,
   KeyRecord,
   KeyRefusal,
@@ -154,12 +155,7 @@ export type CommandResult =
       readonly version: number;
       readonly previous: KeyRecord | null;
     }
-  | {
-      readonly type: "delete";
-      readonly deleted: boolean;
-      readonly revision: Revision;
-      readonly previous: KeyRecord | null;
-    }
+  | (Deletion & { readonly revision: Revision })
   /** The result of increment and append. */
   | {
       readonly type: "update";

@@ -3,8 +3,8 @@ import type { Permission } from "../access/access.ts";
 import type { Fence, LockParty, TouchCommand, TransactionOperation } from "./key-commands.ts";
 import type { Feature } from "../../cluster/feature-level.ts";
 
-/** Things that can expire: a key, the holder of a lock, a place in its queue, or a TTL group. */
-export type DeadlineKind = "key" | "lock_holder" | "lock_waiter" | "group";
+/** Things that can expire: a key, its delay, a lock, a place in its queue, or a TTL group. */
+export type DeadlineKind = "key" | "lock_holder" | "lock_waiter" | "group" | "delay";
 
 /** A permission that a client needs. */
 export interface Need {

@@ -1,6 +1,7 @@
 import type { StoredTail } from "../disk/database.ts";
 import { unreachable } from "../../cluster/assert.ts";
 import type { Revision, ShardId } from "../../cluster/types.ts";
+import type { MaybeJob } from "./job-state.ts";
 import type { MaybeLarge } from "./manifest.ts";
 
 /** A precondition on one key, checked when the command is applied. */
@@ -80,7 +81,7 @@ interface KeyChange {
  * Sets the value, the content type and the time to live of a key. With a manifest, it completes an
  * open upload of that key.
  */
-export interface PutCommand extends KeyChange, MaybeLarge {
+export interface PutCommand extends KeyChange, MaybeLarge, MaybeJob {
   readonly type: "put";
   readonly value: Uint8Array;
   readonly contentType: string;
@@ -241,8 +242,17 @@ export interface KeyMetadata {
 }
 
 /** The value and the properties of a key. */
-export interface KeyRecord extends KeyMetadata, MaybeLarge {
+export interface KeyRecord extends KeyMetadata, MaybeLarge, MaybeJob {
   readonly value: Uint8Array;
+}
+
+/** The result of a deletion. */
+export interface Deletion {
+  readonly type: "delete";
+  readonly deleted: boolean;
+  readonly previous: KeyRecord | null;
+  /** The fence was the claim of the key, which somebody else has written since. The key stays. */
+  readonly rewritten?: true;
 }
 
 /** The result of one operation of a transaction. */
@@ -254,7 +264,7 @@ export type TransactionOperationResult =
       readonly version: number;
       readonly previous: KeyRecord | null;
     }
-  | { readonly type: "delete"; readonly deleted: boolean; readonly previous: KeyRecord | null }
+  | Deletion
   /**
    * The result of increment and append. `value` is the same as in the result of the single command.
    */

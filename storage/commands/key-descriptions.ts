@@ -36,6 +36,7 @@ import {
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { readManifest, withManifest, writeManifest } from "./manifest.ts";
+import { isDelayed, readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /* The binary forms and the rows of the commands in key-commands.ts. */
 
@@ -121,6 +122,7 @@ const put = new Field<PutCommand>(
   (writer, command) => {
     writer.bytes(command.key);
     writer.bytes(command.value);
+    writeJobState(writer, command);
     writeManifest(writer, command);
     contentTypeField.write(writer, command.contentType);
     writer.bool(command.wantPrevious);
@@ -131,16 +133,19 @@ const put = new Field<PutCommand>(
   (reader) => {
     const key = reader.bytes();
     const value = reader.bytes();
-    return withManifest<PutCommand>(readManifest(reader), {
-      type: "put",
-      key,
-      value,
-      contentType: contentTypeField.read(reader),
-      wantPrevious: reader.bool(),
-      ttlMs: readTtl(reader),
-      condition: condition.read(reader),
-      fence: fence.read(reader),
-    });
+    return withJob(
+      readJobState(reader),
+      withManifest<PutCommand>(readManifest(reader), {
+        type: "put",
+        key,
+        value,
+        contentType: contentTypeField.read(reader),
+        wantPrevious: reader.bool(),
+        ttlMs: readTtl(reader),
+        condition: condition.read(reader),
+        fence: fence.read(reader),
+      }),
+    );
   },
 );
 
@@ -275,7 +280,12 @@ export const singleDescriptions: Descriptions<SingleCommand> = {
     ...onKey,
     ...operationForms.put,
     grows: always,
-    feature: (command) => (command.large === undefined ? onKey.feature(command) : "large_values"),
+    feature: (command) =>
+      command.job ? "job_states" : command.large ? "large_values" : onKey.feature(command),
+    deadline: (command, shard) =>
+      isDelayed(command) && !shard.hasDeadline("delay", command.key)
+        ? "key"
+        : onKey.deadline(command, shard),
     needs: (command) => needsOfWrite(command, command.wantPrevious),
   },
   delete: {

@@ -12,6 +12,7 @@ import {
 } from "./description.ts";
 import type { KeyRecord, LockParty } from "./key-commands.ts";
 import { optionalRecord, party } from "./record-codec.ts";
+import { type QueueJobState, jobStateField, policyField, type RetryPolicy } from "./job-state.ts";
 
 /**
  * Maximum length of a lock's value, in bytes. A lock and its queue are one row, and every request
@@ -91,7 +92,7 @@ export interface LockReleaseCommand {
  * byte order. A claim is the lock with the name of the key. So it has a token and a time to live,
  * and it can be renewed and released like any lock.
  *
- * Returns `taken`. Returns `take_missed` if the key does not exist any more, or if it is locked.
+ * Returns `taken`. Returns `take_missed` if the key does not exist, is locked or is delayed.
  *
  * When the key is deleted with the claim's token as the fence, the claim ends, too. If the claim
  * ends in another way, the key returns to the queue with a new revision, so that watches report it.
@@ -101,6 +102,19 @@ export interface TakeCommand {
   readonly key: Uint8Array;
   readonly owner: string;
   readonly ttlMs: number;
+  /** Applies if the attempt fails, or if the claim expires. Needs the feature `job_states`. */
+  readonly policy?: RetryPolicy | undefined;
+}
+
+/**
+ * Counts a failed attempt of a claimed key, and ends the claim. After the last attempt, the claim
+ * stays, so that its holder can move the key to its dead letter.
+ */
+export interface FailCommand {
+  readonly type: "fail";
+  readonly key: Uint8Array;
+  readonly token: Revision;
+  readonly error: string;
 }
 
 /** The commands on locks and claims. */
@@ -108,7 +122,8 @@ export type LockCommand =
   | LockAcquireCommand
   | LockKeepAliveCommand
   | LockReleaseCommand
-  | TakeCommand;
+  | TakeCommand
+  | FailCommand;
 
 /** The types of the results that each of them can have. */
 export interface LockResultTypes {
@@ -116,6 +131,7 @@ export interface LockResultTypes {
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
   lock_release: "lock_released" | "lock_lost";
   take: "taken" | "take_missed";
+  fail: "failed" | "lock_lost" | "not_found";
 }
 
 /** The results that only these commands have. */
@@ -136,6 +152,7 @@ export type LockResult =
       /** Null only if the result was too large to be stored for a retry. */
       readonly record: KeyRecord | null;
     }
+  | { readonly type: "failed"; readonly job: QueueJobState; readonly createRevision: Revision }
   /** The key is no longer free. Other keys of the queue may still be free. */
   | { readonly type: "take_missed" };
 
@@ -148,6 +165,7 @@ export interface LockView {
 
 const { bytes, revision, text, uint } = field;
 const optionalToken = field.checked(field.nullable, (to) => (to === null ? null : Revision(to)));
+const takeFields = { key: bytes, owner: text, ttlMs: uint };
 const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wait: field.bool };
 
 /** The binary form of a `LockView`. */
@@ -215,16 +233,36 @@ export const lockDescriptions: Descriptions<LockCommand> = {
   take: {
     ...plain,
     code: 15,
-    fields: { key: bytes, owner: text, ttlMs: uint },
+    fields: takeFields as field.Fields<Omit<TakeCommand, "type">>,
+    later: {
+      code: 83,
+      isNeeded: ({ policy }) => policy !== undefined,
+      fields: { ...takeFields, policy: policyField as field.Field<RetryPolicy | undefined> },
+    },
     targets: ({ key }) => [key],
     hasResource: true,
-    feature: () => "queues",
+    feature: ({ policy }) => (policy === undefined ? "queues" : "job_states"),
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,
     deadline: () => "lock_holder",
     uses: ({ key }) => [changed(key)],
     reads: ({ key }, sizes) => sizes.ofKey(key),
     needs: ({ key }) => [need("read", key), need("lock", key)],
+  },
+  fail: {
+    ...plain,
+    code: 82,
+    fields: { key: bytes, token: revision, error: text },
+    targets: ({ key }) => [key],
+    fences: ({ key, token }) => [{ lock: key, token }],
+    hasResource: true,
+    feature: () => "job_states",
+    grows: never,
+    // The delay replaces the deadline of the claim.
+    deadline: nothing,
+    uses: ({ key }) => [changed(key)],
+    reads: ({ key }, sizes) => sizes.ofEnd("lock_holder", key),
+    needs: ({ key }) => [need("read", key), need("write", key)],
   },
 };
 
@@ -236,4 +274,5 @@ export const lockResultForms: field.Forms<LockResult> = {
   lock_released: { code: 9, fields: {} },
   taken: { code: 20, fields: { token: revision, ttlMs: uint, record: optionalRecord } },
   take_missed: { code: 21, fields: {} },
+  failed: { code: 82, fields: { job: jobStateField, createRevision: revision } },
 };

@@ -19,7 +19,13 @@ import type {
   TransactionOperationResult,
 } from "./commands.ts";
 import { lockResultForms } from "./lock-commands.ts";
-import { operationResults, optionalRecord, refusalForms } from "./record-codec.ts";
+import {
+  isSpared,
+  operationResults,
+  optionalRecord,
+  refusalForms,
+  sparedFields,
+} from "./record-codec.ts";
 import { restoreResultForms } from "./restore-commands.ts";
 import { stepResultForms } from "./step-commands.ts";
 
@@ -70,7 +76,11 @@ const deleteResult = new Field<Result<"delete">>(
 
 const results: Field<CommandResult> = field.union<CommandResult>("result", {
   put: { code: 1, fields: putResult },
-  delete: { code: 2, fields: deleteResult },
+  delete: {
+    code: 2,
+    fields: deleteResult,
+    later: { code: 83, isNeeded: isSpared, fields: { ...sparedFields, revision } },
+  },
   update: { code: 3, fields: { created: bool, revision, version: uint, value: field.bytes } },
   touch: { code: 4, fields: { revision, ttlMs: field.nullable } },
   transaction: {

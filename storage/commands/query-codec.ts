@@ -19,6 +19,7 @@ import type {
 import { recordBytesMin, writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
 import { stepQueryForms, verdictField } from "./step-commands.ts";
+import { readJobState, withJob } from "./job-state.ts";
 
 const { bool, bytes, list, optional, uint } = field;
 
@@ -106,15 +107,18 @@ const liveRecord = new Field<LiveRecord>(
     field.nullable.write(writer, record.expiresInMs);
   },
   (reader) =>
-    withManifest(readManifest(reader), {
-      contentType: contentTypeField.read(reader),
-      createRevision: field.revision.read(reader),
-      modRevision: field.revision.read(reader),
-      version: reader.varuint(),
-      ttlMs: field.nullable.read(reader),
-      value: reader.bytes(),
-      expiresInMs: field.nullable.read(reader),
-    }),
+    withJob(
+      readJobState(reader),
+      withManifest(readManifest(reader), {
+        contentType: contentTypeField.read(reader),
+        createRevision: field.revision.read(reader),
+        modRevision: field.revision.read(reader),
+        version: reader.varuint(),
+        ttlMs: field.nullable.read(reader),
+        value: reader.bytes(),
+        expiresInMs: field.nullable.read(reader),
+      }),
+    ),
 );
 
 const asOf = { revision: field.revision, appliedIndex: index };

@@ -8,6 +8,7 @@ import { Field } from "../codec/fields.ts";
 import { type ByteReader, type ByteWriter, CodecError } from "../codec/wire-codec.ts";
 import type {
   ChangeEvent,
+  Deletion,
   KeyMetadata,
   KeyRecord,
   KeyRefusal,
@@ -17,6 +18,7 @@ import type {
 import { contentTypeField } from "../codec/content-types.ts";
 import { shardIdField } from "./job-codec.ts";
 import { readManifest, withManifest, writeManifest } from "./manifest.ts";
+import { readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /*
  * Encodings that are used in the results of both commands and queries. Scans and watches carry
@@ -59,8 +61,9 @@ export const metadata: Field<KeyMetadata> = new Field(
   }),
 );
 
-/** Writes a record: its manifest if it has one, its metadata, then its value. */
+/** Writes a record: its job state and manifest if it has them, its metadata, then its value. */
 export function writeRecord(writer: ByteWriter, record: KeyRecord): void {
+  writeJobState(writer, record);
   writeManifest(writer, record);
   metadata.write(writer, record);
   writer.bytes(record.value);
@@ -69,14 +72,17 @@ export function writeRecord(writer: ByteWriter, record: KeyRecord): void {
 /** A record or null. */
 export const optionalRecord: Field<KeyRecord | null> = field.optional(
   new Field(writeRecord, (reader) =>
-    withManifest(readManifest(reader), {
-      contentType: contentTypeField.read(reader),
-      createRevision: field.revision.read(reader),
-      modRevision: field.revision.read(reader),
-      version: reader.varuint(),
-      ttlMs: field.nullable.read(reader),
-      value: reader.bytes(),
-    }),
+    withJob(
+      readJobState(reader),
+      withManifest(readManifest(reader), {
+        contentType: contentTypeField.read(reader),
+        createRevision: field.revision.read(reader),
+        modRevision: field.revision.read(reader),
+        version: reader.varuint(),
+        ttlMs: field.nullable.read(reader),
+        value: reader.bytes(),
+      }),
+    ),
   ),
 );
 
@@ -146,10 +152,24 @@ const putOperationResult = new Field<Extract<TransactionOperationResult, { type:
   }),
 );
 
+/** Returns whether a deletion has spared a rewritten job. */
+export const isSpared = ({ rewritten }: Deletion): boolean => rewritten === true;
+
+/** The binary form of such a deletion. */
+export const sparedFields: field.Fields<Omit<Deletion, "type">> = {
+  deleted: field.implied(false),
+  previous: field.absent(),
+  rewritten: field.implied<true | undefined>(true),
+};
+
 const operationResult = field.union<TransactionOperationResult>("operation result", {
   get: { code: 0, fields: { record: optionalRecord } },
   put: { code: 1, fields: putOperationResult },
-  delete: { code: 2, fields: { deleted: field.bool, previous: optionalRecord } },
+  delete: {
+    code: 2,
+    fields: { deleted: field.bool, previous: optionalRecord } as typeof sparedFields,
+    later: { code: 4, isNeeded: isSpared, fields: sparedFields },
+  },
   update: { code: 3, fields: { created: field.bool, version: field.uint, value: field.bytes } },
 });
 

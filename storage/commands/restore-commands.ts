@@ -13,6 +13,7 @@ import {
   withManifest,
   writeManifest,
 } from "./manifest.ts";
+import { isDelayed, type MaybeJob, readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /**
  * The stages of a data shard during one attempt of a restore, in their order.
@@ -53,7 +54,7 @@ export interface RestoredTime {
 }
 
 /** A key from a backup. */
-export interface RestoredKey extends MaybeLarge {
+export interface RestoredKey extends MaybeLarge, MaybeJob {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly contentType: string;
@@ -212,7 +213,13 @@ export function digestOfKey(
 ): number {
   const { contentType, version, large, group } = key;
   const expiry = group === null ? key.ttlMs : Buffer.from(group).toString("hex");
-  return digestOf([contentType, version, expiry, large !== undefined], large?.sha256 ?? key.value);
+  const facts = [contentType, version, expiry, large !== undefined, ...factsOfJob(key)];
+  return digestOf(facts, large?.sha256 ?? key.value);
+}
+
+/** Returns the state of a job without its remaining time. Other keys have no such facts. */
+export function factsOfJob({ job }: MaybeJob): readonly unknown[] {
+  return job ? [job.attempts, job.error, job.delayMs > 0, [...(job.deadLetter ?? [])]] : [];
 }
 
 /**
@@ -326,6 +333,7 @@ const keyField = new field.Field<RestoredKey>(
   (writer, each) => {
     writer.bytes(each.key);
     writer.bytes(each.value);
+    writeJobState(writer, each);
     writeManifest(writer, each);
     contentTypeField.write(writer, each.contentType);
     writer.varuint(each.version);
@@ -335,14 +343,17 @@ const keyField = new field.Field<RestoredKey>(
   (reader) => {
     const key = reader.bytes();
     const value = reader.bytes();
-    return withManifest(readManifest(reader), {
-      key,
-      value,
-      contentType: contentTypeField.read(reader),
-      version: reader.varuint(),
-      time: optionalTime.read(reader),
-      group: optionalBytes.read(reader),
-    });
+    return withJob(
+      readJobState(reader),
+      withManifest(readManifest(reader), {
+        key,
+        value,
+        contentType: contentTypeField.read(reader),
+        version: reader.varuint(),
+        time: optionalTime.read(reader),
+        group: optionalBytes.read(reader),
+      }),
+    );
   },
 );
 
@@ -390,10 +401,15 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
     ],
     // A small load would otherwise slow down its own restore.
     share: () => "heavy",
-    feature: (command) => (mends(command) ? "mended_values" : "restore"),
+    feature: (command) =>
+      command.keys.some(({ job }) => job)
+        ? "job_states"
+        : mends(command)
+          ? "mended_values"
+          : "restore",
     grows: always,
     deadline: ({ groups, keys }, shard) =>
-      keys.some(({ key, time }) => time !== null && !shard.hasKey(key))
+      keys.some((each) => (each.time !== null || isDelayed(each)) && !shard.hasKey(each.key))
         ? "key"
         : groups.some(({ name }) => !shard.hasGroup(name))
           ? "group"

@@ -3,10 +3,10 @@ import * as field from "../codec/fields.ts";
 import { type DeadlineKind, type Descriptions, ofNodes } from "./description.ts";
 
 /**
- * Ends a key, a lock, a place in a queue or a TTL group. The leader proposes this command when the
- * time to live has passed. A node proposes it when one of its requests no longer waits in the queue
- * of a lock. `deadlineRevision` is the revision of the command that set the deadline. If the
- * deadline has changed since, the command does nothing.
+ * Ends a key, a delay, a lock, a place in a queue or a TTL group. The leader proposes this
+ * command when the time has passed. A node proposes it when one of its requests no longer waits in
+ * the queue of a lock. `deadlineRevision` is the revision of the command that set the deadline. If
+ * the deadline has changed since, the command does nothing.
  */
 export interface ExpireCommand {
   readonly type: "expire";
@@ -66,7 +66,7 @@ export type TimeCommand =
 
 /** The binary form of the name of a deadline. */
 export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
-  kind: field.oneOf("kind of deadline", ["key", "lock_holder", "lock_waiter", "group"]),
+  kind: field.oneOf("kind of deadline", ["key", "lock_holder", "lock_waiter", "group", "delay"]),
   key: field.bytes,
   owner: field.text,
   deadlineRevision: field.revision,
@@ -86,7 +86,8 @@ export const timeDescriptions: Descriptions<TimeCommand> = {
       rows.ofDeadline(command);
       rows.ofKey(command.key);
     },
-    feature: ({ kind }) => (kind === "group" ? "ttl_groups" : null),
+    feature: ({ kind }) =>
+      kind === "delay" ? "job_states" : kind === "group" ? "ttl_groups" : null,
   },
   ttl_checkpoint: {
     ...ofNodes,

@@ -21,10 +21,12 @@ export async function restoreDeadlines(
   deadlines: Deadlines,
   isCurrent: () => boolean,
 ): Promise<void> {
-  const scans = [stateTable.deadlines, stateTable.groups, stateTable.locks].map((table) => ({
-    table,
-    scan: store.scan(table, soleRow, null),
-  }));
+  const scans = [stateTable.deadlines, stateTable.groups, stateTable.locks, stateTable.delays].map(
+    (table) => ({
+      table,
+      scan: store.scan(table, soleRow, null),
+    }),
+  );
   for (const { table, scan } of scans) {
     await eachRow(scan, isCurrent, (row) => {
       for (const { of, ttlMs, time, revision } of deadlinesOfRow(table, row)) {
@@ -42,13 +44,12 @@ export interface StoredDeadline {
   readonly revision: Revision;
 }
 
-/** Returns the deadlines in a row of the tables of deadlines, TTL groups or locks. */
+/** Returns the deadlines in a row of the tables of deadlines, delays, TTL groups or locks. */
 export function deadlinesOfRow(table: number, { key, body }: StateRow): readonly StoredDeadline[] {
-  if (table === stateTable.deadlines) {
+  if (table === stateTable.deadlines || table === stateTable.delays) {
+    const kind = table === stateTable.delays ? "delay" : "key";
     const time = decodeKeyDeadline(body);
-    return [
-      { of: { kind: "key", key, owner: "" }, ttlMs: time.ttlMs, time, revision: time.revision },
-    ];
+    return [{ of: { kind, key, owner: "" }, ttlMs: time.ttlMs, time, revision: time.revision }];
   }
   if (table === stateTable.groups) {
     const time = decodeStoredGroup(body);

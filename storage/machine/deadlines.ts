@@ -110,7 +110,7 @@ export class Deadlines {
   readonly #options: DeadlineOptions;
   readonly #features: ShardFeatures;
   readonly #keys = new Map<string, Deadline>();
-  /** The deadlines of locks and TTL groups. */
+  /** The deadlines of delays, locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
   /** The deadlines in monotonic time. */
   readonly #heap = new DeadlineHeap<Deadline>();
@@ -213,8 +213,11 @@ export class Deadlines {
     return this.#find(of)?.ttlMs ?? null;
   }
 
-  /** Removes all deadlines, because a snapshot has replaced the state that they belong to. */
-  clear(): void {
+  /** Removes all deadlines. With `keepsDelays`, the delays that run in monotonic time go on. */
+  clear(keepsDelays = false): void {
+    const kept = [...(keepsDelays ? this.#others.values() : [])].filter(
+      (each) => each.kind === "delay" && this.#heap.has(each),
+    );
     this.#keys.clear();
     this.#others.clear();
     this.#heap.clear();
@@ -222,6 +225,10 @@ export class Deadlines {
     this.expiryClock.reload();
     this.#bytes = 0;
     this.#groups = 0;
+    for (const each of kept) {
+      const time = { remainingMs: this.#remaining(each, this.#options.clock()), clockMs: null };
+      this.#put(publicId(each), each.ttlMs, time, each.revision);
+    }
   }
 
   /**
@@ -252,7 +259,7 @@ export class Deadlines {
         this.#heapOf(first).move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
       } else if (nowMs + offsetMs < first.atMs) {
         this.#collect(first, round, room > 1);
-      } else if (nowMs < this.#graceEndMs) {
+      } else if (nowMs < this.#graceEndMs && first.kind !== "delay") {
         this.#heapOf(first).move(first, Math.ceil(this.#graceEndMs) + offsetMs);
       } else {
         const of = publicId(first);
@@ -320,7 +327,7 @@ export class Deadlines {
    * half of a burst for holders and groups, because there can be many of them.
    */
   #affordsCheckpoint(deadline: Deadline, costs: DeadlineCosts): boolean {
-    if (deadline.kind === "key") {
+    if (deadline.kind === "key" || deadline.kind === "delay") {
       return true;
     }
     const reservedBytes = deadline.kind === "lock_waiter" ? checkpointBytesMax / 2 : 0;

@@ -71,6 +71,7 @@ export function handlersOf(tables: Tables): Handlers {
     lock_keep_alive: (command) => locks.keepAlive(command),
     lock_release: (command) => locks.release(command),
     take: (command) => queues.take(command),
+    fail: (command) => queues.fail(command),
     group_keep: (command) => groups.keep(command),
     group_end: (command) => groups.end(command),
     write_gate: done((command) => restore.gate.set(command)),
@@ -153,6 +154,9 @@ function expire(command: Overdue, tables: Tables, keyCommands: KeyCommands): voi
   const { kind, key, owner, deadlineRevision } = command;
   if (kind === "group") {
     tables.groups.expire(key, deadlineRevision);
+  } else if (kind === "delay") {
+    tables.queues.due(key, deadlineRevision);
+    tables.deadlines.removeStale({ kind, key, owner }, deadlineRevision);
   } else if (kind !== "key") {
     tables.locks.expire(kind, key, owner, deadlineRevision);
   } else if (keyCommands.expire(key, deadlineRevision)) {
@@ -168,8 +172,8 @@ function checkpoint(record: Checkpoint, clockMs: number | null, tables: Tables):
   if (!tables.arcs.mayChange(key)) {
     return;
   }
-  if (kind === "key") {
-    tables.keys.checkpoint(key, revision, time);
+  if (kind === "key" || kind === "delay") {
+    tables.keys.checkpoint(key, revision, time, kind);
   } else if (kind === "group") {
     tables.groups.checkpoint(key, revision, time);
   } else {

@@ -27,6 +27,8 @@ import type { TtlGroups } from "./ttl-groups.ts";
 import { updated, type ValueRefusal } from "./value-changes.ts";
 import type { MaybeLarge } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
+import { isDelayed } from "../commands/job-state.ts";
+import { isByHolder, isRewritten } from "./claims.ts";
 
 /**
  * The tables that can refuse a write: `locks` if the write's fence is out of date, `groups` if the
@@ -72,10 +74,8 @@ export class KeyCommands {
     if (refusal !== null) {
       return refusal;
     }
-    const record = this.#keys.put(
-      found,
-      changeOf(found, command, this.#nextRevision(), this.#guards),
-    );
+    const change = changeOf(found, command, this.#nextRevision(), this.#guards);
+    const record = this.#write(found, command, change);
     return {
       type: "put",
       created: found.record === null,
@@ -91,12 +91,17 @@ export class KeyCommands {
     if (refusal !== null) {
       return refusal;
     }
+    const { locks } = this.#guards;
+    if (isByHolder(command) && isRewritten(locks.termsOf(command.key), found.record)) {
+      locks.endClaim(command.key, command.fence, true);
+      return { ...spared, revision: this.#revision() };
+    }
     const deleted = found.record !== null;
     if (deleted) {
       this.#keys.delete(found, "delete", this.#nextRevision());
     }
     const revision = this.#revision();
-    this.#guards.locks.endClaim(command.key, command.fence);
+    locks.endClaim(command.key, command.fence);
     const previous = command.wantPrevious ? found.record : null;
     return { type: "delete", deleted, revision, previous };
   }
@@ -153,6 +158,13 @@ export class KeyCommands {
     return true;
   }
 
+  #write(found: FoundKey, command: WriteConditions, change: KeyChange): StoredRecord {
+    if (isByHolder(command)) {
+      this.#guards.locks.wrote(found.key, found.record?.modRevision, change.revision);
+    }
+    return this.#keys.put(found, change);
+  }
+
   #update(
     found: FoundKey,
     command: IncrementCommand | AppendCommand,
@@ -161,18 +173,20 @@ export class KeyCommands {
     if (!(value instanceof Uint8Array)) {
       return value;
     }
-    const record = this.#keys.put(
-      found,
-      updateOf(found, command, value, this.#nextRevision(), this.#guards),
-    );
+    const change = updateOf(found, command, value, this.#nextRevision(), this.#guards);
+    const record = this.#write(found, command, change);
     const { modRevision: revision, version } = record;
     const answer = updateAnswer(command, value);
     return { type: "update", created: found.record === null, revision, version, value: answer };
   }
 }
 
+/** The result of a holder's deletion of a job that somebody else has written. */
+export const spared = { type: "delete", deleted: false, previous: null, rewritten: true } as const;
+
 /** The parts of a write that can be the reason to refuse the write. */
 export interface WriteConditions extends MaybeLarge {
+  readonly type: string;
   readonly key: Uint8Array;
   readonly fence: Fence | null;
   readonly condition: Condition | null;
@@ -184,10 +198,11 @@ export interface WriteConditions extends MaybeLarge {
  * not take the key. Returns null if the command may run.
  */
 export function refusalOf(
-  { key, fence, condition, ttlMs = null, large: manifest }: WriteConditions,
+  write: WriteConditions,
   record: StoredRecord | null,
   { locks, groups, large }: Guards,
 ): Result<WriteRefusal> | null {
+  const { key, fence, condition, ttlMs = null, large: manifest } = write;
   if (manifest !== undefined && !large.uploads.admits(key, manifest)) {
     return { type: "upload_lost" };
   }
@@ -195,7 +210,9 @@ export function refusalOf(
   if (refusal !== null) {
     return refusal;
   }
-  if (condition !== null && !isMet(condition, record)) {
+  // The holder of a job must not replace a newer value that no worker has seen.
+  const isBlind = write.type === "put" && isByHolder(write);
+  if (condition ? !isMet(condition, record) : isBlind && isRewritten(locks.termsOf(key), record)) {
     return { type: "condition_failed", current: record === null ? null : metadataOf(record) };
   }
   return isGroup(ttlMs) ? groups.refusal(ttlMs.group, record) : null;
@@ -209,7 +226,9 @@ export function changeOf(
   guards: Joining,
 ): KeyChange {
   const { value, contentType, large } = command;
-  return { value, contentType, large, ttlMs: ttlOf(found, command, guards), revision };
+  const kept = isByHolder(command) ? found.record?.job : undefined;
+  const job = kept ? { ...kept, delayMs: command.job?.delayMs ?? 0 } : command.job;
+  return { value, contentType, large, job, ttlMs: ttlOf(found, command, guards), revision };
 }
 
 /** Returns the new content of a key after an increment or append. A new key gets a content type. */
@@ -223,7 +242,8 @@ export function updateOf(
   const { record } = found;
   const newType = command.type === "append" ? command.contentType : "text/plain";
   const contentType = record?.contentType ?? newType;
-  return { value, contentType, ttlMs: ttlOf(found, command, guards), revision };
+  const job = isDelayed(record) || isByHolder(command) ? record?.job : undefined;
+  return { value, contentType, job, ttlMs: ttlOf(found, command, guards), revision };
 }
 
 function ttlOf(

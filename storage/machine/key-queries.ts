@@ -45,6 +45,7 @@ import type { ShardRestore } from "./shard-restore.ts";
 import type { Transactions } from "./transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
+import { jobWithRest, withJob } from "../commands/job-state.ts";
 
 /** The parts of a shard's state machine that queries use. */
 export interface KeyQueriesOptions {
@@ -391,7 +392,8 @@ export class KeyQueries {
   }
 
   #live(key: Uint8Array, record: StoredRecord): LiveRecord {
-    return withManifest(record.large, this.#timed(key, record));
+    const job = record.job && jobWithRest(record, (ms) => this.#keys.remainingMs(key, ms, "delay"));
+    return withJob(job, withManifest(record.large, this.#timed(key, record)));
   }
 
   #timed(key: Uint8Array, record: StoredRecord): LiveRecord {

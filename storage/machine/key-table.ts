@@ -4,6 +4,8 @@ import { contentTypeField } from "../codec/content-types.ts";
 import type { DeadlineId, Deadlines } from "./deadlines.ts";
 import {
   checkpointed,
+  expiryClockOf,
+  remainingAt,
   readHasClock,
   type StoredTime,
   versionFor,
@@ -27,6 +29,14 @@ import type { SplitRecord } from "../disk/database.ts";
 import type { FeedKey } from "../feed/changes.ts";
 import type { StoredFeed } from "../feed/feed.ts";
 import type { Uploads } from "../large/uploads.ts";
+import {
+  isDelayed,
+  jobWithRest,
+  type MaybeJob,
+  readJobState,
+  withJob,
+  writeJobState,
+} from "../commands/job-state.ts";
 
 /** The stored record of a key. */
 export interface StoredRecord extends KeyRecord {
@@ -45,8 +55,8 @@ export interface FoundKey {
   readonly record: StoredRecord | null;
 }
 
-/** New content of a key. */
-export interface KeyChange extends MaybeLarge {
+/** New content of a key. Its delay begins anew, unless `job` is the object of the old record. */
+export interface KeyChange extends MaybeLarge, MaybeJob {
   readonly value: Uint8Array;
   readonly contentType: string;
   /** The new time to live; see `TtlChange`. `groupId`: the key expires with this TTL group. */
@@ -116,6 +126,9 @@ export class KeyTable {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
     }
+    if (record.job !== previous?.job) {
+      this.#setDelay(found, record.job?.delayMs ?? 0, revision);
+    }
     this.#report(found, { kind: "put", key: found.key, record, previous, revision }, record);
     return record;
   }
@@ -136,6 +149,7 @@ export class KeyTable {
     if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);
     }
+    this.#setDelay(found, 0, revision);
     this.#leaveGroup(key, previous, null);
     this.#report(found, { kind, key, record: null, previous, revision }, null);
   }
@@ -154,7 +168,11 @@ export class KeyTable {
     if (feed.isOn) {
       const id = groupOf(record);
       const group = id === null ? null : groupWith(id);
-      feed.add({ type: "key", key, revision, kind, home: this.#home, group, record });
+      // A write that keeps a delay must not prolong it in a restore.
+      const job =
+        record && jobWithRest(record, (whole) => storedDelayOf(this.#store, key) ?? whole);
+      const fed = job ? { ...record, job } : record;
+      feed.add({ type: "key", key, revision, kind, home: this.#home, group, record: fed });
     }
   }
 
@@ -162,8 +180,8 @@ export class KeyTable {
    * Records that a key has less time left than the state says. After a restart, a replica continues
    * with this time.
    */
-  checkpoint(key: Uint8Array, revision: Revision, time: StoredTime): void {
-    const row = this.#store.find(stateTable.deadlines, key);
+  checkpoint(key: Uint8Array, revision: Revision, time: StoredTime, kind: KeyTime = "key"): void {
+    const row = this.#store.find(tableOf(kind), key);
     const body = this.#store.body(row);
     if (body === null) {
       return;
@@ -172,7 +190,7 @@ export class KeyTable {
     const next = known.revision === revision ? checkpointed(known, time) : null;
     if (next !== null) {
       this.#store.put(row, writeKeyDeadline, { ...known, ...next });
-      this.#deadlines.checkpoint(deadlineId(key), known.ttlMs, next, revision);
+      this.#deadlines.checkpoint(deadlineId(key, kind), known.ttlMs, next, revision);
     }
   }
 
@@ -180,8 +198,14 @@ export class KeyTable {
    * Returns the remaining milliseconds of a key that expires, by this replica's clock. Returns the
    * full time to live while the deadline has not been read from disk.
    */
-  remainingMs(key: Uint8Array, ttlMs: number): number {
-    return this.#deadlines.remainingMs(deadlineId(key)) ?? ttlMs;
+  remainingMs(key: Uint8Array, ttlMs: number, kind: KeyTime = "key"): number {
+    return this.#deadlines.remainingMs(deadlineId(key, kind)) ?? ttlMs;
+  }
+
+  /** Returns whether a key has the delay that began at this revision. */
+  hasDelay(key: Uint8Array, revision: Revision): boolean {
+    const body = this.#store.get(stateTable.delays, key);
+    return body !== null && decodeKeyDeadline(body).revision === revision;
   }
 
   /** Runs the operations of a transaction, and names its home shard in their events. */
@@ -211,22 +235,29 @@ export class KeyTable {
   #setDeadline(key: Uint8Array, previous: StoredRecord | null, record: StoredRecord): void {
     const { ttlMs, deadlineRevision: revision } = record;
     if (ttlMs !== null && hasOwnDeadline(record)) {
-      const row = this.#store.find(stateTable.deadlines, key);
-      this.#store.put(row, writeKeyDeadline, {
-        ttlMs,
-        remainingMs: ttlMs,
-        clockMs: null,
-        revision,
-      });
-      this.#deadlines.set(deadlineId(key), ttlMs, revision);
+      this.#addDeadline(key, "key", ttlMs, revision);
     } else if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);
     }
   }
 
-  #removeDeadline(key: Uint8Array): void {
-    this.#store.delete(this.#store.find(stateTable.deadlines, key));
-    this.#deadlines.remove(deadlineId(key));
+  #setDelay({ key, record: previous }: FoundKey, delayMs: number, revision: Revision): void {
+    if (delayMs > 0) {
+      this.#addDeadline(key, "delay", delayMs, revision);
+    } else if (isDelayed(previous)) {
+      this.#removeDeadline(key, "delay");
+    }
+  }
+
+  #addDeadline(key: Uint8Array, kind: KeyTime, ttlMs: number, revision: Revision): void {
+    const row = this.#store.find(tableOf(kind), key);
+    this.#store.put(row, writeKeyDeadline, { ttlMs, remainingMs: ttlMs, clockMs: null, revision });
+    this.#deadlines.set(deadlineId(key, kind), ttlMs, revision);
+  }
+
+  #removeDeadline(key: Uint8Array, kind: KeyTime = "key"): void {
+    this.#store.delete(this.#store.find(tableOf(kind), key));
+    this.#deadlines.remove(deadlineId(key, kind));
   }
 }
 
@@ -247,19 +278,22 @@ export function recordAfter(previous: StoredRecord | null, change: KeyChange): S
   const isMember = typeof change.ttlMs === "object" && change.ttlMs !== null;
   const ttlMs =
     change.ttlMs === "keep" ? (previous?.ttlMs ?? null) : isMember ? groupTtlMs : change.ttlMs;
-  return withManifest(change.large, {
-    value: change.value,
-    contentType: change.contentType,
-    createRevision: previous?.createRevision ?? revision,
-    modRevision: revision,
-    version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
-    ttlMs,
-    deadlineRevision: keeps
-      ? (previous?.deadlineRevision ?? noRevision)
-      : isMember
-        ? change.ttlMs.groupId
-        : deadlineOf(ttlMs, revision),
-  });
+  return withJob(
+    change.job,
+    withManifest(change.large, {
+      value: change.value,
+      contentType: change.contentType,
+      createRevision: previous?.createRevision ?? revision,
+      modRevision: revision,
+      version: previous === null ? (change.firstVersion ?? 1) : previous.version + 1,
+      ttlMs,
+      deadlineRevision: keeps
+        ? (previous?.deadlineRevision ?? noRevision)
+        : isMember
+          ? change.ttlMs.groupId
+          : deadlineOf(ttlMs, revision),
+    }),
+  );
 }
 
 /** Returns whether a key expires by itself, not with a TTL group. */
@@ -272,8 +306,22 @@ export function groupOf(record: StoredRecord | null): Revision | null {
   return record?.ttlMs === groupTtlMs ? record.deadlineRevision : null;
 }
 
-function deadlineId(key: Uint8Array): DeadlineId {
-  return { kind: "key", key, owner: "" };
+/** The deadlines that a key can have: its time to live and its delay. */
+export type KeyTime = "key" | "delay";
+
+/** Returns the table of such deadlines. */
+export function tableOf(kind: KeyTime): number {
+  return kind === "key" ? stateTable.deadlines : stateTable.delays;
+}
+
+/** Returns the rest of a key's delay as a state has recorded it, which is never too short. */
+export function storedDelayOf(state: Pick<StateStore, "get">, key: Uint8Array): number | null {
+  const body = state.get(stateTable.delays, key);
+  return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(state));
+}
+
+function deadlineId(key: Uint8Array, kind: KeyTime): DeadlineId {
+  return { kind, key, owner: "" };
 }
 
 const noRevision = Revision(0);
@@ -285,12 +333,13 @@ function deadlineOf(ttlMs: number | null, revision: Revision): Revision {
 const version = 1;
 
 /**
- * Writes the format's version as u8, the manifest if there is one, content type, create revision,
- * mod revision, the key's version, ttl + 1 (0: none), deadline revision if there is a ttl, then the
- * value.
+ * Writes the format's version as u8, job state and manifest if there are any, content type, create
+ * revision, mod revision, the key's version, ttl + 1 (0: none), deadline revision if there is a
+ * ttl, then the value.
  */
 export function writeStoredRecord(writer: ByteWriter, record: StoredRecord): void {
   writer.u8(version);
+  writeJobState(writer, record);
   writeManifest(writer, record);
   contentTypeField.write(writer, record.contentType);
   writer.varuint(record.createRevision);
@@ -312,6 +361,7 @@ export function decodeStoredRecord(body: Uint8Array): StoredRecord {
 
 function readStoredRecord(reader: ByteReader): StoredRecord {
   expectVersion(reader, version, "the record of a key");
+  const job = readJobState(reader);
   const large = readManifest(reader);
   const contentType = contentTypeField.read(reader);
   const createRevision = Revision(reader.varuint());
@@ -319,15 +369,18 @@ function readStoredRecord(reader: ByteReader): StoredRecord {
   const changes = reader.varuint();
   const ttl = reader.varuint();
   const deadlineRevision = ttl === 0 ? noRevision : Revision(reader.varuint());
-  return withManifest(large, {
-    value: reader.raw(reader.remaining),
-    contentType,
-    createRevision,
-    modRevision,
-    version: changes,
-    ttlMs: ttl === 0 ? null : ttl - 1,
-    deadlineRevision,
-  });
+  return withJob(
+    job,
+    withManifest(large, {
+      value: reader.raw(reader.remaining),
+      contentType,
+      createRevision,
+      modRevision,
+      version: changes,
+      ttlMs: ttl === 0 ? null : ttl - 1,
+      deadlineRevision,
+    }),
+  );
 }
 
 /** The time to live of a key as it is stored in the state. */

@@ -226,7 +226,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (isAligned || (wasLoading && !this.isLoading)) {
       // Keys have come or gone without events, so watchers read the state anew. Clients could renew
       // nothing meanwhile, so the remaining times begin now.
-      this.#beginAnew(LogIndex(position - 1));
+      this.#beginAnew(LogIndex(position - 1), wasLoading);
     } else if (hasChanges) {
       this.history.add(position, events);
       this.#tables.queues.changed(events);
@@ -263,16 +263,17 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   /** Forgets what this replica has derived from the changes up to `lastApplied`. */
-  #beginAnew(lastApplied: LogIndex): void {
+  #beginAnew(lastApplied: LogIndex, keepsDelays = false): void {
     this.#tables.queues.reload();
     this.history.reset(this.position, this.revision);
-    this.restartDeadlines();
+    this.restartDeadlines(keepsDelays);
     this.#options.onReplaced?.(lastApplied);
   }
 
   /** Lets every deadline begin now, with the remaining time that the state has recorded. */
-  restartDeadlines(): void {
-    this.#tables.deadlines.clear();
+  restartDeadlines(keepsDelays = true): void {
+    // Nobody renews a delay, so the time on a standby counts.
+    this.#tables.deadlines.clear(keepsDelays);
     this.#restoreDeadlines();
   }
 

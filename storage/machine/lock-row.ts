@@ -1,5 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
-import { nullable } from "../codec/fields.ts";
+import { nullable, optional, revision, struct } from "../codec/fields.ts";
 import {
   ByteReader,
   type ByteWriter,
@@ -10,6 +10,7 @@ import {
 } from "../codec/wire-codec.ts";
 import type { LockParty } from "../commands/commands.ts";
 import type { StoredTime } from "../state/expiry-clock.ts";
+import { policyField, type RetryPolicy } from "../commands/job-state.ts";
 
 /** The stored record of a lock's holder or of a waiting client. */
 export interface StoredParty extends LockParty, StoredTime {
@@ -36,6 +37,15 @@ export interface StoredLock {
    * returns to the queue.
    */
   readonly isClaim: boolean;
+  /** Present while the taker holds a claim that was made with the feature `job_states`. */
+  readonly terms?: ClaimTerms | undefined;
+}
+
+/** The terms on which a key was taken. */
+export interface ClaimTerms {
+  /** The revision of the key when it was taken, or after its holder has last written it. */
+  readonly revision: Revision;
+  readonly policy: RetryPolicy | null;
 }
 
 /**
@@ -47,6 +57,9 @@ const claimVersion = 3;
 /** Versions 4 and 5 are versions 2 and 3 of a row in which a party follows the expiry clock. */
 const clockVersion = 4;
 const clockClaimVersion = 5;
+/** Version 6 is version 5, followed by the terms. */
+const termsVersion = 6;
+const termsField = struct<ClaimTerms>({ revision, policy: optional(policyField) });
 
 /**
  * Writes version u8, holder, and the list of waiting clients. The holder and each client have
@@ -57,16 +70,21 @@ export function writeStoredLock(
   writer: ByteWriter,
   { lock, version }: { readonly lock: StoredLock; readonly version: LockRowVersion },
 ): void {
-  const hasClock = [lock.holder, ...lock.waiters].some(({ clockMs }) => clockMs !== null);
+  const { terms } = lock;
+  const hasClock =
+    terms !== undefined || [lock.holder, ...lock.waiters].some(({ clockMs }) => clockMs !== null);
   const writePlain = version === 1 && !lock.isClaim ? writeFirstParty : writeStoredParty;
   const writeParty = hasClock ? writeClockParty : writePlain;
   if (hasClock) {
-    writer.u8(lock.isClaim ? clockClaimVersion : clockVersion);
+    writer.u8(terms ? termsVersion : lock.isClaim ? clockClaimVersion : clockVersion);
   } else {
     writer.u8(lock.isClaim ? claimVersion : version);
   }
   writeParty(writer, lock.holder);
   writeList(writer, lock.waiters, writeParty);
+  if (terms !== undefined) {
+    termsField.write(writer, terms);
+  }
 }
 
 /** Decodes a row of the table of locks. Values are views of `body`. */
@@ -74,8 +92,9 @@ export function decodeStoredLock(body: Uint8Array): StoredLock {
   return decodeWith((reader) => {
     const version = reader.u8();
     const readParty = partyReader(version);
-    const isClaim = version === claimVersion || version === clockClaimVersion;
-    return { holder: readParty(reader), waiters: readList(reader, 6, readParty), isClaim };
+    const isClaim = version === claimVersion || version >= clockClaimVersion;
+    const lock = { holder: readParty(reader), waiters: readList(reader, 6, readParty), isClaim };
+    return version === termsVersion ? { ...lock, terms: termsField.read(reader) } : lock;
   }, body);
 }
 
@@ -94,6 +113,7 @@ function partyReader(version: number): (reader: ByteReader) => StoredParty {
       return readStoredParty;
     case clockVersion:
     case clockClaimVersion:
+    case termsVersion:
       return readClockParty;
     default:
       throw new CodecError("unsupported_version", `the record of a lock has version ${version}`);

@@ -13,6 +13,7 @@ import { textOf } from "../disk/key-ranges.ts";
 import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
 import type { Deadlines } from "./deadlines.ts";
 import {
+  type ClaimTerms,
   decodeHolder,
   decodeStoredLock,
   type LockRowVersion,
@@ -59,6 +60,8 @@ export interface LockTableOptions {
   readonly onWakeup: (lock: Uint8Array, owner: string) => void;
   /** Called when the claim of a key ends, unless it ends because the key was deleted. */
   readonly onClaimLost: (key: Uint8Array) => void;
+  /** Called before a claim with terms expires. */
+  readonly onClaimExpired: (key: Uint8Array, terms: ClaimTerms) => void;
 }
 
 /**
@@ -110,25 +113,39 @@ export class LockTable {
    * Claims a key of a queue: acquires the lock with the name of the key. Returns the token, or null
    * if the lock is not free.
    */
-  claim(key: Uint8Array, owner: string, ttlMs: number): Revision | null {
+  claim(key: Uint8Array, owner: string, ttlMs: number, terms?: ClaimTerms): Revision | null {
     const found = this.#find(key);
     if (found.lock !== null) {
       return null;
     }
     const holder = this.#take(key, { owner, value: noValue, ttlMs });
-    this.#put(found, { ...noQueue, holder, isClaim: true });
+    this.#put(found, { ...noQueue, holder, isClaim: true, terms });
     return holder.token;
+  }
+
+  /** Returns the terms of the claim of a key, if it has any. */
+  termsOf(key: Uint8Array): ClaimTerms | undefined {
+    return this.#find(key).lock?.terms;
+  }
+
+  /** Notes that the holder of a claim has written its key. A rewritten key stays rewritten. */
+  wrote(key: Uint8Array, before: Revision | undefined, revision: Revision): void {
+    const found = this.#find(key);
+    const terms = found.lock?.terms;
+    if (found.lock && terms && terms.revision === (before ?? terms.revision)) {
+      this.#put(found, { ...found.lock, terms: { ...terms, revision } });
+    }
   }
 
   /**
    * Ends the claim of a key that was deleted, if the command that has deleted the key had the
-   * claim's token as its fence.
+   * claim's token as its fence. With `returns`, the key has stayed, and returns to its queue.
    */
-  endClaim(key: Uint8Array, fence: Fence | null): void {
+  endClaim(key: Uint8Array, fence: Fence | null, returns = false): void {
     if (fence !== null && Buffer.compare(fence.lock, key) === 0) {
       const found = this.#find(key);
       if (found.lock?.isClaim === true) {
-        this.#nextHolder(found, { ...found.lock, isClaim: false });
+        this.#nextHolder(found, { ...found.lock, isClaim: returns });
       }
     }
   }
@@ -196,6 +213,9 @@ export class LockTable {
     if (found.lock === null || party?.deadlineRevision !== revision) {
       this.#options.deadlines.removeStale({ kind, key: name, owner }, revision);
     } else if (kind === "lock_holder") {
+      if (found.lock.terms !== undefined) {
+        this.#options.onClaimExpired(name, found.lock.terms);
+      }
       this.#nextHolder(found, this.#withoutSilent(name, found.lock));
     } else {
       this.#leaveQueue(found, found.lock, owner);
@@ -390,7 +410,7 @@ export class LockTable {
     const { ttlMs, servedBy } = next;
     const forMs = servedBy === "" ? ttlMs : Math.min(ttlMs, lockClaimMs);
     const holder = this.#started(name, "lock_holder", { ...next, token }, token, forMs);
-    this.#put(found, { ...lock, holder, waiters });
+    this.#put(found, { ...lock, holder, waiters, terms: undefined });
     onWakeup(name, next.owner);
   }
 

@@ -18,6 +18,8 @@ import {
   decodeKeyDeadline,
   decodeStoredRecord,
   groupOf,
+  type KeyTime,
+  tableOf,
   writeKeyDeadline,
   writeStoredRecord,
 } from "./key-table.ts";
@@ -44,12 +46,13 @@ export function movingTablesOf(options: MovingTablesOptions): readonly MovingTab
   return [
     keysTable(options),
     locksTable(options),
-    deadlinesTable(options),
+    deadlinesTable(options, "key"),
     answersTable(options),
     groupsTable(options),
     { table: stateTable.uploads, nameInKey: (key) => uploadOfRow(key).key },
     { table: stateTable.chunks },
     { table: stateTable.chunkLabels },
+    deadlinesTable(options, "delay"),
   ];
 }
 
@@ -81,7 +84,7 @@ function locksTable(options: MovingTablesOptions): MovingTable {
     { key, body }: StateRow,
     change: (party: StoredParty, of: DeadlineId) => Partial<StoredParty>,
   ): Uint8Array => {
-    const { holder, waiters, isClaim } = decodeStoredLock(body);
+    const { holder, waiters, ...claim } = decodeStoredLock(body);
     const partyOf = (kind: DeadlineId["kind"], party: StoredParty): StoredParty => ({
       ...party,
       ...change(party, { kind, key, owner: party.owner }),
@@ -89,7 +92,7 @@ function locksTable(options: MovingTablesOptions): MovingTable {
     const lock = {
       holder: partyOf("lock_holder", holder),
       waiters: waiters.map((waiter) => partyOf("lock_waiter", waiter)),
-      isClaim,
+      ...claim,
     };
     return encodeWith(writeStoredLock, { lock, version: 2 });
   };
@@ -109,16 +112,16 @@ function locksTable(options: MovingTablesOptions): MovingTable {
   };
 }
 
-function deadlinesTable(options: MovingTablesOptions): MovingTable {
+function deadlinesTable(options: MovingTablesOptions, kind: KeyTime): MovingTable {
   return {
-    table: stateTable.deadlines,
+    table: tableOf(kind),
     pack: ({ key, body }, isLive) => {
       const deadline = decodeKeyDeadline(body);
-      const time = timeLeft(options, { kind: "key", key, owner: "" }, deadline, isLive);
+      const time = timeLeft(options, { kind, key, owner: "" }, deadline, isLive);
       return encodeWith(writeKeyDeadline, { ...deadline, ...time });
     },
     essence: ({ body }) => encodeWith(writeKeyDeadline, { ...decodeKeyDeadline(body), ...noTime }),
-    store: (key, body) => storeTimed(options, stateTable.deadlines, key, body),
+    store: (key, body) => storeTimed(options, tableOf(kind), key, body),
   };
 }
 

@@ -3,6 +3,7 @@ import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import type { Command, ResultOf } from "../commands/commands.ts";
 import {
+  factsOfJob,
   progressFields,
   type RestoreDiscardCommand,
   type RestoreDropCommand,
@@ -291,7 +292,8 @@ export class ShardRestore {
         counts.written += 1;
       } else if (mends) {
         const [{ value, contentType, large }, revision] = [each, this.#options.nextRevision()];
-        this.#options.keys.put(found, { value, contentType, large, ttlMs: "keep", revision });
+        const { job } = record;
+        this.#options.keys.put(found, { value, contentType, large, job, ttlMs: "keep", revision });
         counts.written += 1;
       } else if (hasContent(record, each)) {
         counts.unchanged += 1;
@@ -302,7 +304,7 @@ export class ShardRestore {
     return { ...counts, isLost: false };
   }
 
-  /** Returns whether a key has the content and the kind of expiry that the backup has. */
+  /** Returns whether a key has the content, kind of expiry and job state of the backup. */
   #isEqual(record: StoredRecord, restored: RestoredKey): boolean {
     const id = groupOf(record);
     const group = id === null ? null : this.#options.groups.nameOf(id);
@@ -310,13 +312,14 @@ export class ShardRestore {
       group !== null && restored.group !== null
         ? Buffer.compare(group, restored.group) === 0
         : record.ttlMs === (restored.time?.ttlMs ?? null);
-    return expiresAlike && hasContent(record, restored);
+    const isSameJob = JSON.stringify(factsOfJob(record)) === JSON.stringify(factsOfJob(restored));
+    return expiresAlike && isSameJob && hasContent(record, restored);
   }
 
   /** Writes a key. Returns false if its TTL group is full or ending. */
   #write(found: FoundKey, restored: RestoredKey, mends: boolean): boolean {
     const { keys, groups, nextRevision } = this.#options;
-    const { key, value, contentType, version: firstVersion, time, group } = restored;
+    const { key, value, contentType, version: firstVersion, time, group, job } = restored;
     if (group !== null && time !== null) {
       this.#keepGroup(group, time, false);
     }
@@ -326,7 +329,7 @@ export class ShardRestore {
     // If only the time to live differs, the chunks of the backup were not sent.
     const { record } = found;
     const { large } = record !== null && !mends && hasContent(record, restored) ? record : restored;
-    keys.put(found, { value, contentType, large, ttlMs, revision, firstVersion });
+    keys.put(found, { value, contentType, large, job, ttlMs, revision, firstVersion });
     if (!joins && time !== null) {
       keys.checkpoint(key, revision, { remainingMs: time.remainingMs, clockMs: null });
     }

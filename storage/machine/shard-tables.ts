@@ -113,8 +113,9 @@ function dataTablesOf(
     features,
     onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
     onClaimLost: (key) => queues.returned(key),
+    onClaimExpired: (key, terms) => queues.expired(key, terms),
   });
-  const queues: Queues = new Queues({ store, keys, locks, owns, nextRevision });
+  const queues: Queues = new Queues({ store, keys, locks, features, owns, nextRevision });
   const onAnswer = ({ name: key, ...answer }: RestoredAnswer, before: Revision): void => {
     if (feed.isOn && features.has("fed_answers")) {
       // A segment may already end at the revision before the command.

@@ -191,7 +191,7 @@ function bytesEndedWith(
   { kind, key }: Pick<DeadlineId, "kind" | "key">,
   store: StateStore,
 ): number {
-  if (kind === "key") {
+  if (kind === "key" || kind === "delay") {
     return store.lengthOf(stateTable.keys, key);
   }
   if (kind !== "group") {

@@ -15,6 +15,7 @@ import {
   changeOf,
   type KeyCommandsOptions,
   refusalOf,
+  spared,
   updateAnswer,
   updateOf,
   type WriteConditions,
@@ -28,6 +29,7 @@ import {
   type StoredRecord,
 } from "./key-table.ts";
 import { type Content, integerOf, updated } from "./value-changes.ts";
+import { type BranchOperation, isByHolder, isRewritten, withHolders } from "./claims.ts";
 
 /** The parts of a shard's state machine that transactions use. */
 export interface TransactionsOptions extends KeyCommandsOptions {
@@ -88,7 +90,9 @@ export class Transactions {
     }
     const { refusal, bytes } = this.#check(operations);
     const draft = { keys: new Draft(this.#options.keys), groups: { join: noRevision } };
-    const results = refusal ? [] : operations.map((each) => operate(each, draft, noRevision));
+    const results = refusal
+      ? []
+      : this.#withHolders(operations).map((each) => operate(each, draft, noRevision));
     return { refusal, results, bytes };
   }
 
@@ -97,10 +101,25 @@ export class Transactions {
     revision: () => Revision,
     home: ShardId | null,
   ): readonly TransactionOperationResult[] {
-    const run = () => operations.map((each) => operate(each, this.#options, revision));
-    const results = home === null ? run() : this.#options.keys.inTransaction(home, run);
-    this.#endClaims(operations);
+    const { keys, locks } = this.#options;
+    const branch = this.#withHolders(operations);
+    const apply = (each: BranchOperation): TransactionOperationResult => {
+      if (each.type !== "get" && each.type !== "delete" && isByHolder(each)) {
+        locks.wrote(each.key, keys.find(each.key, false).record?.modRevision, revision());
+      }
+      return operate(each, this.#options, revision);
+    };
+    const run = () => branch.map(apply);
+    const results = home === null ? run() : keys.inTransaction(home, run);
+    this.#endClaims(branch);
     return results;
+  }
+
+  #withHolders(operations: readonly TransactionOperation[]): readonly BranchOperation[] {
+    const { keys, locks } = this.#options;
+    return withHolders(operations, (key) =>
+      isRewritten(locks.termsOf(key), keys.find(key, false).record),
+    );
   }
 
   /** Returns whether each comparison holds, up to the first that does not; see `#holds`. */
@@ -124,10 +143,11 @@ export class Transactions {
     const { keys } = this.#options;
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();
-    for (const [at, operation] of operations.entries()) {
+    for (const [at, operation] of withHolders(operations, () => false).entries()) {
       if (operation.type !== "get" && isGuarded(operation)) {
         const fence = operation.fence && `${operation.fence.token} ${textOf(operation.fence.lock)}`;
-        const guarded = checked.has(fence) ? { ...operation, fence: null } : operation;
+        const isChecked = checked.has(fence) && !isByHolder(operation);
+        const guarded = isChecked ? { ...operation, fence: null } : operation;
         checked.add(fence);
         const refusal = refusalOf(guarded, keys.find(operation.key).record, this.#options);
         if (refusal !== null) {
@@ -176,13 +196,14 @@ export class Transactions {
    * Ends the claim of a key that was deleted, if one of the operations has the claim's token as its
    * fence.
    */
-  #endClaims(operations: readonly TransactionOperation[]): void {
+  #endClaims(operations: readonly BranchOperation[]): void {
     const deletions = operations.filter(({ type }) => type === "delete");
     const deleted = new Set(deletions.map(({ key }) => textOf(key)));
     for (const operation of operations) {
       const fence = operation.type === "get" ? null : operation.fence;
       if (fence !== null && deleted.delete(textOf(fence.lock))) {
-        this.#options.locks.endClaim(fence.lock, fence);
+        const stays = deletions.some(({ key, spares }) => spares && isByHolder({ key, fence }));
+        this.#options.locks.endClaim(fence.lock, fence, stays);
       }
     }
   }
@@ -247,7 +268,7 @@ const noTrial: Trial = { refusal: null, results: [], bytes: 0 };
 /** Returns the record of a key after operations on it, whose verdict had no refusal. */
 export function recordAfterAll(
   stored: StoredRecord | null,
-  operations: readonly TransactionOperation[],
+  operations: readonly BranchOperation[],
   revision: Revision,
   groups: Joining["groups"],
 ): StoredRecord | null {
@@ -262,7 +283,7 @@ export function recordAfterAll(
 }
 
 function operate<Found extends Pick<FoundKey, "record">>(
-  operation: TransactionOperation,
+  operation: BranchOperation,
   tables: Written<Found>,
   revision: () => Revision,
 ): TransactionOperationResult {
@@ -278,6 +299,9 @@ function operate<Found extends Pick<FoundKey, "record">>(
       return { type: "put", created: record === null, version, previous };
     }
     case "delete": {
+      if (operation.spares === true) {
+        return spared;
+      }
       if (record !== null) {
         keys.delete(found, "delete", revision());
       }

@@ -149,7 +149,8 @@ class Rows implements RowCollector {
 
   ofDeadline({ kind, key }: Pick<ExpireCommand, "kind" | "key">): void {
     const other = kind === "group" ? stateTable.groups : stateTable.locks;
-    this.#add(kind === "key" ? stateTable.deadlines : other, key);
+    const ofKey = kind === "delay" ? stateTable.delays : stateTable.deadlines;
+    this.#add(kind === "key" || kind === "delay" ? ofKey : other, key);
   }
 
   #add(table: number, key: Uint8Array, isHead = false): number {

@@ -104,6 +104,8 @@ export const stateTable = {
   feed: feedTable,
   /** One row: the bounds of the feed. Absent while the shard has none. */
   feedHead: 61,
+  /** User key -> the rest of its delay, in the form of `deadlines`. */
+  delays: 62,
 } as const;
 
 /** Key of the only row in a table with a single row. */

@@ -78,6 +78,10 @@ describe("the API's description", () => {
           "/namespace",
         ].map((step) => `POST /v1/restores${step}`),
         ...some.flatMap((method) => [`${method} /v1/locks/{key}`, `${method} /v1/locks`]),
+        ...["GET", "PATCH"].flatMap((method) => [
+          `${method} /v1/queues/{key}`,
+          `${method} /v1/queues`,
+        ]),
         "PUT /v1/queues/{key}",
         "PUT /v1/queues",
         "POST /v1/queues/{key}",
@@ -133,8 +137,12 @@ describe("the API's description", () => {
 
   test("every operation succeeds with its documented example, in the order of the page", async () => {
     const empty = await startServer();
-    // The bodies of a restore are parts of a backup, which no example can show.
-    const all = operations().filter(({ path }) => !path.startsWith("/v1/restores"));
+    // The bodies of a restore are parts of a backup, which no example can show. Nor can an
+    // example know the token of a claim.
+    const all = operations().filter(
+      ({ path, operation }) =>
+        !path.startsWith("/v1/restores") && !operation.operationId.startsWith("failJob"),
+    );
     for (const { path, method, operation } of all) {
       const request = defaultRequest(path, method, operation);
       const answer = await empty.request(request);
@@ -155,6 +163,7 @@ describe("the API's description", () => {
       "redirect",
       "ttl",
       "previous",
+      "delay",
       "prev",
     ]);
     assert.ok(names("/v1/kv", "get").includes("delimiter"));

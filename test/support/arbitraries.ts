@@ -54,6 +54,13 @@ const ttlMs: fc.Arbitrary<TtlChange> = fc.oneof(
   fc.record({ group: bytes }),
 );
 
+const jobState = fc.record({
+  attempts: counted,
+  error: text,
+  delayMs: counted,
+  deadLetter: fc.option(bytes),
+});
+
 const put: fc.Arbitrary<PutCommand> = fc.record({
   type: fc.constant("put"),
   key: bytes,
@@ -135,6 +142,7 @@ const deadline = {
     "lock_holder" as const,
     "lock_waiter" as const,
     "group" as const,
+    "delay" as const,
   ),
   key: bytes,
   owner: text,
@@ -341,6 +349,18 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     ttlMs: counted,
   }),
   fc.record({
+    type: fc.constant("take" as const),
+    key: bytes,
+    owner: text,
+    ttlMs: counted,
+    policy: fc.record({
+      backoffMs: counted,
+      limit: fc.option(fc.record({ attempts: counted, deadLetter: bytes })),
+    }),
+  }),
+  fc.record({ type: fc.constant("fail" as const), key: bytes, token: revision, error: text }),
+  fc.tuple(put, jobState).map(([command, job]) => ({ ...command, job })),
+  fc.record({
     type: fc.constant("acknowledge" as const),
     key: bytes,
     idempotencyKey: text,
@@ -418,6 +438,7 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
     ttlMs: counted,
     record: fc.option(record),
   }),
+  fc.record({ type: fc.constant("failed" as const), job: jobState, createRevision: revision }),
   fc.record({ type: fc.constant("lock_held" as const), token: revision, ttlMs: counted }),
   fc.record({ type: fc.constant("lock_queued" as const), position: counted, holder: party }),
   fc.record({ type: fc.constant("lock_busy" as const), holder: party, waiters: counted }),

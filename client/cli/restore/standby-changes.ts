@@ -197,8 +197,9 @@ export class StandbyDifference implements Change {
       for (const record of records) {
         this.needs.add(record);
         if (record.type === "key" || record.type === "namespace_key") {
-          // The standby does not tell how much of a time to live is left.
-          const isTimed = record.type === "key" && record.ttlMs !== null;
+          // The standby does not tell how much of a time to live or of a delay is left.
+          const isTimed =
+            record.type === "key" && (record.ttlMs !== null || Boolean(record.job?.delayMs));
           const fate =
             present?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
             "added";

@@ -60,9 +60,19 @@ function lacksFence(principal: Principal, lock: Uint8Array): Denial | null {
 
 /**
  * Returns a permission that a client lacks to take keys from the queue with this prefix, or null.
+ * With `failed`, its claims can move keys from the queue to that prefix.
  */
-export function authorizeQueue(principal: Principal, prefix: Uint8Array): Denial | null {
-  return lacks(principal, "read", prefix) ?? lacks(principal, "lock", prefix);
+export function authorizeQueue(
+  principal: Principal,
+  prefix: Uint8Array,
+  failed?: Uint8Array,
+): Denial | null {
+  const written = failed === undefined ? [] : [prefix, failed];
+  return (
+    lacks(principal, "read", prefix) ??
+    lacks(principal, "lock", prefix) ??
+    first(written, (each) => lacks(principal, "write", each))
+  );
 }
 
 /**

@@ -79,6 +79,12 @@ export interface LockRequest extends WaitSignals {
   readonly stays: boolean;
 }
 
+/** A `RetryPolicy` for all jobs of a queue. `failed` is the prefix of dead letters. */
+export interface QueuePolicy {
+  readonly backoffMs: number;
+  readonly limit: { readonly attempts: number; readonly failed: Uint8Array } | null;
+}
+
 /** A client's request for the next key of a queue. */
 export interface TakeRequest extends WaitSignals {
   /** All keys of the queue begin with this. */
@@ -89,6 +95,9 @@ export interface TakeRequest extends WaitSignals {
   readonly ttlMs: number;
   /** Maximum time to wait for a key. */
   readonly waitMs: number;
+  readonly policy?: QueuePolicy | undefined;
+  /** Moves a key that the request has claimed, and that has no attempt left, to its dead letter. */
+  readonly bury?: (taken: TakenKey) => Promise<void>;
   /** Set if the request has an Idempotency-Key. */
   readonly choices?: Choices | null;
 }

@@ -48,6 +48,8 @@ export interface WorkObserver {
   onConflict(): void;
   /** This node has ended a transaction that its coordinator had left open. */
   onResolved(outcome: "committed" | "aborted"): void;
+  /** This node has handed out a job, was told of a failure, or has moved a dead letter. */
+  onJob(event: "taken" | "failed" | "dead_letter"): void;
   /** This node has done some work for large values. */
   onLarge(work: LargeWork, amount: number): void;
   /** An arc move that this node drives has ended, after it has copied these keys and bytes. */

@@ -34,6 +34,8 @@ import {
 } from "../../../storage/commands/manifest.ts";
 import type { ChunkRecord, UploadRecord } from "../../../storage/backup/large-records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import { delayMsMax, jobErrorBytesMax, withJob } from "../../../storage/commands/job-state.ts";
+import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 
 /** The records for one command of a shard. */
 export interface RestoreBatch {
@@ -136,7 +138,16 @@ export class RestoreBatches {
     }
     const large = record.large && restoredManifest(key, record.large, this.#limits, this.#attempt);
     const restored = withManifest(large, { key, value, contentType, version, time, group });
-    this.#loadFor(shard, bytes).keys.push(restored);
+    const { job } = record;
+    const jobBytes = job ? Buffer.byteLength(job.error) + (job.deadLetter?.length ?? 0) : 0;
+    if (job !== undefined) {
+      requireFeature(this.#table, "job_states", "a job with a delay or with failed attempts");
+      const isLong = jobBytes > jobErrorBytesMax + 2 * this.#limits.keyBytesMax;
+      if (isLong || job.delayMs > delayMsMax || job.attempts > countMax) {
+        throw malformed("the state of a job is beyond its limits");
+      }
+    }
+    this.#loadFor(shard, bytes + jobBytes).keys.push(withJob(job, restored));
   }
 
   #addAnswer(answer: RestoredAnswer): void {

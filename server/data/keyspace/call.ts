@@ -1,6 +1,6 @@
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import { anyone, type Principal } from "../../base/api/principal.ts";
+import { anyone, nodeItself, type Principal } from "../../base/api/principal.ts";
 import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts";
 import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
@@ -327,6 +327,18 @@ export class Call {
    */
   step(): RequestContext {
     return this.#context(this.#options.clock() + this.timeoutMs, this.gone);
+  }
+
+  /** Runs work that the node does in its own name, within the limits of this client. */
+  async asNode<T>(work: (call: Call) => Promise<T>): Promise<T> {
+    const { id, client, trace } = this;
+    const own = new Call({ id, client, trace, account: this.#account }, this.#options);
+    own.principal = nodeItself;
+    try {
+      return await work(own);
+    } finally {
+      own.end();
+    }
   }
 
   #context(deadlineMs: number, signal: AbortSignal | null): RequestContext {

@@ -274,11 +274,11 @@ export class Guard {
   }
 
   takeKey(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
-    const { prefix, waitMs } = request;
+    const { prefix, waitMs, policy } = request;
     const rule: Guarded = {
       name: "take",
       targets: () => [{ type: "prefix", name: prefix }],
-      check: (principal) => authorizeQueue(principal, prefix),
+      check: (principal) => authorizeQueue(principal, prefix, policy?.limit?.failed),
     };
     return this.run(rule, context, (present) =>
       this.#wait(rule, present, request, waitMs, (gone) =>

@@ -45,6 +45,12 @@ import { type Executed, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
+import { bury, type ExhaustedJob } from "./dead-letters.ts";
+import { checkPolicy } from "../queues/policy.ts";
+import { afterWrite } from "../../base/api/writes.ts";
+import { type FailCommand } from "../../../storage/commands/lock-commands.ts";
+import { type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
+import { type WorkObserver } from "../../base/api/work-observer.ts";
 
 /** The parts of a node that the keyspace uses. */
 export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
@@ -60,6 +66,7 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
   readonly ids: IdIssuer;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
+  readonly work?: Pick<WorkObserver, "onJob"> | null;
   readonly onEvent?: DeletionLogOptions["onEvent"];
 }
 
@@ -97,6 +104,7 @@ export class Keyspace {
   readonly ids: IdIssuer;
   readonly #guard: Guard;
   readonly #moments: Moments;
+  readonly #work: KeyspaceOptions["work"];
   readonly #clock: () => number;
   readonly #timers: Timers;
   readonly #restore: KeyspaceOptions["restore"];
@@ -113,6 +121,7 @@ export class Keyspace {
     this.large = options.large(this.#guard);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#moments = new Moments(options.router);
+    this.#work = options.work;
     this.#clock = options.clock;
     this.#timers = options.timers;
     this.#restore = options.restore;
@@ -337,23 +346,68 @@ export class Keyspace {
 
   /** Takes the next key of a queue. Returns null if none has become free within `waitMs`. */
   async takeKey(
-    request: Omit<TakeRequest, keyof WaitSignals | "choices">,
+    request: Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">,
     call: Call,
     idempotency: IdempotencyKey | null = null,
   ): Promise<TakenKey | null> {
     checkedKey(request.prefix, this.limits);
     await this.#guard.started(call.context());
     requireFeature(this.#guard.map, "queues", "taking a key from a queue");
+    if (request.policy !== undefined) {
+      checkedKey(request.policy.limit?.failed ?? request.prefix, this.limits);
+      checkPolicy(request.prefix, request.policy);
+      requireFeature(this.#guard.map, "job_states", "a take with attempts or backoff");
+    }
     const choices = choicesOf(this.#guard, request.prefix, idempotency);
-    const waiting = { ...request, ...signalsOf(call), choices };
+    const buryTaken = (taken: TakenKey): Promise<void> => this.#buryTaken(taken, call);
+    const waiting = { ...request, ...signalsOf(call), choices, bury: buryTaken };
     const taken = await this.#guard.takeKey(waiting, call.context());
     if (taken !== null) {
       const { map } = this.#guard;
       const revision =
         taken.token > taken.record.modRevision ? taken.token : taken.record.modRevision;
       call.saw({ shard: map.shardOf(taken.key), lastMove: map.lastMove, value: { revision } });
+      this.#work?.onJob("taken");
     }
     return taken;
+  }
+
+  /** Counts a failed attempt. After the last one, `job.deadLetter` is the new name of the job. */
+  async failJob(
+    command: FailCommand,
+    call: Call,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<{ readonly job: QueueJobState; readonly replayed: boolean }> {
+    const { result, replayed } = (await this.execute(command, call, idempotency)).value;
+    const { job, createRevision } = result;
+    if (!replayed) {
+      this.#work?.onJob("failed");
+    }
+    if (job.deadLetter === null) {
+      return { job, replayed };
+    }
+    const exhausted = { ...command, createRevision, deadLetter: job.deadLetter };
+    const deadLetter = await this.#bury(exhausted, call).catch((error: unknown) => {
+      throw afterWrite("the job has no attempt left, and a later take will move it", error);
+    });
+    return { job: deadLetter === null ? newJob : { ...job, deadLetter }, replayed };
+  }
+
+  async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {
+    const { createRevision, job } = record;
+    try {
+      await this.#bury({ key, token, createRevision, deadLetter: job?.deadLetter ?? key }, call);
+    } catch (error) {
+      // The job returns when its claim expires. Until then, takes get the other jobs.
+      if (!(error instanceof ServiceError)) {
+        throw error;
+      }
+    }
+  }
+
+  /** The take that has named the dead letter had the rights for it. This client may lack them. */
+  #bury(job: ExhaustedJob, call: Call): Promise<Uint8Array | null> {
+    return call.asNode((own) => bury(this, job, own, () => this.#work?.onJob("dead_letter")));
   }
 }
 

@@ -13,6 +13,7 @@ import type { Router } from "../../routing/router.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
 import { WaitingLine } from "./waiting-line.ts";
+import { policyFor } from "./policy.ts";
 
 /** The parts of a node that `TakeRequests` uses. */
 export interface TakeRequestsOptions {
@@ -25,12 +26,6 @@ export interface TakeRequestsOptions {
   readonly timers: Timers;
 }
 
-/**
- * Interval at which the first waiting request of a queue searches for a key even if no key has
- * changed. This is only needed if another node has failed after it had chosen a key and before it
- * claimed the key.
- */
-const lookAgainMs = 2000;
 /** Pause before a watch that has ended is started again. */
 const followAgainMs = 100;
 /** Time that the release of a claim has at least, because the take may have used up its own. */
@@ -75,7 +70,8 @@ export class TakeRequests {
     const { clock } = this.#options;
     const timeoutMs = context.deadlineMs - clock();
     const over = AbortSignal.any([request.gone, request.closing]);
-    const place = this.#lineOf(request.prefix).join();
+    const line = this.#lineOf(request.prefix);
+    const place = line.join();
     let taken: TakenKey | null = null;
     let refusal: ServiceError | null = null;
     try {
@@ -83,8 +79,9 @@ export class TakeRequests {
         const deadlineMs = clock() + timeoutMs;
         try {
           refusal = null;
-          taken = await this.#attempt(request, { ...context, deadlineMs });
+          taken = await this.#attempt(request, { ...context, deadlineMs }, () => line.wakeLater());
         } catch (error) {
+          line.wakeLater();
           refusal = serviceErrorOf(error);
         }
         if (taken !== null) {
@@ -101,11 +98,39 @@ export class TakeRequests {
     // A repetition of this request may have taken a key while it has slept.
     const { choices } = request;
     const deadlineMs = clock() + timeoutMs;
-    return choices ? this.#claimOnce(null, request, choices, { ...context, deadlineMs }) : null;
+    const last = choices
+      ? await this.#claimOnce(null, request, choices, { ...context, deadlineMs })
+      : null;
+    return last?.record.job?.deadLetter ? null : last;
   }
 
-  /** Tries to take a key from each shard of the queue in turn. */
-  async #attempt(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
+  /** Tries to take a key, and buries the jobs without attempts that it meets. */
+  async #attempt(
+    request: TakeRequest,
+    context: RequestContext,
+    onUnsettled?: () => void,
+  ): Promise<TakenKey | null> {
+    for (;;) {
+      const taken = await this.#claim(request, context, onUnsettled);
+      if (!taken?.record.job?.deadLetter) {
+        return taken;
+      }
+      await request.bury?.(taken);
+      request.choices?.next();
+      // A large dead letter can take longer than the request may.
+      context = {
+        ...context,
+        deadlineMs: Math.max(context.deadlineMs, this.#options.clock() + releaseMs),
+      };
+    }
+  }
+
+  /** Tries to claim a key from each shard of the queue in turn. */
+  async #claim(
+    request: TakeRequest,
+    context: RequestContext,
+    onUnsettled?: () => void,
+  ): Promise<TakenKey | null> {
     const { router } = this.#options.node;
     const { choices } = request;
     const earlier = choices ? await this.#claimOnce(null, request, choices, context) : null;
@@ -117,24 +142,26 @@ export class TakeRequests {
     this.#turns += 1;
     for (let at = 0; at < shards.length; at++) {
       const shard = shards[(this.#turns + at) % shards.length];
-      const taken = shard === undefined ? null : await this.#takeFrom(shard, request, context);
+      const taken =
+        shard === undefined ? null : await this.#takeFrom(shard, request, context, onUnsettled);
       if (taken !== null) {
         return taken;
       }
     }
     // A key may have moved to a shard that had already answered.
-    return router.lastMove === lastMove ? null : this.#attempt(request, context);
+    return router.lastMove === lastMove ? null : this.#claim(request, context, onUnsettled);
   }
 
   async #takeFrom(
     shard: ShardId,
     request: TakeRequest,
     context: RequestContext,
+    onUnsettled?: () => void,
   ): Promise<TakenKey | null> {
     const { prefix, owner, ttlMs, gone, choices } = request;
     const { router } = this.#options.node;
     while (!gone.aborted) {
-      const key = await router.chooseKey(shard, prefix, context);
+      const key = await router.chooseKey(shard, prefix, context, onUnsettled);
       if (key === null) {
         return null;
       }
@@ -147,7 +174,7 @@ export class TakeRequests {
       }
       // Wait for the result even if the client disconnects, because its token is needed to release
       // the key.
-      const claim: Command = { type: "take", key, owner, ttlMs };
+      const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
       const { value } = await router.execute(key, claim, { ...context, signal: null }, null);
       const { result } = value;
       if (result.type !== "taken") {
@@ -187,7 +214,7 @@ export class TakeRequests {
       return null;
     }
     const [owner, { ttlMs }] = [Buffer.from(name).toString(), request];
-    const claim: Command = { type: "take", key, owner, ttlMs };
+    const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
     const { result, replayed } = (await choices.execute(claim, context)).value;
     if (result.type !== "taken") {
       choices.next();
@@ -241,13 +268,7 @@ export class TakeRequests {
     const line = new WaitingLine(timers, () => {
       this.#lines.delete(name);
       abort.abort();
-      looking.cancel();
     });
-    const lookAgain = (): void => {
-      line.wake(1);
-      looking = timers.after(lookAgainMs, lookAgain);
-    };
-    let looking = timers.after(lookAgainMs, lookAgain);
     this.#lines.set(name, line);
     void this.#follow(prefix, line, abort.signal);
     return line;

@@ -1,5 +1,8 @@
 import type { Timers } from "../../base/runtime/timers.ts";
 
+/** Time until `wakeLater` wakes a request. It is longer than a leader reserves a key. */
+const lookAgainMs = 2000;
+
 /**
  * Requests that wait until something happens, in the order of their arrival. An event wakes only as
  * many requests as may succeed because of it.
@@ -8,6 +11,7 @@ export class WaitingLine {
   readonly #timers: Timers;
   readonly #onEmpty: () => void;
   readonly #places = new Set<LinePlace>();
+  #later: ReturnType<Timers["after"]> | null = null;
 
   /** Creates an empty line. Calls `onEmpty` when the last request has left. */
   constructor(timers: Timers, onEmpty: () => void) {
@@ -21,11 +25,20 @@ export class WaitingLine {
       this.#places.delete(place);
       this.wake(wakes);
       if (this.#places.size === 0) {
+        this.#later?.cancel();
         this.#onEmpty();
       }
     });
     this.#places.add(place);
     return place;
+  }
+
+  /** Wakes a request soon, because it may succeed although no event will say so. */
+  wakeLater(): void {
+    this.#later ??= this.#timers.after(lookAgainMs, () => {
+      this.#later = null;
+      this.wake(1);
+    });
   }
 
   /** Wakes the first `count` requests that were not woken yet. */

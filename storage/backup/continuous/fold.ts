@@ -15,6 +15,7 @@ import {
 } from "./last-changes.ts";
 import { batchesOf } from "./read-segments.ts";
 import { takenAtMs } from "../timeline.ts";
+import { withJob } from "../../commands/job-state.ts";
 
 /** The state that a fold shall give. */
 export interface FoldRequest extends Omit<FoldTerms, "baseRevision"> {
@@ -210,11 +211,15 @@ class Fold {
     if (isChanged(changes, record.key)) {
       return [];
     }
-    if (record.type !== "key" || record.ttlMs === null) {
+    if (record.type !== "key") {
       return [record];
     }
+    const aged = withJob(this.#changes.jobAt(record, this.#baseMs), record);
+    if (record.ttlMs === null) {
+      return [aged];
+    }
     const time = { ttlMs: record.ttlMs, remainingMs: record.remainingMs ?? record.ttlMs };
-    return [{ ...record, ...this.#changes.timeLeft(time, this.#baseMs) }];
+    return [{ ...aged, ...this.#changes.timeLeft(time, this.#baseMs) }];
   }
 }
 

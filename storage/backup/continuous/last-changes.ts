@@ -19,6 +19,12 @@ import {
 import { uncertain } from "../failure.ts";
 import { slackMs } from "../lineage.ts";
 import type { Manifest } from "../manifest.ts";
+import {
+  type QueueJobState,
+  jobWithRest,
+  type MaybeJob,
+  withJob,
+} from "../../commands/job-state.ts";
 
 /** Stands for the kept answers where changes are sorted by the shard of their namespace. */
 export const ofAnswers = -1;
@@ -234,6 +240,14 @@ export class LastChanges {
     };
   }
 
+  /** Like `timeLeft`, for the delay of a job. It must not end early if clocks differ a little. */
+  jobAt(record: MaybeJob, sinceMs: number): QueueJobState | undefined {
+    return jobWithRest(
+      record,
+      (ms) => this.timeLeft({ ttlMs: ms, remainingMs: ms }, sinceMs + slackMs).remainingMs,
+    );
+  }
+
   /** Returns the TTL groups that exist after their last change. */
   groupRecords(): GroupRecord[] {
     return [...this.groups.values()].flatMap(({ name, time }) =>
@@ -304,6 +318,7 @@ export class LastChanges {
     const ttlMs = record.ttlMs === groupTtlMs ? null : record.ttlMs;
     // A write that has kept the time to live counts as a renewal, so no key expires early.
     const remainingMs = ttlMs && this.timeLeft({ ttlMs, remainingMs: ttlMs }, atMs).remainingMs;
+    const job = this.jobAt(record, atMs);
     const rest = {
       version,
       createRevision,
@@ -313,7 +328,10 @@ export class LastChanges {
       group: group?.name ?? null,
     };
     return [
-      withManifest<KeyBackupRecord>(large, { type: "key", key, value, contentType, ...rest }),
+      withJob(
+        job,
+        withManifest<KeyBackupRecord>(large, { type: "key", key, value, contentType, ...rest }),
+      ),
     ];
   }
 }

@@ -3,7 +3,11 @@ import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
 import { noRecords } from "../../../../storage/backup/counts.ts";
 import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
 import { blockBytes, RecordWriter } from "../../../../storage/backup/records.ts";
-import { answerOfChange, type SegmentRecord } from "../../../../storage/backup/segment-records.ts";
+import {
+  answerOfChange,
+  answerOfJob,
+  type SegmentRecord,
+} from "../../../../storage/backup/segment-records.ts";
 import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
 import { chunksOf, type LargeValue } from "../../../../storage/commands/manifest.ts";
 import { ownContext } from "../../../base/api/service.ts";
@@ -135,10 +139,16 @@ export class SegmentWriter {
             this.#answers += 1;
             continue;
           }
+          let plain = change;
+          if (change.type === "key" && change.record?.job !== undefined) {
+            writer.add({ type: "answer", ...answerOfJob(change.key, change.record.job) });
+            this.#answers += 1;
+            plain = { ...change, record: { ...change.record, job: undefined } };
+          }
           if (change.type === "key" && change.record?.large !== undefined) {
             yield* this.#chunks(change.key, change.record.large, change.record.contentType);
           }
-          writer.add({ type: "change", namespace, atMs, change });
+          writer.add({ type: "change", namespace, atMs, change: plain });
           this.#changes += 1;
         }
       }

@@ -21,6 +21,7 @@ const nullableRecord = Type.Nullable(recordSchema);
 const changed = {
   created: Type.Optional(Type.Boolean()),
   deleted: Type.Optional(Type.Boolean()),
+  rewritten: Type.Optional(Type.Boolean("The job was written again since its take, and stays.")),
   revision: Type.Optional(revisionSchema),
   version: Type.Optional(versionSchema),
   value: Type.Optional(Type.String("The number after an increment.")),

@@ -8,7 +8,9 @@ import { numberDigitsMax } from "../../../../storage/commands/commands.ts";
 import { isHeaderValue } from "../../../data/keyspace/limits.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
+import { parseDuration } from "../../../base/runtime/duration.ts";
+import { delayDescription, delayOf } from "../forms/delay.ts";
+import { durationPattern, parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
 
@@ -36,6 +38,7 @@ const putSchema = Type.Object(
     ...valueMembers,
     content_type: Type.Optional(Type.String({ maxLength: 255 })),
     ttl: Type.Optional(Type.String({ pattern: ttlPattern, description: ttlForm })),
+    delay: Type.Optional(Type.String({ pattern: durationPattern, description: delayDescription })),
     ...conditionMembers,
   },
   strict,
@@ -112,6 +115,8 @@ export function operationOf(json: JsonOperation, where: string): Operation {
         value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
         ttlMs: ttlOf(json.ttl, where),
+        ...(json.delay !== undefined &&
+          delayOf(parseDuration(json.delay) ?? Infinity, ttlOf(json.ttl, where))),
         condition: conditionFor(json.ttl === "keep" ? "keep" : null, conditionOf(json, where)),
         fence: null,
         wantPrevious: json.previous ?? false,

@@ -90,7 +90,7 @@ export function jsonWrite(
   const previous = wantPrevious ? { previous: result.previous && jsonRecord(result.previous) } : {};
   return result.type === "put"
     ? { created: result.created, version: String(result.version), ...previous }
-    : { deleted: result.deleted, ...previous };
+    : { deleted: result.deleted, ...(result.rewritten && { rewritten: true }), ...previous };
 }
 
 /**

@@ -14,7 +14,13 @@ import { jsonKey, jsonLarge, jsonValue, type LargeSummary } from "../forms/json-
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../../data/keyspace/operations.ts";
 import type { Executed } from "../../../data/keyspace/results.ts";
-import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
+import {
+  durationParameter,
+  queryForm,
+  switchParameter,
+  textParameter,
+  type Parameter,
+} from "../forms/query.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
 import {
@@ -25,6 +31,8 @@ import {
   type RouteKit,
 } from "../kit/route-kit.ts";
 import { oldLength } from "../deprecated/answers.ts";
+import { delayDescription, delayOf } from "../forms/delay.ts";
+import { delayMsMax } from "../../../../storage/commands/job-state.ts";
 
 /** Content type of a value if the client sent none. */
 export const defaultContentType = "application/octet-stream";
@@ -50,7 +58,12 @@ export function writeForms(kit: RouteKit) {
   );
   const previous = switchParameter("Also return the previous record.");
   return {
-    put: queryForm({ ...common, ttl, previous }),
+    put: queryForm({
+      ...common,
+      ttl,
+      previous,
+      delay: durationParameter(delayDescription, delayMsMax),
+    }),
     delete: queryForm({ ...common, previous }),
     increment: queryForm({ ...common, op: operation, ttl, by: byParameter() }),
     append: queryForm({ ...common, op: operation, ttl }),
@@ -127,6 +140,7 @@ export function putOf({ request, key, form }: WriteOf<"put">): PutCommand {
     condition: conditionFor(form.ttl, conditionOf(request.headers)),
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
+    ...delayOf(form.delay, form.ttl ?? null),
   };
 }
 
@@ -161,11 +175,11 @@ export async function remove(kit: RouteKit, write: WriteOf<"delete">): Promise<v
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
   });
-  const { deleted, revision, previous } = served.value.result;
+  const { deleted, rewritten, revision, previous } = served.value.result;
   sendChange(request, reply, served, {
     status: 200,
     etag: null,
-    body: `{"deleted":${deleted},"revision":"${revision}"${previousMember(request, form.previous, previous, served.value)}}\n`,
+    body: `{"deleted":${deleted},${rewritten ? '"rewritten":true,' : ""}"revision":"${revision}"${previousMember(request, form.previous, previous, served.value)}}\n`,
   });
 }
 

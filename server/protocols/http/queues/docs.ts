@@ -61,6 +61,8 @@ export function takeDocs(form: AnyQueryForm): RouteDocs {
           owner: Type.String(),
           token: Type.Counter("Fencing token: grows with every claim."),
           ttl_ms: Type.Integer(),
+          attempt: Type.Integer({ description: "1 for the first attempt." }),
+          last_error: Type.Optional(Type.String("The error of the previous attempt.")),
         }),
       ),
       404: problem("`queue_empty`: no key is free."),
@@ -83,7 +85,14 @@ export function finishDocs(form: AnyQueryForm): RouteDocs {
       ...failures,
       200: json(
         "The key is done.",
-        Type.Object({ ...keySchema, deleted: Type.Boolean(), revision: revisionSchema }),
+        Type.Object({
+          ...keySchema,
+          deleted: Type.Boolean(),
+          rewritten: Type.Optional(
+            Type.Boolean("Somebody has written the key since the take. The newer value stays."),
+          ),
+          revision: revisionSchema,
+        }),
       ),
       412: problem("`lock_lost`: your time was up, and the key may be somebody else's."),
     },

@@ -7,7 +7,13 @@ import { revisionOf } from "../forms/json-input.ts";
 import { guardedRecord } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
-import { durationParameter, queryForm, textParameter } from "../forms/query.ts";
+import {
+  bytesParameter,
+  durationParameter,
+  numberParameter,
+  queryForm,
+  textParameter,
+} from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
   callOf,
@@ -20,11 +26,16 @@ import {
   withKey64,
 } from "../kit/route-kit.ts";
 import { finishDocs, takeDocs } from "./docs.ts";
+import { jobStateRoutes } from "./jobs.ts";
+import { delayMsMax } from "../../../../storage/commands/job-state.ts";
+import { type QueuePolicy } from "../../../base/api/service.ts";
 
 const bareRoute = "/v1/queues";
 const ownerCharactersMax = 256;
 /** Time for which a client has a key if the request has no `?ttl=`. */
 const claimMs = 60_000;
+/** Delay after the first failure if the request has `?attempts=` and no `?backoff=`. */
+const backoffMs = 1000;
 
 /**
  * Adds the routes of queues. `POST` takes the next key of the queue whose prefix is the rest of the
@@ -32,6 +43,7 @@ const claimMs = 60_000;
  * `key64` has the prefix or the key.
  */
 export const queueRoutes: Routes = (app, kit) => {
+  jobStateRoutes(app, kit);
   const forms = queueForms(kit);
   const [take, finish] = [takeDocs(forms.take), finishDocs(forms.finish)];
   const add = (url: string, docs: readonly [take: RouteDocs, finish: RouteDocs]): void => {
@@ -66,6 +78,17 @@ function queueForms(kit: RouteKit) {
       ttl: durationParameter("Time for which the key is claimed. Default: 1m.", durationMaxMs),
       wait: durationParameter("Wait this long for a key.", requestTimeoutMaxMs),
       owner,
+      attempts: numberParameter({
+        description: "Number of attempts after which a job moves to `failed`.",
+        otherwise: null,
+        min: 1,
+        max: 1_000_000,
+      }),
+      backoff: durationParameter(
+        "Delay after the first failure. It doubles with each further one, up to 1h. Default with `attempts`: 1s.",
+        delayMsMax,
+      ),
+      failed: bytesParameter("Prefix of the dead letters.", kit.config.keyBytesMax),
     }),
     finish: queryForm({
       ...common,
@@ -98,7 +121,11 @@ async function onTake(
   const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   const waitMs = query.wait ?? 0;
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  const taken = await kit.keyspace.takeKey({ prefix, owner, ttlMs, waitMs }, call, idempotency);
+  const taken = await kit.keyspace.takeKey(
+    { prefix, owner, ttlMs, waitMs, policy: policyOf(query) },
+    call,
+    idempotency,
+  );
   if (taken === null) {
     throw new ServiceError(
       "queue_empty",
@@ -112,8 +139,23 @@ async function onTake(
     owner: taken.owner,
     token: String(token),
     ttl_ms: ttlMs,
+    attempt: (record.job?.attempts ?? 0) + 1,
+    ...(record.job?.attempts ? { last_error: record.job.error } : {}),
   };
   sendJson(reply, request.exchange, 200, body, taken.replayed ? ["Flotilla-Replayed", "true"] : []);
+}
+
+function policyOf(query: ReturnType<QueueForms["take"]["parse"]>): QueuePolicy | undefined {
+  const { attempts, backoff, failed } = query;
+  if ((attempts === null) !== (failed === null)) {
+    const detail =
+      "attempts and failed belong together: a job moves to the prefix in failed after its last attempt";
+    throw new ServiceError("bad_request", detail);
+  }
+  const limit = attempts === null || failed === null ? null : { attempts, failed };
+  return limit === null && backoff === null
+    ? undefined
+    : { backoffMs: backoff ?? backoffMs, limit };
 }
 
 async function onFinish(
@@ -143,8 +185,8 @@ async function onFinish(
     call,
     idempotencyOf(request, new Uint8Array(0)),
   );
-  const { deleted, revision } = served.value.result;
-  const body = { ...jsonKey(key), deleted, revision: String(revision) };
+  const { deleted, rewritten, revision } = served.value.result;
+  const body = { ...jsonKey(key), deleted, rewritten, revision: String(revision) };
   const headers = served.value.replayed ? ["Flotilla-Replayed", "true"] : [];
   sendJson(reply, request.exchange, 200, body, headers);
 }

@@ -1,0 +1,71 @@
+import type { Revision } from "../../../cluster/types.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { Call } from "./call.ts";
+import { moveKey, type KeyMover } from "./move-key.ts";
+
+/** A claimed job that has no attempt left. */
+export interface ExhaustedJob {
+  readonly key: Uint8Array;
+  readonly token: Revision;
+  readonly deadLetter: Uint8Array;
+  readonly createRevision: Revision;
+}
+
+/** Number of names that a dead letter tries. Only the first one is likely to be taken. */
+const namesMax = 8;
+
+/**
+ * Moves a job to its dead letter, and resolves to the name that it has got. Also works if the job
+ * has moved already. Resolves to null if somebody has written the key again, which then stays.
+ */
+export async function bury(
+  keyspace: KeyMover,
+  job: ExhaustedJob,
+  call: Call,
+  onMoved: () => void,
+): Promise<Uint8Array | null> {
+  const { key, token } = job;
+  const read = async (name: Uint8Array) =>
+    (await keyspace.query({ type: "get", key: name }, { type: "linearizable" }, call)).value.record;
+  const names = namesOf(job, keyspace.limits.keyBytesMax);
+  const fence = { lock: key, token };
+  let lastTaken: Uint8Array | null = null;
+  for (const to of names) {
+    const [record, other] = await Promise.all([read(key), read(to)]);
+    const isHere = record?.createRevision === job.createRevision;
+    if (isHere && !record.job?.deadLetter) {
+      // The failure of a rewritten job only ends its claim.
+      await keyspace
+        .execute({ type: "fail", key, token, error: "" }, call)
+        .catch((error: unknown) => {
+          if (!(error instanceof ServiceError && error.code === "lock_lost")) {
+            throw error;
+          }
+        });
+      return null;
+    }
+    if (other === null && !isHere) {
+      return lastTaken ?? to;
+    }
+    if (other === null && record?.job) {
+      const move = { from: key, record, to, fence, job: { ...record.job, deadLetter: null } };
+      if (await moveKey(keyspace, move, call)) {
+        onMoved();
+        return to;
+      }
+    }
+    lastTaken = to;
+  }
+  throw new ServiceError("precondition_failed", "all names for the dead letter are taken");
+}
+
+/** Returns the name of a dead letter, and those that it gets if that one is taken or too long. */
+function namesOf({ deadLetter, createRevision }: ExhaustedJob, bytesMax: number): Uint8Array[] {
+  return Array.from({ length: namesMax }, (_, at) => {
+    if (at === 0 && deadLetter.length <= bytesMax) {
+      return deadLetter;
+    }
+    const suffix = Buffer.from(`~${createRevision}${at > 1 ? `.${at}` : ""}`);
+    return Buffer.concat([deadLetter.subarray(0, bytesMax - suffix.length), suffix]);
+  });
+}

@@ -1,0 +1,42 @@
+import { isDelayed, type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
+import { textOf } from "../../../storage/disk/key-ranges.ts";
+import type { Call } from "./call.ts";
+import type { Keyspace } from "./keyspace.ts";
+
+/** A key of a queue, without its value. */
+export interface ListedJob extends QueueJobState {
+  readonly key: Uint8Array;
+  readonly state: "waiting" | "delayed" | "taken";
+}
+
+/** Some jobs in byte order, and the key at which the next page begins. */
+export interface JobPage {
+  readonly jobs: readonly ListedJob[];
+  readonly next: Uint8Array | null;
+}
+
+/** Lists the jobs of a queue from `start` on. Keys and claims are read one after the other. */
+export async function listJobs(
+  keyspace: Pick<Keyspace, "scan" | "listLocks" | "limits">,
+  range: { readonly prefix: Uint8Array; readonly start: Uint8Array; readonly limit: number },
+  call: Call,
+): Promise<JobPage> {
+  const common = { ...range, consistency: { type: "linearizable" } } as const;
+  const { locks, next: end } = await keyspace.listLocks(common, call);
+  const taken = new Set(locks.map(({ name }) => textOf(name)));
+  const { pageBytesMax: bytesMax } = keyspace.limits;
+  const request = { ...common, end, keysOnly: true, bytesMax, delimiter: null };
+  const listing = await keyspace.scan(request, call);
+  const jobs: ListedJob[] = [];
+  for (let bytes = 0; jobs.length < range.limit && bytes < bytesMax;) {
+    const item = await listing.next();
+    if (item?.type !== "item") {
+      return { jobs, next: end };
+    }
+    const { key, record } = item;
+    const state = taken.has(textOf(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
+    jobs.push({ ...(record.job ?? newJob), key, state });
+    bytes += key.length + (record.job?.error.length ?? 0);
+  }
+  return { jobs, next: (await listing.hasMore()) ? listing.position : end };
+}

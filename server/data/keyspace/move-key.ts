@@ -1,0 +1,62 @@
+import type { Fence, KeyRecord, PutCommand } from "../../../storage/commands/commands.ts";
+import type { QueueJobState } from "../../../storage/commands/job-state.ts";
+import type { LargeValue } from "../../../storage/commands/manifest.ts";
+import type { QueryResultOf } from "../../../storage/commands/queries.ts";
+import type { Consistency, Served } from "../../base/api/service.ts";
+import type { Call } from "./call.ts";
+import type { LargeValues } from "./large-values.ts";
+import type { Limits } from "./limits.ts";
+import type { CommandRequest } from "./operations.ts";
+import type { Executed } from "./results.ts";
+
+/** The parts of the keyspace that move a key. */
+export interface KeyMover {
+  readonly limits: Limits;
+  readonly large: LargeValues;
+  execute<Request extends CommandRequest>(
+    request: Request,
+    call: Call,
+  ): Promise<Executed<Request["type"]>>;
+  query(
+    query: { type: "get"; key: Uint8Array },
+    consistency: Consistency,
+    call: Call,
+  ): Promise<Served<QueryResultOf<"get">>>;
+}
+
+/** A key, the record that was read from it, and its new name. */
+export interface KeyMove {
+  readonly from: Uint8Array;
+  readonly record: KeyRecord;
+  readonly to: Uint8Array;
+  /** The state that the job has under its new name. */
+  readonly job?: QueueJobState;
+  readonly fence: Fence | null;
+}
+
+/**
+ * Gives a key another name in one step, and no time to live. Resolves to false if the key has
+ * changed or the name is taken. The chunks of a large value belong to its name, so they are copied.
+ */
+export function moveKey(keyspace: KeyMover, move: KeyMove, call: Call): Promise<boolean> {
+  const { from, record, to, job, fence } = move;
+  const { value, contentType, large, modRevision } = record;
+  const plain = { condition: null, fence: null, wantPrevious: false } as const;
+  const put: PutCommand = { ...plain, type: "put", key: to, value, contentType, ttlMs: null, job };
+  const commit = async (copy?: LargeValue): Promise<boolean> => {
+    const compares = [
+      { key: from, target: "mod_revision", operator: "equal", operand: modRevision },
+      { key: to, target: "exists", operator: "equal", operand: 0 },
+    ] as const;
+    const success = [{ ...plain, type: "delete", key: from } as const, { ...put, large: copy }];
+    const request = { type: "transaction", compares, success, failure: [], fence } as const;
+    call.beginPhase();
+    return (await keyspace.execute(request, call)).value.result.succeeded;
+  };
+  if (large === undefined) {
+    return commit();
+  }
+  const body = keyspace.large.download({ key: from, large, start: 0, end: large.sizeBytes }, call);
+  const upload = { put, body, announcedBytes: large.sizeBytes, expectedSha256: () => large.sha256 };
+  return keyspace.large.stage(upload, call, commit);
+}

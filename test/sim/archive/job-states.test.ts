@@ -1,0 +1,149 @@
+// Delays, attempts and dead letters on whole nodes: in failovers, moves, backups and promotions.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ApiRequest } from "../../../client/caller.ts";
+import { ShardId } from "../../../cluster/types.ts";
+import { placeOf } from "../../../server/base/api/restores.ts";
+import type { Call } from "../../../server/data/keyspace/call.ts";
+import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
+import { findPoint } from "../../../storage/backup/continuous/points.ts";
+import { newJob } from "../../../storage/commands/job-state.ts";
+import { bytes, make } from "../../support/shard-harness.ts";
+import { withCall } from "../node/calls.ts";
+import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
+import { on } from "../node/going-back.ts";
+import { recordsIn } from "../node/memory-archive.ts";
+import { ask, ended, leaderOf } from "../node/moving.ts";
+import type { ScriptedCluster } from "../node/scripted-cluster.ts";
+import { answer, StandbyCommand } from "./standby-command.ts";
+
+const { signal } = new AbortController();
+const policy = { backoffMs: 0, limit: { attempts: 2, failed: bytes("failed/") } };
+const names = Array.from({ length: 8 }, (_, at) => `q/${at}`);
+
+function use<T>(
+  cluster: ScriptedCluster,
+  run: (keyspace: Keyspace, call: Call) => Promise<T>,
+  via = "n1",
+) {
+  return cluster.run(
+    via,
+    (node) => withCall(node, cluster.context(via), signal, (call) => run(node.keyspace, call)),
+    120_000,
+  );
+}
+
+const add = (cluster: ScriptedCluster, name: string, delayMs = 0) =>
+  use(cluster, (keyspace, call) =>
+    keyspace.execute(
+      make.put(name, name, delayMs > 0 ? { job: { ...newJob, delayMs } } : {}),
+      call,
+    ),
+  );
+
+const take = (cluster: ScriptedCluster, waitMs = 0, via = "n1", prefix = "q/") =>
+  use(
+    cluster,
+    (keyspace, call) =>
+      keyspace.takeKey({ prefix: bytes(prefix), owner: "w", ttlMs: 60_000, waitMs, policy }, call),
+    via,
+  );
+
+async function fail(cluster: ScriptedCluster, prefix: string) {
+  const { key, token } = (await take(cluster, 0, "n1", prefix)) ?? assert.fail("no job");
+  return use(cluster, (keyspace, call) =>
+    keyspace.failJob({ type: "fail", key, token, error: "no" }, call),
+  );
+}
+
+/** Takes all jobs, and checks that they start between these times. */
+async function startBetween(cluster: ScriptedCluster, fromMs: number, untilMs: number, via = "n1") {
+  for (const _ of names) {
+    assert.ok(await take(cluster, untilMs - cluster.time.now, via), "a job is late");
+    assert.ok(cluster.time.now >= fromMs, `a job is ${fromMs - cluster.time.now} ms early`);
+  }
+}
+
+async function addAll(cluster: ScriptedCluster, delayMs: number): Promise<number> {
+  const dueMs = cluster.time.now + delayMs;
+  for (const name of names) {
+    await add(cluster, name, delayMs);
+  }
+  return dueMs;
+}
+
+test("a waiting worker does not poll, and gets a due job within a second", async (context) => {
+  const cluster = await startAt(1, () => ({ shards: 2 }));
+  await add(cluster, "q/running");
+  await take(cluster);
+  const dueMs = await addAll(cluster, 20_000);
+  const searches = context.mock.method(cluster.node("n1").router, "chooseKey");
+  assert.equal(await take(cluster, 15_000), null);
+  assert.ok(searches.mock.callCount() <= 8, `${searches.mock.callCount()} searches`);
+  await startBetween(cluster, dueMs, dueMs + 1000);
+});
+
+test("a waiting worker gets a job whose chooser has not claimed it", async () => {
+  const cluster = await startAt(1, () => ({ shards: 1 }));
+  await add(cluster, "q/1");
+  await on(cluster, "n1", ({ router }, context) =>
+    router.chooseKey(ShardId(1), bytes("q/"), context),
+  );
+  assert.ok(await take(cluster, 5000));
+});
+
+test("no job starts early after a move to new shards and a failover", async () => {
+  const cluster = await startAt(3, () => ({ shards: 1 }));
+  const dueMs = await addAll(cluster, 20_000);
+  const change = { type: "add", count: 1, request: "a" } as const;
+  const { id } = await ask(cluster, "n1", (jobs, deadlineMs) => jobs.reshape(change, deadlineMs));
+  assert.equal((await ended(cluster, id)).state, "done");
+  const { router } = cluster.node("n1");
+  assert.equal(new Set(names.map((name) => router.shardOf(bytes(name)))).size, 2);
+  const leader = leaderOf(cluster, ShardId(2));
+  cluster.machine(leader).end("killed");
+  await cluster.pass(5000);
+  assert.ok(cluster.time.now < dueMs);
+  await startBetween(cluster, dueMs, dueMs + 6000, leader === "n1" ? "n2" : "n1");
+});
+
+test("backups and a promoted standby have delays, attempts and dead letters", async () => {
+  const source = await startAt(1, () => ({ ...continuous, shards: 2, tickMs: 500 }));
+  const dueMs = await addAll(source, 60_000);
+  await takeBase(source);
+  await add(source, "q/0", Math.ceil(dueMs - source.time.now));
+  await add(source, "r/1");
+  await fail(source, "r/");
+  await fail(source, "r/");
+  await add(source, "r/2");
+  await fail(source, "r/");
+  await source.pass(25_000);
+  await add(source, "last");
+  await stored(source);
+  const leftMs = dueMs - source.time.now;
+  const point = await findPoint(await surveyArchive(source.target), "latest", { isWhole: true });
+  const keys = (await foldPoint(point, [], recordsIn)).filter((it) => it.type === "key");
+  const jobs = new Map(keys.map(({ key, job }) => [String(Buffer.from(key)), job]));
+  assert.deepEqual([jobs.get("failed/1")?.attempts, jobs.get("r/2")?.error], [2, "no"]);
+  for (const delayMs of names.map((name) => jobs.get(name)?.delayMs ?? 0)) {
+    assert.ok(delayMs >= leftMs && delayMs < leftMs + 15_000, `${delayMs} of ${leftMs} ms`);
+  }
+
+  const standby = await startAt(1, () => ({ shards: 3, tickMs: 500 }));
+  const { loop, node } = standby.process("n1");
+  const send = (request: ApiRequest) =>
+    new Promise((resolve) =>
+      loop.enter("io", () => resolve(answer(node, request, standby.context("n1")))),
+    );
+  const world = { time: standby.time, target: source.target, keys: [], send };
+  const [follower, earliestMs] = [new StandbyCommand(world, "first"), standby.time.now + leftMs];
+  void follower.follow();
+  await standby.until(() => (placeOf(node.restorer.mark)?.applied ?? 0) >= point.last, 60_000);
+  await standby.pass(20_000);
+  follower.kill();
+  await on(standby, "n1", () => new StandbyCommand(world, "last").promote());
+  await startBetween(standby, earliestMs, earliestMs + 18_000);
+  assert.equal((await fail(standby, "r/")).job.deadLetter?.toString(), "failed/2");
+});
