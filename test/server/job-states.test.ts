@@ -3,6 +3,8 @@ import { afterEach, beforeEach, describe, test } from "node:test";
 import { startServer, type TestServer } from "./support.ts";
 
 type Answer = Record<string, unknown>;
+
+describe("Retries, delays and dead letters over HTTP", () => {
   let server: TestServer;
   beforeEach(async () => (server = await startServer()));
   afterEach(() => server.close());
@@ -15,7 +17,11 @@ type Answer = Record<string, unknown>;
   };
   const take = (query = policy) => send(`POST /v1/queues/{q}/?${query}`);
   const fail = ({ key, token }: Answer, error = "no", headers = {}) =>
-    send(`PATCH /v1/queues/${String(key)}?token=${String(token)}`, JSON.stringify({ error }), headers);
+    send(
+      `PATCH /v1/queues/${String(key)}?token=${String(token)}`,
+      JSON.stringify({ error }),
+      headers,
+    );
 
   test("a job returns after its backoff, and becomes a dead letter after its last attempt", async () => {
     await send("PUT /v1/kv/{q}/1", '"job"', { "content-type": "application/json" });
@@ -79,7 +85,9 @@ type Answer = Record<string, unknown>;
         page = await send(
           `GET /v1/queues/{q}/?limit=${limit}${page["next_cursor"] ? `&cursor=${String(page["next_cursor"])}` : ""}`,
         );
-        ["waiting", "delayed", "taken"].forEach((name, at) => (sums[at] = Number(sums[at]) + Number(page[name])));
+        ["waiting", "delayed", "taken"].forEach(
+          (name, at) => (sums[at] = Number(sums[at]) + Number(page[name])),
+        );
       }
       assert.deepEqual(sums, [2, 2, 3]);
     }
@@ -90,7 +98,10 @@ type Answer = Record<string, unknown>;
     const { token } = await take("");
     await send("PUT /v1/kv/{q}/1", "new");
     const { deleted, rewritten } = await send(`DELETE /v1/queues/{q}/1?token=${String(token)}`);
-    assert.deepEqual([deleted, rewritten, ((await take(""))["record"] as Answer)["value"]], [false, true, "new"]);
+    assert.deepEqual(
+      [deleted, rewritten, ((await take(""))["record"] as Answer)["value"]],
+      [false, true, "new"],
+    );
   });
 
   test("options that could lose a job, or take other keys, are refused", async () => {
