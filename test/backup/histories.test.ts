@@ -13,6 +13,7 @@ import { type ClockSpan, spansAfter } from "../../storage/backup/lineage.ts";
 import { takeInventory } from "../../storage/backup/inventory.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
+import { Switchovers } from "../sim/archive/switchovers.ts";
 import { MemoryTarget } from "../sim/node/memory-target.ts";
 
 const hourMs = 3_600_000;
@@ -614,4 +615,10 @@ test("a segment of a dead holder that arrives between two requests is no gap", a
     const { ancestor, end, isOvertaken } = await findDescent(store, claims, undefined);
     assert.deepEqual([end?.number, isOvertaken], [ancestor?.number, false]);
   }
+});
+
+test("a standby does not open at a segment that a clone has added after the final one", async () => {
+  const seen = new Set<string>();
+  await new Switchovers(707_125_059, (kind) => seen.add(kind)).run();
+  assert.ok(seen.has("switchovers: old copies") && seen.has("switchovers: undone"));
 });

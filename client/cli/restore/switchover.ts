@@ -176,9 +176,9 @@ export class Switchover {
 const unfinished =
   "The source may be closed for writes. Run the command again, or add --undo to go back.";
 
-/** Returns whether a state has the final segment. Later ones of a closed source have no change. */
-function reaches({ chain, segment, stamp }: SegmentEnd, { final }: Closing): boolean {
-  return final?.chain === chain && (segment > final.segment || stamp === final.stamp);
+/** Returns whether a state is that of the final segment. The source writes no later one. */
+function reaches({ chain, stamp }: SegmentEnd, { final }: Closing): boolean {
+  return final?.chain === chain && stamp === final.stamp;
 }
 
 function overtaken(): never {

@@ -237,6 +237,12 @@ export class ChainHolder {
     if (gap !== null) {
       throw gap;
     }
+    const { closure } = this.#core.meta;
+    // A standby opens only at the final segment, because a later one may be that of a clone.
+    if (last !== null && closure?.phase === "closed" && closure.final !== null) {
+      await (this.#maySign(last) && this.#prolong(last, survey, work));
+      return true;
+    }
     const { scheduled = null, manual = null } = this.#backups ?? {};
     const bases = [scheduled, manual].filter((base) => this.#fits(base));
     const before = this.#hasLineages ? await this.#lineageSoFar(work) : null;
