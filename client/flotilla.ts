@@ -9,7 +9,8 @@ import {
   checkTransaction,
 } from "./calls/checks.ts";
 import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
-import { PrefixDeletion } from "./calls/delete-prefix.ts";
+import { deletePrefixOnce, PrefixDeletion } from "./calls/delete-prefix.ts";
+import { enqueue } from "./calls/enqueue.ts";
 import { countKeys, listEntries } from "./calls/list.ts";
 import type {
   CasResult,
@@ -54,7 +55,7 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
-import { jobKey, take, work, type Job, type TakeOptions, type WorkOptions } from "./queue.ts";
+import { take, work, type Job, type TakeOptions, type WorkOptions } from "./queue.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
   DeleteResult,
@@ -244,6 +245,9 @@ export class FlotillaClient implements AsyncDisposable {
       const message = "the prefix must not be empty, because that would delete all keys";
       throw new NotDoneError({ code: "bad_request", message, status: 400 });
     }
+    if (options.idempotencyKey) {
+      return deletePrefixOnce(this.#caller, prefix, options);
+    }
     const keys = this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
     return new PrefixDeletion(this.#caller, prefix, options).run(keys);
   }
@@ -372,8 +376,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /**
    * Adds a job to the end of a queue. All keys with the same prefix form a queue. Returns the key
-   * of the new job. To repeat a call without adding a second job, pass the `idempotencyKey` of its
-   * `OutcomeUnknownError`. A name of your own does not have this effect.
+   * of the new job. Calls with the same `idempotencyKey` add only one job.
    */
   async enqueue(
     prefix: string,
@@ -382,11 +385,7 @@ export class FlotillaClient implements AsyncDisposable {
   ): Promise<string> {
     const options = checkOptions("enqueue", given);
     checkName("the prefix of a queue", prefix);
-    // The name of the job is the idempotency key, so that a repeated call stores the same key.
-    const name = /^job:(\d{15}-.*)$/.exec(options.idempotencyKey ?? "")?.[1] ?? jobKey("");
-    const key = `${prefix}${name}`;
-    await putValue(this.#caller, key, value, options, { name: `job:${name}` });
-    return key;
+    return enqueue(this.#caller, prefix, value, options);
   }
 
   /**

@@ -8,9 +8,11 @@ import { optionalText } from "./calls/queues.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { checkSeparator, lacksSeparator } from "./calls/warnings.ts";
 import {
+  answerMsMax,
   leave,
   leaveAll,
   leaveMsMin,
+  renew,
   ttlOf,
   waitForClaim,
   type Claim,
@@ -24,9 +26,11 @@ import { Scope } from "./scope.ts";
 import { onAbort, type Duration } from "./time.ts";
 import { keyBytes, textOf, type Entry } from "./values.ts";
 import {
+  answerNames,
   documentOf,
   entryOf,
   jsonBody,
+  headerNames,
   keyOf,
   parseDocument,
   queuePath,
@@ -43,10 +47,15 @@ export interface TakeOptions extends ClaimOptions, LoadOptions {
   readonly backoff?: Duration | undefined;
   /** Prefix of the dead letters: the jobs whose last attempt has failed. */
   readonly failed?: string | undefined;
+  /**
+   * Name of this take. Another take with this name gets the same job, or rejects with the code
+   * `lock_lost` if its claim has ended.
+   */
+  readonly idempotencyKey?: string | undefined;
 }
 
 /** Options of `work`. */
-export interface WorkOptions extends TakeOptions {
+export interface WorkOptions extends Omit<TakeOptions, "idempotencyKey"> {
   /** Most jobs that run at the same time. The default is 1. */
   readonly concurrency?: number | undefined;
 }
@@ -180,9 +189,12 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
   if (!hasRetries(options)) {
     checkSeparator(caller, prefix, "queue");
   }
-  const owner = `client-${randomName()}`;
+  // A repetition must be the same request, so it needs the same owner.
+  const once = options.idempotencyKey;
+  const owner = `client-${once ? once.slice(0, 200) : randomName()}`;
+  const headers = once ? { [headerNames.idempotencyKey]: once } : {};
   const ttlMs = ttlOf(options);
-  const { entry, claim, validUntilMs } = await waitForClaim(
+  const { entry, claim, isReplayed, ...granted } = await waitForClaim(
     caller,
     options,
     async ({ waitMs, call }) => {
@@ -190,13 +202,14 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
       const path = queuePath(prefix, query);
       const key = keyBytes(prefix);
       const answer = await caller.call(
-        { method: "POST", path, kind: "repeatable", key, waitMs, isUrgent: true },
+        { method: "POST", path, headers, kind: "repeatable", key, waitMs, isUrgent: true },
         call,
       );
       const document = parseDocument(answer.body);
       const name = keyOf(document);
       const nameBytes = isText(name) ? undefined : name;
       return {
+        isReplayed: answer.header(answerNames.replayed) !== null,
         entry: entryOf(documentOf(document["record"]), name),
         claim: {
           name: textOf(name),
@@ -211,6 +224,12 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
     // A node may have granted a job whose answer has not arrived. It would stay taken.
     async (_error, mayHold) => !mayHold || leaveAll(caller, prefix, owner),
   );
+  // The claim may be much older than this call.
+  const validUntilMs = isReplayed
+    ? await renew(caller, claim, ttlMs, answerMsMax).catch((error: unknown) => {
+        throw hasCode(error, "lock_lost") ? error : afterChange(error);
+      })
+    : granted.validUntilMs;
   // The job renews its claim while a large value is loaded.
   const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
   try {
@@ -272,8 +291,9 @@ async function workInTurn(
   run: (job: Job) => Promise<void>,
 ): Promise<void> {
   const { signal = caller.closing } = options;
+  const each = { ...options, idempotencyKey: undefined };
   while (!signal.aborted) {
-    await using job = await take(caller, prefix, options).catch((error: unknown) => {
+    await using job = await take(caller, prefix, each).catch((error: unknown) => {
       if (!signal.aborted) {
         throw error;
       }
@@ -310,19 +330,4 @@ async function succeeds(
     }
     return false;
   }
-}
-
-let latestMs = 0;
-let count = 0;
-
-/**
- * Returns a key for a new job that sorts after the earlier ones: the time, a counter for jobs of
- * the same millisecond, and a random part, because other programs add jobs, too.
- */
-export function jobKey(prefix: string): string {
-  const timeMs = Date.now();
-  count = timeMs > latestMs ? 0 : count + 1;
-  latestMs = Math.max(timeMs, latestMs);
-  const parts = [String(latestMs).padStart(15, "0"), String(count).padStart(6, "0")];
-  return `${prefix}${parts.join("-")}-${randomName().slice(0, 8)}`;
 }

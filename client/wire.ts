@@ -65,6 +65,7 @@ export const answerNames = {
   shard: "flotilla-shard",
   servedBy: "flotilla-served-by",
   session: "flotilla-session",
+  replayed: "flotilla-replayed",
   retryAfter: "retry-after",
   liveness: "flotilla-liveness",
 } as const;

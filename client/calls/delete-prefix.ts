@@ -7,6 +7,35 @@ import type { DeletePrefixOptions } from "./options.ts";
 /** Keys in one request. The number is halved if a node has a lower limit. */
 const keysPerBatch = 100;
 
+/** Deletes a prefix once for the program's idempotency key, and returns the number of its keys. */
+export async function deletePrefixOnce(
+  caller: Caller,
+  prefix: string,
+  options: DeletePrefixOptions,
+): Promise<number> {
+  const headers = wire.fenceHeaders(options.fence);
+  let count = 0;
+  let cursor: string | undefined;
+  try {
+    do {
+      const path = wire.pathWith("/v1/kv", { prefix, cursor });
+      const { body } = await caller.call(
+        { method: "DELETE", path, kind: "write", headers },
+        options,
+      );
+      const page = wire.parseDocument(body);
+      count += Number(page["deleted_keys"]);
+      options.onDeleted?.(count);
+      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+    } while (cursor !== undefined);
+    return count;
+  } catch (error) {
+    throw count > 0 && error instanceof NotDoneError
+      ? new OutcomeUnknownError(error, options.idempotencyKey ?? null)
+      : error;
+  }
+}
+
 /**
  * Deletes keys page by page, and counts them.
  *

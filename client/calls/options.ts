@@ -101,7 +101,8 @@ export interface ListOptions extends RangeOptions {
 }
 
 /** Options of the deletion of all keys with a prefix. */
-export interface DeletePrefixOptions extends CallOptions, Pick<KeyOptions, "fence"> {
+export interface DeletePrefixOptions
+  extends CallOptions, Pick<KeyOptions, "fence" | "idempotencyKey"> {
   /** Receives the number of keys that are deleted so far, also if the call fails later. */
   readonly onDeleted?: (count: number) => void;
 }

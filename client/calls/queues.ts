@@ -86,13 +86,14 @@ export async function requeue(
 ): Promise<number> {
   const request = { method: "POST", path: "/v1/requeue", kind: "repeatable" } as const;
   let count = 0;
+  let cursor: string | undefined;
   try {
-    for (let hasMore = true; hasMore;) {
-      const { body } = await caller.call({ ...request, ...wire.jsonBody({ from, to }) }, options);
-      const { moved, more } = wire.parseDocument(body);
-      count += Number(moved);
-      hasMore = more === true;
-    }
+    do {
+      const sent = wire.jsonBody({ from, to, cursor });
+      const page = wire.parseDocument((await caller.call({ ...request, ...sent }, options)).body);
+      count += Number(page["moved"]);
+      cursor = optionalText(page["next_cursor"]);
+    } while (cursor !== undefined);
     return count;
   } catch (error) {
     throw count > 0 && error instanceof NotDoneError ? afterChange(error) : error;

@@ -260,7 +260,10 @@ const queueCommands: readonly CommandDescription[] = [
     usage: "enqueue <prefix> [value]",
     summary: "add a job to a queue, which is all keys with a prefix",
     group: "Coordination",
-    options: { "--delay <duration>": "let no worker start the job before this time has passed" },
+    options: {
+      "--delay <duration>": "let no worker start the job before this time has passed",
+      "--idempotency-key <key>": "add no second job if the command is repeated within 10 minutes",
+    },
     examples: [
       "flotilla enqueue '{mail}jobs/' 'resize cat.png'",
       "flotilla enqueue mail/ 'remind ada' --delay 2h",

@@ -21,8 +21,13 @@ const rowsMax = 1000;
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
   const delay = input.duration("delay");
+  const once = input.text("idempotencyKey");
   const key = await storeArgument(input.args[1], (value, options) =>
-    client.enqueue(input.argument(0), value, { ...options, delay }),
+    client.enqueue(input.argument(0), value, {
+      ...options,
+      delay,
+      ...(once && { idempotencyKey: once }),
+    }),
   );
   print(formatOf(input) === "json" ? JSON.stringify({ key }) : key);
 }

@@ -132,5 +132,7 @@ describe("A request on a prefix with an Idempotency-Key", () => {
     server.service.featureLevel = firstFeatureLevel;
     assert.equal((await send("DELETE", "/v1/kv?prefix=q/", "a")).json().deleted_keys, 1);
     assert.equal((await send("PUT", "/v1/queues/q/", "b", "job")).json().code, "upgrade_pending");
+    const named = await send("PUT", "/v1/queues/q/?name_only=true", "b", "name");
+    assert.deepEqual([named.json(), await keys()], [{ key: "q/name" }, []]);
   });
 });

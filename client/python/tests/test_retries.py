@@ -177,3 +177,19 @@ def test_a_queue_is_empty_only_if_a_lost_answer_has_left_no_claim(proxy, key, li
     with flotilla.Client(proxy.url) as client, pytest.raises(expected), client.take(key, wait=0):
         pass
     assert b"GET /v1/locks" in b"".join(proxy.requests)
+
+
+def test_calls_on_a_prefix_are_applied_once_for_a_key(client, key):
+    queue = f"{key}/"
+    (job,) = {client.enqueue(queue, "job", idempotency_key="order-17") for _ in range(2)}
+    with client.take(queue, idempotency_key="take-1") as first:
+        assert first.name == job
+    other = client.enqueue(queue, "other")
+    with pytest.raises(flotilla.LockLostError), client.take(queue, idempotency_key="take-1"):
+        pass
+    assert client.enqueue(queue, "job", idempotency_key="order-17") == job
+    assert [entry.key for entry in client.list(queue)] == [other]
+    client.delete_prefix(queue, idempotency_key="clear")
+    client.put(other, "new")
+    client.delete_prefix(queue, idempotency_key="clear")
+    assert [entry.key for entry in client.list(queue)] == [other]

@@ -26,6 +26,7 @@ export function enqueueDocs(form: AnyQueryForm): RouteDocs {
     body: "remind ada",
     responses: {
       ...failures,
+      200: json("With `name_only`: the key for PUT /v1/kv/{key}.", Type.Object(keySchema)),
       201: json(
         "The job is stored.",
         Type.Object({

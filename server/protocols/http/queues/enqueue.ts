@@ -1,10 +1,13 @@
 import { randomBytes } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { checkSeparator, takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { ServiceError } from "../../../base/api/errors.ts";
 import { BodyStream } from "../forms/body-stream.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
+import { jsonKey } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
-import { queryForm } from "../forms/query.ts";
+import { queryForm, switchParameter } from "../forms/query.ts";
+import { sendJson } from "../kit/responses.ts";
 import { callOf, type RouteDocs, type Routes, withKey64 } from "../kit/route-kit.ts";
 import { SingleReply } from "../kv/key-request.ts";
 import { acceptAnyType, readRawBodies } from "../kv/routes.ts";
@@ -22,7 +25,12 @@ export const enqueueRoutes: Routes = (app, kit) => {
     redirect: _redirect,
     ...parameters
   } = writeForms(kit).put.parameters;
-  const queries = queryForm(parameters);
+  const queries = queryForm({
+    ...parameters,
+    name_only: switchParameter(
+      "Store nothing. The body proposes a name, and the answer is the first key that this Idempotency-Key has got.",
+    ),
+  });
   const nextName = jobNames();
   const onPut = async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
     const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, queries);
@@ -32,6 +40,22 @@ export const enqueueRoutes: Routes = (app, kit) => {
     // The put compares the body, which may not have arrived yet.
     const idempotency = idempotencyOf(request, new Uint8Array(0));
     const call = callOf(request, query.timeout);
+    if (query.name_only) {
+      const { body: name } = request;
+      if (!(name instanceof Uint8Array) || name.length === 0) {
+        throw new ServiceError("bad_request", "name_only needs a name for the job as its body");
+      }
+      // The clients' `enqueue` accepts a key in release 0.4.0, so it must work during an upgrade.
+      const first = await kit.keyspace
+        .keyOfNewJob(prefix, name, call, idempotency)
+        .catch((error: unknown) => {
+          if (error instanceof ServiceError && error.code === "upgrade_pending") {
+            return Buffer.concat([prefix, name]);
+          }
+          throw error;
+        });
+      return sendJson(reply, request.exchange, 200, jsonKey(first));
+    }
     const key = await kit.keyspace.keyOfNewJob(prefix, nextName(), call, idempotency);
     const form = { ...query, previous: false, redirect: false };
     const write = { request, reply: new SingleReply(reply), key, form, isKeyNew: true };

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import re
 import time
 import traceback
 import unicodedata
@@ -208,22 +209,25 @@ def take(
     attempts: int | None = None,
     backoff: Duration | None = None,
     failed: str | None = None,
+    idempotency_key: str | None = None,
 ) -> Plan[Claim]:
     """Holds the first free job during a `with` block. Raises `QueueEmptyError` after `wait`.
 
     The end of the block finishes the job. An exception gives it back to the queue. With `attempts`
     or `backoff`, an `Exception` counts as a failure: the job returns after the backoff, or moves to
-    the prefix `failed` after its last attempt.
+    the prefix `failed` after its last attempt. Another take with the same `idempotency_key` gets
+    the same job, or raises `LockLostError` if its claim has ended.
     """
     policy = Policy(attempts, backoff, failed)
     if lacks_separator(prefix) and not policy.retries:
         name = key_text(prefix)
         warn(f"the queue {name!r} includes keys such as '{name}box/1': end it with a separator")
-    owner = f"python-{unique_name()}"
+    # A repetition must be the same request, so it needs the same owner.
+    owner = f"python-{(idempotency_key or unique_name())[:200]}"
     query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner, **policy.query()}
     doubt = _Doubt()
     try:
-        request = Request("POST", "/v1/queues", query)
+        request = Request("POST", "/v1/queues", query, idempotency_key=idempotency_key or None)
         claim = yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait), doubt)
         claim.retries = policy.retries
         return claim
@@ -266,18 +270,21 @@ def _obtain(
         is_last = step == left
         request = replace(ask(is_last), wait=step, changes=True, final=("locked",), urgent=True)
         doubt.requests += 1
+        is_replayed = False
         try:
-            claim = _claim_of((yield from call(cluster, request)).json(), ttl, sent)
+            answer = yield from call(cluster, request)
+            claim = _claim_of(answer.json(), ttl, sent)
+            is_replayed = "flotilla-replayed" in answer.headers
             doubt.may_hold = True
             # After a wait, the client does not know when the time to live has begun.
-            if monotonic() - sent > ttl / 3:
+            if is_replayed or monotonic() - sent > ttl / 3:
                 yield from _confirm(cluster, claim)
             return claim
         except FlotillaError as error:
             # `locked` also answers the earlier requests of this owner.
             doubt.may_hold |= isinstance(error, OutcomeUnknownError)
             doubt.may_hold &= error.code != "locked"
-            is_busy = error.code in ("locked", "queue_empty", "lock_lost")
+            is_busy = error.code in ("locked", "queue_empty", "lock_lost") and not is_replayed
             if is_last or not (is_busy or (has_answered and error.retryable)):
                 raise
             has_answered = True
@@ -437,17 +444,47 @@ def enqueue(
     *,
     delay: Duration | None = None,
     content_type: str | None = None,
+    idempotency_key: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[str]:
-    """Adds a job, and returns its key. The key begins with the time, so it sorts after others."""
+    """Adds a job, and returns its key. The key begins with the time, so it sorts after others.
+
+    Calls with the same `idempotency_key` add only one job.
+    """
     number = next(_job_numbers) % 1_000_000
     name = f"{time.time_ns() // 1_000_000:015d}-{number:06d}-{unique_name()[:8]}"
-    key = key_text(prefix) + name
+    # A generated idempotency key has the name of the job, so a repetition needs no further request.
+    once = idempotency_key or f"job:{name}"
+    if generated := re.fullmatch(r"job:(\d{15}-.*)", once):
+        key = key_text(prefix) + generated[1]
+    else:
+        key = yield from _first_key(cluster, prefix, name, once, timeout)
     try:
         yield from keys.put(
-            cluster, key, value, delay=delay, content_type=content_type, timeout=timeout
+            cluster,
+            key,
+            value,
+            delay=delay,
+            content_type=content_type,
+            idempotency_key=once,
+            timeout=timeout,
         )
     except FlotillaError as error:
         error.add_note(f"The key of the job is {key!r}.")
         raise
     return key
+
+
+def _first_key(
+    cluster: Cluster, prefix: Key, name: str, idempotency_key: str, timeout: Duration | None
+) -> Plan[str]:
+    """Proposes a name, and returns the key that the first call with this idempotency key got."""
+    query = {"key64": key64(prefix), "name_only": "true"}
+    request = Request("PUT", "/v1/queues", query, body=name.encode()).once(idempotency_key)
+    try:
+        return key_of((yield from call(cluster, request, timeout)).json())
+    except FlotillaError as error:
+        if error.code != "method_not_allowed":
+            raise
+    warn("this cluster adds a job for each enqueue with the same idempotency key: upgrade it")
+    return key_text(prefix) + name

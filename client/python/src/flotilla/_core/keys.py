@@ -223,9 +223,13 @@ def delete_prefix(
     *,
     page_size: int | None = None,
     fence: Fence | None = None,
+    idempotency_key: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[None]:
-    """Deletes all keys with a prefix, page by page. `timeout` is for each page."""
+    """Deletes all keys with a prefix, page by page. `timeout` is for each page.
+
+    A repetition with the same `idempotency_key` spares the keys that were written in between.
+    """
     cursor, has_begun = None, False
     while True:
         query: dict[str, str | int | None] = {
@@ -234,13 +238,17 @@ def delete_prefix(
             "cursor": cursor,
         }
         request = Request("DELETE", "/v1/kv", query, write_headers(None, fence), changes=True)
+        if idempotency_key:
+            request = request.once(idempotency_key)
         try:
             page = (yield from call(cluster, request, timeout)).json()
         except FlotillaError as error:
             if not has_begun:
                 raise
             message = f"only some keys are deleted: {error}"
-            raise OutcomeUnknownError(message, error.code, error.problem) from error
+            unknown = OutcomeUnknownError(message, error.code, error.problem)
+            unknown.idempotency_key = request.idempotency_key
+            raise unknown from error
         if not page["more"]:
             return
         cursor, has_begun = page.get("next_cursor"), True

@@ -69,12 +69,14 @@ def requeue(
     cluster: Cluster, source: str, target: str, *, timeout: Duration | None = None
 ) -> Plan[int]:
     """Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number."""
-    request = Request("POST", "/v1/requeue", body={"from": source, "to": target}, changes=True)
+    body = {"from": source, "to": target}
     count, has_more = 0, True
     try:
         while has_more:
+            request = Request("POST", "/v1/requeue", body=body, changes=True)
             answer = (yield from call(cluster, request, timeout)).json()
             count, has_more = count + answer["moved"], answer["more"]
+            body = {**body, "cursor": answer.get("next_cursor", "")}
     except NotDoneError as error:
         if count > 0:
             message = f"{count} jobs were moved, and others remain: {error}"
