@@ -84,6 +84,7 @@ describe("the API's description", () => {
         ]),
         "PUT /v1/queues/{key}",
         "PUT /v1/queues",
+        "POST /v1/requeue",
         "POST /v1/queues/{key}",
         "DELETE /v1/queues/{key}",
         "POST /v1/queues",

@@ -42,6 +42,7 @@ import { groupRoutes } from "./ttl-groups/routes.ts";
 import { lockRoutes } from "./locks/routes.ts";
 import { namespaceRoutes } from "./namespaces/routes.ts";
 import { enqueueRoutes } from "./queues/enqueue.ts";
+import { requeueRoutes } from "./queues/requeue.ts";
 import { queueRoutes } from "./queues/routes.ts";
 import { restoreRoutes } from "./restore/routes.ts";
 import { manyRoutes } from "./batch/routes.ts";
@@ -105,6 +106,7 @@ const keyRoutes = [
   lockRoutes,
   queueRoutes,
   enqueueRoutes,
+  requeueRoutes,
   groupRoutes,
   terraformRoutes,
 ];

@@ -1,0 +1,101 @@
+import type { KeyRecord } from "../../../storage/commands/commands.ts";
+import { newJob } from "../../../storage/commands/job-state.ts";
+import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import { afterWrite, isRefusal } from "../../base/api/writes.ts";
+import { checkSeparator } from "../queues/policy.ts";
+import type { Call } from "./call.ts";
+import type { Keyspace } from "./keyspace.ts";
+import { checkedKey } from "./limits.ts";
+import { moveKey } from "./move-key.ts";
+
+/** The keys to move: up to `limit` with the prefix `from`, beginning at `start`. */
+export interface RequeueRequest {
+  readonly from: Uint8Array;
+  readonly to: Uint8Array;
+  readonly start: Uint8Array;
+  readonly limit: number;
+}
+
+/** Maximum number of keys that move at the same time, and the size at which no more join them. */
+const movesMax = 20;
+const movingBytes = 256 * 1024;
+/** Number of times that a key is read again if it has changed, or its new name is taken. */
+const triesMax = 8;
+
+/**
+ * Moves keys to another prefix, each in one step, and without their failures. Returns their number,
+ * and the key at which the next request begins.
+ */
+export async function requeue(
+  keyspace: Keyspace,
+  { from, to, start, limit }: RequeueRequest,
+  call: Call,
+): Promise<{ readonly moved: number; readonly next: Uint8Array | null }> {
+  checkSeparator(checkedKey(from, keyspace.limits), "the prefix in from");
+  checkSeparator(checkedKey(to, keyspace.limits), "the prefix in to");
+  if (startsWith(from, to) || startsWith(to, from)) {
+    throw new ServiceError("bad_request", "neither of the two prefixes may begin with the other");
+  }
+  const range = { prefix: from, start, end: endOfPrefix(from), delimiter: null, keysOnly: false };
+  const page = { limit, bytesMax: movingBytes, consistency: { type: "linearizable" } } as const;
+  const listing = await keyspace.scan({ ...range, ...page }, call);
+  let moved = 0;
+  try {
+    for (let left = limit; left > 0 && (await listing.hasMore());) {
+      const items = [];
+      for (let bytes = 0; items.length < Math.min(left, movesMax) && bytes < movingBytes;) {
+        const item = await listing.next();
+        if (item?.type !== "item") {
+          break;
+        }
+        items.push(item);
+        bytes += item.record.large?.sizeBytes ?? item.record.value.length;
+      }
+      left -= items.length;
+      const moves = items.map(async ({ key, record }) => {
+        const name = Buffer.concat([to, key.subarray(from.length)]);
+        const isMoved = await moveJob(keyspace, key, record, name, call);
+        moved += Number(isMoved);
+      });
+      const errors = (await Promise.allSettled(moves)).flatMap((each) =>
+        each.status === "rejected" ? [each.reason as unknown] : [],
+      );
+      if (errors.length > 0) {
+        throw errors.find((error) => !isRefusal(error)) ?? errors[0];
+      }
+    }
+    return { moved, next: (await listing.hasMore()) ? listing.position : null };
+  } catch (error) {
+    throw moved === 0 ? error : afterWrite("keys have moved", error);
+  }
+}
+
+/** Moves one key. A name that is taken gets a suffix. Returns false if the key is gone. */
+async function moveJob(
+  keyspace: Keyspace,
+  from: Uint8Array,
+  listed: KeyRecord,
+  name: Uint8Array,
+  call: Call,
+): Promise<boolean> {
+  const query = { type: "get", key: from } as const;
+  let [record, to] = [listed, name];
+  for (let tries = 0; tries < triesMax; tries++) {
+    const delayMs = record.job?.delayMs ?? 0;
+    const job = delayMs > 0 && { job: { ...newJob, delayMs } };
+    if (await moveKey(keyspace, { from, record, to, fence: null, ...job }, call)) {
+      return true;
+    }
+    const now = (await keyspace.query(query, { type: "linearizable" }, call)).value.record;
+    if (now === null) {
+      return false;
+    }
+    if (now.modRevision === record.modRevision) {
+      const suffix = Buffer.from(`~${now.modRevision}${to === name ? "" : `.${tries}`}`);
+      to = Buffer.concat([name.subarray(0, keyspace.limits.keyBytesMax - suffix.length), suffix]);
+    }
+    record = now;
+  }
+  throw new ServiceError("precondition_failed", "a key changes too often to be moved");
+}

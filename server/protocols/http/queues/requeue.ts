@@ -1,0 +1,70 @@
+import { type Static, Type } from "../../../../cluster/documents/schema.ts";
+import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
+import { requeue } from "../../../data/keyspace/requeue.ts";
+import { readCursor, writeCursor } from "../forms/cursor.ts";
+import { splitTarget } from "../forms/percent.ts";
+import { queryForm } from "../forms/query.ts";
+import { sendJson } from "../kit/responses.ts";
+import {
+  callOf,
+  commonParameters,
+  commonProblems,
+  json,
+  problem,
+  type RouteDocs,
+  type Routes,
+} from "../kit/route-kit.ts";
+
+const movedKeys = 100;
+
+const body = Type.Object(
+  {
+    from: Type.String("The prefix of the keys to move."),
+    to: Type.String("The prefix that they get instead."),
+    limit: Type.Optional(
+      Type.Integer({ minimum: 1, description: `Maximum number of keys. Default: ${movedKeys}.` }),
+    ),
+    cursor: Type.Optional(Type.String("`next_cursor` of the previous answer.")),
+  },
+  { additionalProperties: false },
+);
+
+/** Adds `POST /v1/requeue`, which moves dead letters or other jobs to a queue. */
+export const requeueRoutes: Routes = (app, kit) => {
+  const form = queryForm(commonParameters(kit.config));
+  const docs: RouteDocs = {
+    id: "requeueJobs",
+    summary: "Move dead letters or other jobs to a queue",
+    description:
+      "Each key moves in one step. It keeps its value and the rest of its delay, and loses its attempts and its time to live. If its new name is taken, it gets the suffix `~REVISION`. Repeat the request with `next_cursor` while `more` is true.",
+    tags: ["queues"],
+    query: form,
+    body: { from: "mail-failed/", to: "mail/" },
+    responses: {
+      ...commonProblems,
+      200: json(
+        "How many keys have moved, and whether there are more.",
+        Type.Object({
+          moved: Type.Integer(),
+          more: Type.Boolean(),
+          next_cursor: Type.Optional(Type.String()),
+        }),
+      ),
+      414: problem("`key_too_long`"),
+    },
+  };
+  app.post<{ readonly Body: Static<typeof body> }>(
+    "/v1/requeue",
+    { schema: { body }, config: { access: "user", docs } },
+    async (request, reply) => {
+      const { timeout } = form.parse(splitTarget(request.raw.url ?? "").query);
+      const { cursor, limit = movedKeys } = request.body;
+      const [from, to] = [Buffer.from(request.body.from), Buffer.from(request.body.to)];
+      const start = cursor === undefined ? from : readCursor(cursor, from, endOfPrefix(from));
+      const page = { from, to, start, limit: Math.min(limit, kit.config.pageItemsMax) };
+      const { moved, next } = await requeue(kit.keyspace, page, callOf(request, timeout));
+      const rest = next === null ? { more: false } : { more: true, next_cursor: writeCursor(next) };
+      sendJson(reply, request.exchange, 200, { moved, ...rest });
+    },
+  );
+};

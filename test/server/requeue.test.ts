@@ -1,0 +1,64 @@
+import assert from "node:assert/strict";
+import { afterEach, beforeEach, describe, test } from "node:test";
+import { startServer, type TestServer } from "./support.ts";
+
+describe("POST /v1/requeue", () => {
+  let server: TestServer;
+  beforeEach(async () => (server = await startServer({})));
+  afterEach(() => server.close());
+
+  const put = (target: string, payload = "job") =>
+    server.request({ method: "PUT", url: `/v1/kv/{q}${target}`, payload });
+  const get = async (url: string) => (await server.request({ url })).json();
+  const requeue = (payload: object = {}) =>
+    server.request({
+      method: "POST",
+      url: "/v1/requeue",
+      payload: { from: "{q}failed/", to: "{q}mail/", ...payload },
+    });
+
+  test("moves keys in pages, and overwrites no job", async () => {
+    await Promise.all([put("failed/1", "a"), put("failed/2", "b"), put("failed/3", "c")]);
+    await put("mail/2", "newer");
+    const first = (await requeue({ limit: 2 })).json();
+    assert.deepEqual([first.moved, first.more], [2, true]);
+    // A job that has failed again is behind the cursor, so that the work ends.
+    await put("failed/1", "again");
+    const last = await requeue({ cursor: first.next_cursor });
+    assert.deepEqual(last.json(), { moved: 1, more: false });
+    const { items } = await get("/v1/kv?prefix={q}");
+    assert.deepEqual(
+      items.map((it) => `${it.key.replace(/~\d+$/, "~")}=${it.value}`),
+      ["failed/1=again", "mail/1=a", "mail/2=newer", "mail/2~=b", "mail/3=c"].map(
+        (it) => `{q}${it}`,
+      ),
+    );
+  });
+
+  test("resets the attempts of a job, and keeps its delay", async () => {
+    await put("mail/1");
+    await put("failed/2?delay=1h");
+    const url = "/v1/queues/{q}mail/?attempts=1&failed={q}failed/";
+    const { token } = (await server.request({ method: "POST", url })).json();
+    const report = { url: `/v1/queues/{q}mail/1?token=${token}`, payload: { error: "bad" } };
+    assert.equal((await server.request({ method: "PATCH", ...report })).json().state, "failed");
+    assert.equal((await requeue()).json().moved, 2);
+    const { items } = await get("/v1/queues/{q}mail/?jobs=true");
+    assert.deepEqual(
+      items.map((it) => [it.state, it.attempts, it.last_error]),
+      [
+        ["waiting", 0, undefined],
+        ["delayed", 0, undefined],
+      ],
+    );
+  });
+
+  test("refuses prefixes that overlap or have no final separator", async () => {
+    await put("failed/1");
+    const mistakes = [{ to: "{q}failed/x/" }, { to: "{q}" }, { to: "mail" }, { from: "" }];
+    for (const mistake of [...mistakes, { limit: 0 }, { cursor: "x" }]) {
+      assert.equal((await requeue(mistake)).statusCode, 400, JSON.stringify(mistake));
+    }
+    assert.equal((await get("/v1/kv?prefix={q}failed/")).items.length, 1);
+  });
+});
