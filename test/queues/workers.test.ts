@@ -129,7 +129,7 @@ test("Workers", async (context) => {
     const answer = (key: string) =>
       lines(
         ": > screen",
-        `(until grep -q Yes screen; do sleep 0.05; done; printf ${key}) | script -qfec 'flotilla work mail --count 1 -- cat' screen`,
+        `(timeout 60 sh -c 'until grep -q Yes screen; do sleep 0.05; done'; printf ${key}) | script -qfec 'stty cols 200 rows 50; flotilla work mail --count 1 -- cat' screen`,
       );
     assert.equal((await answer("n")).code, 1);
     assert.notEqual(await client.get("mailbox/ada"), null);

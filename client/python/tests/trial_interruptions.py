@@ -108,7 +108,7 @@ def trial(key):
 
     def compete():
         while not started.is_over.wait(0.02):
-            for claim, name in (client.lock, "lock"), (client.take, "job"):
+            for claim, name in (client.lock, "lock"), (client.take, "job/"):
                 with contextlib.suppress(GiveBackError), claim(key + name, ttl=TTL, wait=30):
                     time.sleep(0.005)
                     raise GiveBackError
