@@ -37,7 +37,7 @@ async function* pagesOf(caller: Caller, prefix: string, jobs: boolean, options: 
     const { body } = await caller.call({ method: "GET", path, kind: "read" }, options);
     const page = wire.parseDocument(body);
     yield page;
-    cursor = page["more"] === true ? wire.text(page["next_cursor"] ?? page["cursor"]) : undefined;
+    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
   } while (cursor !== undefined);
 }
 
