@@ -328,6 +328,14 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
     await call("PUT", keyPath(`${hostile}1`), "job");
     await call("PUT", keyPath(`${hostile}2`), "job");
     await call("POST", `${keyPath("{mail}jobs/", "queues")}&ttl=1h&owner=mailer-1`);
+    await call("PUT", `${keyPath("sms/later")}&delay=1h`, "job");
+    await call("PUT", keyPath(`sms/${hostile}`), "job");
+    const policy = "ttl=1h&attempts=1&failed=dead/";
+    const job = await call<{ token: string }>("POST", `${keyPath("sms/", "queues")}&${policy}`);
+    await call("PATCH", `${keyPath(`sms/${hostile}`, "queues")}&token=${job.token}`, {
+      error: hostile,
+    });
+    await call("PUT", keyPath("sms/now"), "job");
     const lock = keyPath("cron/nightly", "locks");
     await call("POST", lock, { owner: hostile, ttl: "1h", value: "<b>host-7</b>" });
     for (const owner of ["second", "third"]) {
@@ -337,7 +345,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
     await call("PUT", "/v1/users/ann", { roles: ["reader"] });
     const reader = await call<{ token: string }>("POST", "/v1/users/ann/tokens", { ttl: "1h" });
 
-    await context.test("holders, waiters and lengths cost one page for each queue", async () => {
+    await context.test("holders, waiters and lengths cost few pages for each queue", async () => {
       const { page, complaints } = await open(url, { token });
       const limitsAsked: string[] = [];
       page.on("request", (request) =>
@@ -346,15 +354,15 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       await page.goto(`${url}/#/locks`);
       const held = await cellsOf(page, "Locks", "cron/nightly");
       assert.deepEqual(held.slice(1, 3), [`${shownHostile} value: <b>host-7</b>`, "second third"]);
-      const long = await cellsOf(page, "Queues", "or more");
-      assert.deepEqual(long.slice(0, 4), ["{mail}jobs/", "1,000 or more", "1", "mailer-1"]);
+      const long = await cellsOf(page, "Queues", "mailer-1");
+      assert.deepEqual(long.slice(0, 6), ["{mail}jobs/", "1,100", "1,099", "0", "1", "mailer-1"]);
       await page.getByLabel("Prefix of a queue").fill(hostile);
       await page.getByRole("button", { name: "Count" }).press("Enter");
       await page.locator("td", { hasText: /^2$/ }).locator("strong").waitFor();
       assert.deepEqual((await cellsOf(page, "Queues", "onerror")).slice(0, 3), [
         shownHostile,
         "2",
-        "0",
+        "2",
       ]);
       assert.deepEqual(limitsAsked, ["1", "1000"]);
       assert.equal(
@@ -362,6 +370,21 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
         2,
       );
       await assertFitsAndIsAccessible(page, "locks");
+      assert.deepEqual([complaints, await page.locator("main img").count()], [[], 0]);
+      await page.context().close();
+    });
+
+    await context.test("dead letters show their attempts, and their error as text", async () => {
+      const { page, complaints } = await open(`${url}/#/locks?queue=sms/&queue=dead/`, { token });
+      assert.deepEqual(await cellsOf(page, "Failed jobs", "dead/"), [
+        `dead/${shownHostile}`,
+        "1",
+        shownHostile,
+      ]);
+      await page.locator("tr", { hasText: "sms/" }).locator("strong").waitFor();
+      assert.deepEqual((await cellsOf(page, "Queues", "sms/")).slice(1, 5), ["2", "1", "1", "0"]);
+      assert.equal(await page.getByRole("table", { name: "Failed jobs" }).count(), 1);
+      await assertFitsAndIsAccessible(page, "dead letters");
       assert.deepEqual([complaints, await page.locator("main img").count()], [[], 0]);
       await page.context().close();
     });

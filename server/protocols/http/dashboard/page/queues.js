@@ -1,5 +1,5 @@
 import { html, nothing } from "lit-html";
-import { ApiError, getJson, may } from "./api.js";
+import { ApiError, getJson, keyPath, may } from "./api.js";
 import { formatCount, formatTime } from "./format.js";
 import { Reading } from "./reading.js";
 import { state } from "./state.js";
@@ -9,12 +9,16 @@ import { nameView, recordTable, textField } from "./widgets.js";
  * @import { KeyName } from "./api.js"
  * @import { Lock } from "./locks.js"
  *
- * @typedef {{ jobs: number, isLonger: boolean, taken: number | null, hasMoreTaken: boolean,
- *   workers: string[] }} Count
+ * @typedef {{ jobs: number, isLonger: boolean, workers: string[],
+ *   numbers: Numbers | null, failures: Failures | null }} Count
+ * @typedef {{ waiting: number, delayed: number, taken: number, more: boolean }} Numbers
+ * @typedef {{ items: (KeyName & { attempts: number, last_error?: string })[],
+ *   more: boolean }} Failures
  */
 
-/** A count stops at this number of keys, so it costs one page however long the queue is. */
+/** A count stops after some pages, so its cost is bounded however long the queue is. */
 const countMax = 1000;
+const pagesMax = 10;
 const refreshMs = { short: 10_000, long: 60_000 };
 /** Numbers of queues that the address may name, and that the page finds by itself. */
 const namedMax = 6;
@@ -72,7 +76,8 @@ export function queuesView(locks, redraw) {
       <div>
         <h2 id="queues-title">Queues</h2>
         <p class="hint">
-          A queue is a prefix, and its keys are the jobs. A taken job is also a lock above.
+          A queue is a prefix, and its keys are the jobs. A taken job is also a lock above. To see
+          dead letters, enter their prefix.
         </p>
       </div>
       <form class="field-row" @submit=${add}>
@@ -88,11 +93,42 @@ export function queuesView(locks, redraw) {
           </p>`
         : recordTable(
             "Queues",
-            ["queue", "jobs", "taken", "workers", "counted at", "shown because"],
+            [
+              "queue",
+              "jobs",
+              "waiting",
+              "delayed",
+              "taken",
+              "workers",
+              "counted at",
+              "shown because",
+            ],
             rows,
           )
     }
+    ${[...counts].map(([prefix, { value }]) => failuresView(prefix, value?.failures ?? null))}
   </section>`;
+}
+
+/**
+ * The jobs with failed attempts. Below the prefix of dead letters, these are all keys.
+ *
+ * @param {string} prefix
+ * @param {Failures | null} failures
+ */
+function failuresView(prefix, failures) {
+  const rows = (failures?.items ?? [])
+    .filter(({ attempts }) => attempts > 0)
+    .map(({ key, key64, attempts, last_error: error }) => [
+      key === undefined ? html`${key64} <small>in base64url</small>` : nameView(key),
+      formatCount(attempts),
+      nameView(error ?? "–"),
+    ]);
+  return rows.length === 0
+    ? nothing
+    : html`<h3>Failed jobs in ${nameView(prefix)}</h3>
+        ${recordTable("Failed jobs", ["job", "attempts", "last error"], rows)}
+        ${failures?.more ? html`<p class="hint">Only the first jobs of this prefix were read.</p>` : nothing}`;
 }
 
 function namedQueues() {
@@ -152,28 +188,54 @@ async function pageOf(route, prefix, limit) {
 
 /**
  * @param {string} prefix
+ * @returns {Promise<Numbers>}
+ */
+async function numbersOf(prefix) {
+  const sum = { waiting: 0, delayed: 0, taken: 0, more: true };
+  for (let pages = 0, query = ""; sum.more && pages < pagesMax; pages++) {
+    /** @type {Numbers & { next_cursor?: string }} */
+    const page = await getJson(keyPath({ key: prefix }, query, "/v1/queues"));
+    sum.waiting += page.waiting;
+    sum.delayed += page.delayed;
+    sum.taken += page.taken;
+    sum.more = page.more;
+    query = `cursor=${page.next_cursor}`;
+  }
+  return sum;
+}
+
+/**
+ * @param {string} prefix
  * @returns {Reading<Count>}
  */
 function countOf(prefix) {
   const read = async () => {
-    const [keys, locks] = await Promise.all([
+    const mayLock = may(state.access, "lock", prefix);
+    const [keys, locks, numbers, failures] = await Promise.all([
       pageOf("/v1/kv?keys_only=1&", prefix, countMax),
-      may(state.access, "lock", prefix) ? pageOf("/v1/locks?", prefix, countMax) : null,
+      mayLock ? pageOf("/v1/locks?", prefix, countMax) : null,
+      mayLock ? numbersOf(prefix) : null,
+      mayLock
+        ? /** @type {Promise<Failures>} */ (
+            getJson(keyPath({ key: prefix }, "jobs=true", "/v1/queues"))
+          )
+        : null,
     ]);
     const idOf = (/** @type {KeyName} */ { key, key64 }) => JSON.stringify([key, key64]);
     const jobs = new Set(keys.items.map(idOf));
     const claims = (locks?.items ?? []).filter((lock) => jobs.has(idOf(lock)));
     const owners = claims.flatMap(({ holder }) => holder?.owner ?? []);
     return {
-      jobs: jobs.size,
-      isLonger: keys.more,
-      taken: locks && owners.length,
-      hasMoreTaken:
-        locks !== null && (locks.more || (keys.more && claims.length < locks.items.length)),
+      jobs: numbers ? numbers.waiting + numbers.delayed + numbers.taken : jobs.size,
+      isLonger: (numbers ?? keys).more,
+      numbers,
+      failures,
       workers: [...new Set(owners)],
     };
   };
-  return new Reading(read, (count) => (count?.isLonger ? refreshMs.long : refreshMs.short));
+  return new Reading(read, (count) =>
+    (count?.jobs ?? 0) >= countMax ? refreshMs.long : refreshMs.short,
+  );
 }
 
 /**
@@ -182,23 +244,28 @@ function countOf(prefix) {
  * @param {() => void} redraw
  */
 function cellsOf(prefix, reading, redraw) {
+  const unknown = ["–", "–", "–", "–", "–"];
   if (!may(state.access, "read", prefix)) {
-    return ["This token may not read these keys.", "–", "–", "–"];
+    return ["This token may not read these keys.", ...unknown];
   }
   const count = reading.follow(redraw);
   if (count === null || reading.complaint !== "") {
     const problem = html`<span class="bad">Unknown: ${reading.complaint}</span>`;
-    return [reading.complaint === "" ? "Counting …" : problem, "–", "–", "–"];
+    return [reading.complaint === "" ? "Counting …" : problem, ...unknown];
   }
-  const { jobs, isLonger, taken, hasMoreTaken, workers } = count;
+  const { jobs, isLonger, workers, numbers } = count;
+  const more = isLonger ? " or more" : "";
   const rest = workers.length - workersMax;
   const names = html`${workers.slice(0, workersMax).map((each, at) => [at > 0 ? ", " : "", nameView(each)])}
   ${rest > 0 ? html`<small>and ${formatCount(rest)} more</small>` : nothing}`;
   return [
-    html`<strong>${formatCount(jobs)}</strong>${isLonger ? " or more" : ""}`,
-    taken === null
+    html`<strong>${formatCount(jobs)}</strong>${more}`,
+    ...[numbers?.waiting, numbers?.delayed].map((each) =>
+      each === undefined ? "–" : `${formatCount(each)}${more}`,
+    ),
+    numbers === null
       ? html`<span class="hint">needs the permission <code>lock</code></span>`
-      : `${formatCount(taken)}${hasMoreTaken ? " or more" : ""}`,
+      : `${formatCount(numbers.taken)}${more}`,
     workers.length === 0 ? "–" : names,
     formatTime(new Date(reading.readAtMs).toISOString()),
   ];
