@@ -94,5 +94,11 @@ test("the commands for shards and replicas", async (context) => {
     await expect("shards remove 1 4 -o json", 0, /"done".*"shards":\[1\].*"done".*"shards":\[4\]/s);
     await expect("shards", 0, /^0\s.*\n3\s.*\n$/m);
     await expect("ls random/", 0, /^(random\/\d+\n){24}$/);
+    await expect("ls random/ --count", 0, /^24\n$/);
+    await expect(
+      "ls --start random/3 --end random/6 --reverse",
+      0,
+      /^random\/5\nrandom\/4\nrandom\/3\n$/,
+    );
   });
 });
