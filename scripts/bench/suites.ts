@@ -87,6 +87,14 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "writes while clients wait for a lock or a key [--waiters N]",
     program: "waiters.ts",
   },
+  lists: {
+    about: "reverse lists and counts beside plain lists [--keys N --rounds N]",
+    program: "lists.ts",
+  },
+  queues: {
+    about: "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N]",
+    program: "queues.ts",
+  },
   core: { about: "a Raft group of three in memory [--proposals N --batch N]", program: "core.ts" },
   ring: { about: "hash, ring lookup, placement", program: "ring.ts" },
   transport: { about: "frames between two nodes, and their codec", program: "transport.ts" },

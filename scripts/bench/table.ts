@@ -69,3 +69,10 @@ export function median(numbers: readonly number[]): number {
 export function quantile(sorted: readonly number[], share: number): number {
   return sorted[Math.floor(share * (sorted.length - 1))] ?? NaN;
 }
+
+/** Resolves to the milliseconds that a task takes. */
+export async function timeOf(run: () => Promise<unknown>): Promise<number> {
+  const startedMs = performance.now();
+  await run();
+  return performance.now() - startedMs;
+}
