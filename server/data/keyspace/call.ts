@@ -334,6 +334,7 @@ export class Call {
     const { id, client, trace } = this;
     const own = new Call({ id, client, trace, account: this.#account }, this.#options);
     own.principal = nodeItself;
+    own.timeoutMs = Math.max(own.timeoutMs, this.timeoutMs);
     try {
       return await work(own);
     } finally {
