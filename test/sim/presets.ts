@@ -20,6 +20,7 @@ import { leaders } from "./parts/leaders.ts";
 import { drawMachines, sharedMachines } from "./parts/machines.ts";
 import { NamespaceWork, tenants } from "./parts/namespaces.ts";
 import { access, copyFaults, laggard, loads, nemesis, randomHarms } from "./parts/node-faults.ts";
+import { Queues } from "./parts/queues.ts";
 import { reads, writers } from "./parts/reads.ts";
 import { prefixRestores, WholeRestore } from "./parts/restores.ts";
 import { heldLocks } from "./parts/revivals.ts";
@@ -37,6 +38,8 @@ const legacies = new WeakMap<Plan, Legacy>();
 const archive: PartMaker = (stage) => new Archiving(stage, (it) => legacies.set(stage.plan, it));
 const namespaces: PartMaker = (stage) => new NamespaceWork(stage);
 const wholeRestore: PartMaker = (stage) => new WholeRestore(stage);
+const queues: PartMaker = (stage) =>
+  new Queues(stage, new Prng(stage.scenario.seed ^ 0x70b ^ stage.generations.length));
 const steps =
   (...chosen: ProcedureName[]): PartMaker =>
   (stage) =>
@@ -178,6 +181,7 @@ function all(seed: number, random: Prng): Plan {
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
   const flips = !recovers && !parts.includes(factor) && new Prng(seed ^ 0xb17).chance(0.6);
   moments.push(flips && flippedBits, new Prng(seed ^ 0x511).chance(0.4) && silence);
+  moments.push(new Prng(seed ^ 0x9e0).chance(0.45 * density) && queues);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });
