@@ -25,6 +25,7 @@ export const contents: readonly Content[] = [
   { route: "POST /v1/txn", store: keptAnswers },
   { route: "PUT /v1/ttl-groups/{}", store: ttlGroups },
   { route: "POST /v1/queues/{}", store: queues },
+  { route: "PATCH /v1/queues/{}", store: jobStates },
   { route: "PUT /v1/namespaces/{}", store: namespaces },
   { route: "POST /v1/restores", store: payloads },
   { route: "GET /v1/terraform-versions/{}", store: terraformVersions },
@@ -118,6 +119,17 @@ async function queues(write: Write): Promise<readonly Probe[]> {
     [200, "POST /v1/queues/{q}?ttl=1d"],
     [200, `DELETE /v1/queues/{q}1?token=${token}`],
     [200, "GET /v1/kv?prefix={q}"],
+  ];
+}
+
+async function jobStates(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/kv/{j}/1?delay=365d", "delayed");
+  await write("PUT /v1/kv/{j}/2", "claimed");
+  const { token } = await write("POST /v1/queues/{j}/?ttl=1d&attempts=1&failed={j}failed/");
+  return [
+    [404, "POST /v1/queues/{j}/"],
+    [200, `PATCH /v1/queues/{j}/2?token=${token}`, { error: "no" }],
+    [200, "GET /v1/queues/{j}failed/?jobs=true"],
   ];
 }
 

@@ -35,42 +35,46 @@ test("When the command of the previous release meets a target of this version,",
     checkout.run(await temporaryDirectory(context), use, flags);
   const read = async (url: string, key: string) => (await fetch(`${url}/v1/kv/${key}`)).text();
 
-  await context.test("it verifies, restores and promotes segments with kept answers", async () => {
-    await writeFile(join(folder, "key"), "0123456789abcdef".repeat(4));
-    const flags = [`--backup-target=${folder}/live`, `--backup-key-file=${folder}/key`];
-    flags.push("--backup-continuous", "--backup-segment-interval=1s");
-    await withNode(async (standby) => {
-      const options = `--key-file key --endpoints ${standby}`;
-      await withNode(async (url) => {
-        await untilArchived(writerTo(url, {}));
-        const words = [command, ...`restore live --follow ${options}`.split(" ")];
-        const follower = spawn(process.execPath, words, { cwd: folder });
-        const exited = once(follower, "exit");
-        let output = "";
-        [follower.stdout, follower.stderr].forEach((it) =>
-          it.on("data", (text) => (output += text)),
-        );
-        try {
-          await eventually("the standby follows", limits.settleMs, async () =>
-            /has the state/.exec(output),
+  await context.test(
+    "it verifies, restores and promotes segments with answers and jobs",
+    async () => {
+      await writeFile(join(folder, "key"), "0123456789abcdef".repeat(4));
+      const flags = [`--backup-target=${folder}/live`, `--backup-key-file=${folder}/key`];
+      flags.push("--backup-continuous", "--backup-segment-interval=1s");
+      await withNode(async (standby) => {
+        const options = `--key-file key --endpoints ${standby}`;
+        await withNode(async (url) => {
+          await untilArchived(writerTo(url, {}));
+          const words = [command, ...`restore live --follow ${options}`.split(" ")];
+          const follower = spawn(process.execPath, words, { cwd: folder });
+          const exited = once(follower, "exit");
+          let output = "";
+          [follower.stdout, follower.stderr].forEach((it) =>
+            it.on("data", (text) => (output += text)),
           );
-        } finally {
-          follower.kill();
-          await exited;
-        }
-        const headers = { "idempotency-key": "once" };
-        assert.ok((await fetch(`${url}/v1/kv/a`, { method: "PUT", body: "1", headers })).ok);
-        await untilArchived(writerTo(url, {}));
-      }, flags);
-      await succeed(`promote live --keep-tokens ${options}`);
-      assert.equal(await read(standby, "a"), "1");
-    });
-    await withNode(async (url) => {
-      await succeed(`restore live --at latest --key-file key --endpoints ${url}`);
-      assert.equal(await read(url, "a"), "1");
-    });
-    await succeed("verify live/changes-* --key-file key");
-  });
+          try {
+            await eventually("the standby follows", limits.settleMs, async () =>
+              /has the state/.exec(output),
+            );
+          } finally {
+            follower.kill();
+            await exited;
+          }
+          const headers = { "idempotency-key": "once" };
+          assert.ok((await fetch(`${url}/v1/kv/a`, { method: "PUT", body: "1", headers })).ok);
+          await writerTo(url, {})("PUT /v1/kv/q/1?delay=1h", "2");
+          await untilArchived(writerTo(url, {}));
+        }, flags);
+        await succeed(`promote live --keep-tokens ${options}`);
+        assert.deepEqual([await read(standby, "a"), await read(standby, "q/1")], ["1", "2"]);
+      });
+      await withNode(async (url) => {
+        await succeed(`restore live --at latest --key-file key --endpoints ${url}`);
+        assert.equal(await read(url, "a"), "1");
+      });
+      await succeed("verify live/changes-* --key-file key");
+    },
+  );
 
   await context.test("it restores every kind of data at two moments", async () => {
     const { files, key, moments } = await recordBackup(checkout, await temporaryDirectory(context));
@@ -83,6 +87,31 @@ test("When the command of the previous release meets a target of this version,",
       });
     }
   });
+
+  await context.test(
+    "it refuses a backup with a delayed job, or warns that it passes over it",
+    async () => {
+      await withNode(async (url) => {
+        for (const [name, query] of [
+          ["one", ""],
+          ["two", "?delay=1h"],
+        ]) {
+          await writerTo(url, {})(`PUT /v1/kv/${name}${query}`, "1");
+          const stream = await (await fetch(`${url}/v1/backups`, { method: "POST" })).bytes();
+          await writeBackup(new DirectoryTarget(join(folder, `jobs/${name}`)), [stream], {});
+        }
+      });
+      await withNode(async (url) => {
+        const { code, stderr } = await old(`restore jobs/two --endpoints ${url}`);
+        assert.notEqual(code, 0);
+        assert.match(stderr, /newer release/);
+        assert.match(
+          (await old(`restore jobs --at latest --endpoints ${url}`)).stderr,
+          /a newer backup is passed over/,
+        );
+      });
+    },
+  );
 
   await context.test("it refuses a partial backup", async () => {
     await withNode(async (url) => {

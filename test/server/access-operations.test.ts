@@ -122,6 +122,7 @@ describe("with access control", () => {
       { method: "DELETE", url: "/v1/kv?prefix=app" },
       { method: "DELETE", url: "/v1/kv?prefix=other" },
       { method: "POST", url: "/v1/queues/app" },
+      { method: "POST", url: "/v1/queues/app/jobs/?attempts=1&failed=other/" },
       { method: "POST", url: "/v1/queues/other?wait=10s" },
     ] as const;
     for (const each of inside) {
@@ -141,6 +142,12 @@ describe("with access control", () => {
       [{ url: "/v1/watch?key=app/a&prefix=app/b&timeout=1ms" }, ["watch", "read"]],
       [{ url: "/v1/watch?key=app/a&timeout=1ms" }, ["read"]],
       [{ method: "POST", url: "/v1/queues/app/jobs" }, ["read", "lock"]],
+      [{ url: "/v1/queues/app/jobs/" }, ["read", "lock"]],
+      [
+        { method: "POST", url: "/v1/queues/app/jobs/?attempts=1&failed=app/failed/" },
+        ["read", "lock", "write"],
+      ],
+      [{ method: "PATCH", url: "/v1/queues/app/jobs/1?token=1", payload: {} }, ["read", "write"]],
       [{ url: "/v1/locks?prefix=app/" }, ["lock"]],
       [{ url: "/v1/kv?prefix=app/" }, ["read"]],
       [{ url: "/v1/locks/app/l" }, ["lock"]],

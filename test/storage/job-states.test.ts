@@ -61,6 +61,16 @@ describe("A delayed job", () => {
     assert.equal(harness.machine.deadlineCount, 0);
   });
 
+  it("stays as it is while the shard is closed for writes", async () => {
+    const harness = await started();
+    const { fail } = take(harness);
+    harness.run(delayed("q/2", 1000), { type: "write_gate", number: 1, isClosed: true });
+    assert.deepEqual([harness.lead(2000), fail().type], [[], "writes_closed"]);
+    harness.run({ type: "write_gate", number: 1, isClosed: false });
+    harness.lead(2100);
+    assert.deepEqual([await free(harness), fail().type], [["q/2"], "failed"]);
+  });
+
   for (const delayMs of [20_000, 600_000]) {
     it(`of ${delayMs} ms is never early, and little late, after a restart and a snapshot`, async () => {
       const leader = await started(delayed("q/1", delayMs));

@@ -13,6 +13,9 @@ export interface ExhaustedJob {
 
 /** Number of names that a dead letter tries. Only the first one is likely to be taken. */
 const namesMax = 8;
+/** The copy of a large value gets this time, and more by its size. */
+const copyMs = 60_000;
+const bytesPerMs = 1000;
 
 /**
  * Moves a job to its dead letter, and resolves to the name that it has got. Also works if the job
@@ -35,13 +38,7 @@ export async function bury(
     const isHere = record?.createRevision === job.createRevision;
     if (isHere && !record.job?.deadLetter) {
       // The failure of a rewritten job only ends its claim.
-      await keyspace
-        .execute({ type: "fail", key, token, error: "" }, call)
-        .catch((error: unknown) => {
-          if (!(error instanceof ServiceError && error.code === "lock_lost")) {
-            throw error;
-          }
-        });
+      await keyspace.execute({ type: "fail", key, token, error: "" }, call).catch(unlessLost);
       return null;
     }
     if (other === null && !isHere) {
@@ -49,14 +46,48 @@ export async function bury(
     }
     if (other === null && record?.job) {
       const move = { from: key, record, to, fence, job: { ...record.job, deadLetter: null } };
-      if (await moveKey(keyspace, move, call)) {
+      const hasMoved = await prolong(keyspace, job, record.large?.sizeBytes ?? 0, call)
+        .then(() => moveKey(keyspace, move, call))
+        .catch(unlessLost);
+      if (hasMoved === true) {
         onMoved();
+      }
+      // If the claim has expired, the next take moves the job.
+      if (hasMoved !== false) {
         return to;
       }
     }
     lastTaken = to;
   }
   throw new ServiceError("precondition_failed", "all names for the dead letter are taken");
+}
+
+/** Renews the claim of a job for the time that the copy of a large value may need. */
+async function prolong(
+  keyspace: KeyMover,
+  { key: lock, token }: ExhaustedJob,
+  bytes: number,
+  call: Call,
+): Promise<void> {
+  if (bytes > 0) {
+    const consistency = { type: "linearizable" } as const;
+    const { locks } = await keyspace.listLocks(
+      { prefix: lock, start: lock, limit: 1, consistency },
+      call,
+    );
+    const [owner, ttlMs] = [
+      locks[0]?.lock.holder?.owner ?? "",
+      copyMs + Math.ceil(bytes / bytesPerMs),
+    ];
+    await keyspace.execute({ type: "lock_keep_alive", lock, owner, token, ttlMs }, call);
+  }
+}
+
+/** Throws an error again, unless it says that the claim has ended. */
+function unlessLost(error: unknown): void {
+  if (!(error instanceof ServiceError && error.code === "lock_lost")) {
+    throw error;
+  }
 }
 
 /** Returns the name of a dead letter, and those that it gets if that one is taken or too long. */

@@ -6,6 +6,7 @@ import type { Consistency, Served } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
 import type { LargeValues } from "./large-values.ts";
 import type { Limits } from "./limits.ts";
+import type { LockListRequest, LockPage } from "./locks.ts";
 import type { CommandRequest } from "./operations.ts";
 import type { Executed } from "./results.ts";
 
@@ -22,6 +23,7 @@ export interface KeyMover {
     consistency: Consistency,
     call: Call,
   ): Promise<Served<QueryResultOf<"get">>>;
+  listLocks(request: LockListRequest, call: Call): Promise<LockPage>;
 }
 
 /** A key, the record that was read from it, and its new name. */

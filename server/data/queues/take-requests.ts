@@ -117,11 +117,6 @@ export class TakeRequests {
       }
       await request.bury?.(taken);
       request.choices?.next();
-      // A large dead letter can take longer than the request may.
-      context = {
-        ...context,
-        deadlineMs: Math.max(context.deadlineMs, this.#options.clock() + releaseMs),
-      };
     }
   }
 

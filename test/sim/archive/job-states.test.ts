@@ -18,6 +18,7 @@ import { recordsIn } from "../node/memory-archive.ts";
 import { ask, ended, leaderOf } from "../node/moving.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { answer, StandbyCommand } from "./standby-command.ts";
+import { pause } from "../../../server/base/runtime/timers.ts";
 
 const { signal } = new AbortController();
 const policy = { backoffMs: 0, limit: { attempts: 2, failed: bytes("failed/") } };
@@ -92,6 +93,56 @@ test("a waiting worker gets a job whose chooser has not claimed it", async () =>
     router.chooseKey(ShardId(1), bytes("q/"), context),
   );
   assert.ok(await take(cluster, 5000));
+});
+
+test("a large job becomes a dead letter on another shard, although its claim is short", async () => {
+  const cluster = await startAt(1, () => ({
+    shards: 2,
+    largeValueBytesMax: 4_000_000,
+    tickMs: 500,
+  }));
+  const { router } = cluster.node("n1");
+  const isApart = (name: string) =>
+    router.shardOf(bytes(name)) !== router.shardOf(bytes(name.replace("q", "failed")));
+  const [name, value] = [names.find(isApart) ?? "", Buffer.alloc(3_000_000, "large")];
+  const copy = await use(cluster, async (keyspace, call) => {
+    const body = (async function* () {
+      yield value;
+    })();
+    const upload = {
+      put: make.put(name, ""),
+      body,
+      announcedBytes: null,
+      expectedSha256: () => null,
+    };
+    await keyspace.large.upload(upload, call);
+    const limit = { ...policy.limit, attempts: 1 };
+    const request = {
+      prefix: bytes("q/"),
+      owner: "w",
+      ttlMs: 1000,
+      waitMs: 0,
+      policy: { ...policy, limit },
+    };
+    const { key, token } = (await keyspace.takeKey(request, call)) ?? assert.fail();
+    const stage = keyspace.large.stage.bind(keyspace.large);
+    keyspace.large.stage = (copy, own, commit) =>
+      stage(copy, own, (large) =>
+        pause(cluster.process("n1").loop, 3000).then(() => commit(large)),
+      );
+    return (await keyspace.failJob({ type: "fail", key, token, error: "" }, call)).job.deadLetter;
+  });
+  // The chunks of the old name are collected meanwhile.
+  await cluster.pass(70_000);
+  await use(cluster, async (keyspace, call) => {
+    const read = async (key: Uint8Array) =>
+      (await keyspace.query({ type: "get", key }, { type: "linearizable" }, call)).value.record;
+    const key = copy ?? assert.fail();
+    const large = (await read(key))?.large ?? assert.fail("no dead letter");
+    const pieces = keyspace.large.download({ key, large, start: 0, end: large.sizeBytes }, call);
+    assert.ok(value.equals(Buffer.concat(await Array.fromAsync(pieces))));
+    assert.equal(await read(bytes(name)), null);
+  });
 });
 
 test("no job starts early after a move to new shards and a failover", async () => {
