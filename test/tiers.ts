@@ -16,14 +16,14 @@ const slow = [
   "sim/*/*",
   "fuzz/*",
   "backup/{buckets,histories}",
-  "client/combining/*",
+  "client/{combining/*,forgotten-connections}",
   "server/{kv,large-values,openapi,terraform,watch-http,watch-random}",
   "storage/{corruption,expiry-clock,kv-determinism,reclaimer,store-damage,workload}",
   "transport/grpc-transport",
 ];
 
-/** Simulations with too many seeds for the gate. */
-const sweeps = ["sim/node/node-sim", "sim/node/watched-moves"];
+/** Those of them that take too long for the gate, too. */
+const slowest = ["client/forgotten-connections", "sim/node/node-sim", "sim/node/watched-moves"];
 
 /** Returns the name of a test file: its path below test/, without `.test.ts`. */
 export function nameOf(file: string): string {
@@ -49,7 +49,7 @@ export function tierOf(file: string): Tier {
     return "quick";
   }
   if (isIn(slow)) {
-    return isIn(sweeps) ? "full" : "gate";
+    return isIn(slowest) ? "full" : "gate";
   }
   if (!startsPrograms(file)) {
     return "quick";

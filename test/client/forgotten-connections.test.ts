@@ -1,3 +1,4 @@
+// Runs alone, because the client gives up an attempt after two seconds.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, type ServerResponse } from "node:http";
