@@ -140,3 +140,45 @@ test("a take that cannot read its key gives it back, or says that it may be clai
     assert.deepEqual(sent, ["take", "lock_release"]);
   }
 });
+
+const eightShards = () => Array.from({ length: 8 }, (_, at) => ShardId(at + 1));
+
+test("each of several concurrent takes asks every shard once before it finds no key", async () => {
+  const asked = new Map<Uint8Array, ShardId[]>();
+  const take = taker({
+    shardsOf: eightShards,
+    chooseKey: (shard, prefix) => {
+      asked.get(prefix)?.push(shard);
+      return Promise.resolve(null);
+    },
+  });
+  const prefixes = ["a/", "b/", "c/"].map((name) => Buffer.from(name));
+  prefixes.forEach((prefix) => asked.set(prefix, []));
+  await Promise.all(prefixes.map((prefix) => take({ prefix })));
+  for (const shards of asked.values()) {
+    assert.deepEqual(
+      shards.toSorted((a, b) => a - b),
+      eightShards(),
+    );
+  }
+});
+
+test("a program that takes from several queues in turn gets keys of all shards", async () => {
+  for (const queues of [1, 2, 4, 8]) {
+    const first = Buffer.from("first/");
+    const asked = new Set<ShardId>();
+    const take = taker({
+      shardsOf: eightShards,
+      chooseKey: (shard, prefix) => {
+        if (prefix === first) {
+          asked.add(shard);
+        }
+        return Promise.resolve(key);
+      },
+    });
+    for (let turn = 0; turn < 32 * queues; turn++) {
+      await take(turn % queues === 0 ? { prefix: first } : {});
+    }
+    assert.equal(asked.size, 8, `${queues} queues`);
+  }
+});

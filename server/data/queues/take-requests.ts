@@ -30,6 +30,11 @@ export interface TakeRequestsOptions {
 const followAgainMs = 100;
 /** Time that the release of a claim has at least, because the take may have used up its own. */
 const releaseMs = 500;
+/**
+ * All queues share the turn. With the golden ratio as its step, each queue begins at all of its
+ * shards equally often, even if it gets only every second or fourth take.
+ */
+const turnStep = (Math.sqrt(5) - 1) / 2;
 
 /**
  * Takes keys from queues for clients. The leader of a shard chooses a key, then a command claims
@@ -42,7 +47,8 @@ export class TakeRequests {
   readonly #options: TakeRequestsOptions;
   /** The waiting requests of each queue, by its prefix. */
   readonly #lines = new Map<string, WaitingLine>();
-  #turns = 0;
+  /** Position in a queue's list of shards at which the last take has begun, from 0 to 1. */
+  #turn = 0;
 
   constructor(options: TakeRequestsOptions) {
     this.#options = options;
@@ -134,11 +140,10 @@ export class TakeRequests {
     }
     const { lastMove } = router;
     const shards = router.shardsOf(request.prefix);
-    this.#turns += 1;
-    for (let at = 0; at < shards.length; at++) {
-      const shard = shards[(this.#turns + at) % shards.length];
-      const taken =
-        shard === undefined ? null : await this.#takeFrom(shard, request, context, onUnsettled);
+    this.#turn = (this.#turn + turnStep) % 1;
+    const first = Math.floor(this.#turn * shards.length);
+    for (const shard of [...shards.slice(first), ...shards.slice(0, first)]) {
+      const taken = await this.#takeFrom(shard, request, context, onUnsettled);
       if (taken !== null) {
         return taken;
       }
