@@ -99,6 +99,8 @@ export class Job extends Lock {
   readonly #caller: Caller;
   /** Whether a transaction has finished the job. */
   #isCommitted = false;
+  /** The call of `fail`. The job must not be finished after it, even if no node has got it. */
+  #report: Promise<FailResult> | null = null;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
   constructor(caller: Caller, entry: Entry, claim: JobClaim, ttlMs: number, validUntilMs: number) {
@@ -127,6 +129,10 @@ export class Job extends Lock {
    */
   async finish(writes: readonly Operation[] = []): Promise<void> {
     checkOperations("writes", writes);
+    if (this.#report !== null) {
+      await this.#report.catch(() => {});
+      throw new NotDoneError({ code: "lock_lost", message: `the job ${this.name} has failed` });
+    }
     const key = keyBytes(lockKey(this));
     if (writes.length > 0) {
       const whole = new Scope(this.viewPrefix).operations(writes);
@@ -144,7 +150,12 @@ export class Job extends Lock {
    * Reports that this attempt has failed, and ends the claim. The job returns after its backoff, or
    * becomes a dead letter. Rejects with the code `lock_lost` if another worker may have it now.
    */
-  async fail(error: unknown): Promise<FailResult> {
+  fail(error: unknown): Promise<FailResult> {
+    this.#report = this.#fail(error);
+    return this.#report;
+  }
+
+  async #fail(error: unknown): Promise<FailResult> {
     const path = queuePath(lockKey(this), { token: this.token });
     const request = { method: "PATCH", path, kind: "write", key: keyBytes(lockKey(this)) } as const;
     const body = jsonBody({ error: errorText(error) });

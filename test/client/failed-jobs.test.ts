@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Caller } from "../../client/caller.ts";
+import { FetchTransport } from "../../client/fetch-transport.ts";
+import { FlotillaClient } from "../../client/flotilla.ts";
+import type { HttpRequest } from "../../client/transport.ts";
+
+const taken = { key: "q/1", token: "2", record: { value: "job", revision: "1" }, state: "waiting" };
+
+for (const [name, status, isAwaited] of [
+  ["is still on its way", 200, false],
+  ["was refused", 400, true],
+] as const) {
+  test(`work neither finishes nor releases a job whose failure report ${name}`, async () => {
+    const methods: string[] = [];
+    const send = async ({ method }: HttpRequest) => {
+      methods.push(method);
+      await new Promise(setImmediate);
+      return {
+        status: { GET: 404, PATCH: status }[method] ?? 200,
+        header: () => null,
+        bytes: async () => Buffer.from(JSON.stringify(taken)),
+      };
+    };
+    const transport = Object.assign(new FetchTransport(), { send });
+    await using client = new FlotillaClient(new Caller(transport, { endpoints: "http://n1" }));
+    const stop = new AbortController();
+    await client.work("q/", { signal: stop.signal }, async (job) => {
+      stop.abort();
+      const report = job.fail("bad").catch(() => {});
+      if (isAwaited) {
+        await report;
+      }
+    });
+    assert.deepEqual(
+      methods.filter((method) => method !== "GET"),
+      ["POST", "PATCH"],
+    );
+  });
+}
