@@ -53,6 +53,22 @@ describe("POST /v1/requeue", () => {
     );
   });
 
+  test("leaves a job to the worker that has it, and keeps no lock", async () => {
+    await Promise.all([put("failed/1"), put("failed/2")]);
+    await server.request({ method: "POST", url: "/v1/queues/{q}failed/?owner=worker" });
+    assert.deepEqual((await requeue()).json(), { moved: 1, more: false });
+    const keysOf = async (url: string) => (await get(url)).items.map((it) => it.key ?? it.name);
+    assert.deepEqual(await keysOf("/v1/kv?prefix={q}"), ["{q}failed/1", "{q}mail/2"]);
+    assert.deepEqual(await keysOf("/v1/locks?prefix={q}"), ["{q}failed/1"]);
+  });
+
+  test("moves each key once if two requests overlap", async () => {
+    await Promise.all([put("failed/1"), put("failed/2"), put("failed/3")]);
+    const [one, other] = await Promise.all([requeue(), requeue()]);
+    assert.equal(one.json().moved + other.json().moved, 3);
+    assert.equal((await get("/v1/kv?prefix={q}mail/")).items.length, 3);
+  });
+
   test("refuses prefixes that overlap or have no final separator", async () => {
     await put("failed/1");
     const mistakes = [{ to: "{q}failed/x/" }, { to: "{q}" }, { to: "mail" }, { from: "" }];

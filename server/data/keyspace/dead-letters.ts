@@ -1,7 +1,7 @@
 import type { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Call } from "./call.ts";
-import { moveKey, type KeyMover } from "./move-key.ts";
+import { moveKey, moveMsOf, type KeyMover } from "./move-key.ts";
 
 /** A claimed job that has no attempt left. */
 export interface ExhaustedJob {
@@ -13,9 +13,6 @@ export interface ExhaustedJob {
 
 /** Number of names that a dead letter tries. Only the first one is likely to be taken. */
 const namesMax = 8;
-/** The copy of a large value gets this time, and more by its size. */
-const copyMs = 60_000;
-const bytesPerMs = 1000;
 
 /**
  * Moves a job to its dead letter, and resolves to the name that it has got. Also works if the job
@@ -75,10 +72,7 @@ async function prolong(
       { prefix: lock, start: lock, limit: 1, consistency },
       call,
     );
-    const [owner, ttlMs] = [
-      locks[0]?.lock.holder?.owner ?? "",
-      copyMs + Math.ceil(bytes / bytesPerMs),
-    ];
+    const [owner, ttlMs] = [locks[0]?.lock.holder?.owner ?? "", moveMsOf(bytes)];
     await keyspace.execute({ type: "lock_keep_alive", lock, owner, token, ttlMs }, call);
   }
 }

@@ -36,6 +36,15 @@ export interface KeyMove {
   readonly fence: Fence | null;
 }
 
+/** The copy of a large value gets this time, and more by its size. */
+const copyMs = 60_000;
+const bytesPerMs = 1000;
+
+/** Returns the time to live of a lock that must outlast the move of a large value of this size. */
+export function moveMsOf(bytes: number): number {
+  return copyMs + Math.ceil(bytes / bytesPerMs);
+}
+
 /**
  * Gives a key another name in one step, and no time to live. Resolves to false if the key has
  * changed or the name is taken. The chunks of a large value belong to its name, so they are copied.

@@ -1,4 +1,4 @@
-import type { KeyRecord } from "../../../storage/commands/commands.ts";
+import type { Fence, KeyRecord } from "../../../storage/commands/commands.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
 import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -7,7 +7,7 @@ import { checkSeparator } from "../queues/policy.ts";
 import type { Call } from "./call.ts";
 import type { Keyspace } from "./keyspace.ts";
 import { checkedKey } from "./limits.ts";
-import { moveKey } from "./move-key.ts";
+import { moveKey, moveMsOf } from "./move-key.ts";
 
 /** The keys to move: up to `limit` with the prefix `from`, beginning at `start`. */
 export interface RequeueRequest {
@@ -22,10 +22,12 @@ const movesMax = 20;
 const movingBytes = 256 * 1024;
 /** Number of times that a key is read again if it has changed, or its new name is taken. */
 const triesMax = 8;
+/** All requests share this name, so a repetition takes over the locks of a node that has died. */
+const owner = "flotilla requeue";
 
 /**
- * Moves keys to another prefix, each in one step, and without their failures. Returns their number,
- * and the key at which the next request begins.
+ * Moves keys to another prefix, each in one step, and without their failures. Jobs that workers
+ * have stay. Returns the number of moved keys, and the key at which the next request begins.
  */
 export async function requeue(
   keyspace: Keyspace,
@@ -55,7 +57,9 @@ export async function requeue(
       left -= items.length;
       const moves = items.map(async ({ key, record }) => {
         const name = Buffer.concat([to, key.subarray(from.length)]);
-        const isMoved = await moveJob(keyspace, key, record, name, call);
+        const isMoved = await unlessTaken(keyspace, key, record, call, (fence) =>
+          moveJob(keyspace, fence, record, name, call),
+        );
         moved += Number(isMoved);
       });
       const errors = (await Promise.allSettled(moves)).flatMap((each) =>
@@ -71,20 +75,47 @@ export async function requeue(
   }
 }
 
+/** Holds the lock of a key during its move. Returns false if somebody else has the lock. */
+async function unlessTaken(
+  keyspace: Keyspace,
+  lock: Uint8Array,
+  record: KeyRecord,
+  call: Call,
+  move: (fence: Fence) => Promise<boolean>,
+): Promise<boolean> {
+  const ttlMs = moveMsOf(record.large?.sizeBytes ?? 0);
+  const request = { lock, owner, ttlMs, value: new Uint8Array(0), token: null, waitMs: null };
+  try {
+    call.beginPhase();
+    const { token } = await keyspace.acquireLock({ ...request, stays: false }, call);
+    const release = { type: "lock_release", lock, owner, token } as const;
+    // A lock that cannot be released expires.
+    return await move({ lock, token }).finally(() =>
+      call.asNode((own) => keyspace.execute(release, own)).catch(() => {}),
+    );
+  } catch (error) {
+    if (error instanceof ServiceError && ["locked", "lock_lost"].includes(error.code)) {
+      return false;
+    }
+    throw error;
+  }
+}
+
 /** Moves one key. A name that is taken gets a suffix. Returns false if the key is gone. */
 async function moveJob(
   keyspace: Keyspace,
-  from: Uint8Array,
+  fence: Fence,
   listed: KeyRecord,
   name: Uint8Array,
   call: Call,
 ): Promise<boolean> {
+  const from = fence.lock;
   const query = { type: "get", key: from } as const;
   let [record, to] = [listed, name];
   for (let tries = 0; tries < triesMax; tries++) {
     const delayMs = record.job?.delayMs ?? 0;
     const job = delayMs > 0 && { job: { ...newJob, delayMs } };
-    if (await moveKey(keyspace, { from, record, to, fence: null, ...job }, call)) {
+    if (await moveKey(keyspace, { from, record, to, fence, ...job }, call)) {
       return true;
     }
     const now = (await keyspace.query(query, { type: "linearizable" }, call)).value.record;

@@ -36,7 +36,7 @@ export const requeueRoutes: Routes = (app, kit) => {
     id: "requeueJobs",
     summary: "Move dead letters or other jobs to a queue",
     description:
-      "Each key moves in one step. It keeps its value and the rest of its delay, and loses its attempts and its time to live. If its new name is taken, it gets the suffix `~REVISION`. Repeat the request with `next_cursor` while `more` is true.",
+      "Each key moves in one step. It keeps its value and the rest of its delay, and loses its attempts and its time to live. If its new name is taken, it gets the suffix `~REVISION`. A job that a worker has stays. The request needs the permission `lock` for `from`. Repeat it with `next_cursor` while `more` is true.",
     tags: ["queues"],
     query: form,
     body: { from: "mail-failed/", to: "mail/" },
