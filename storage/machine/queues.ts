@@ -115,11 +115,13 @@ export class Queues {
 
   /** Ends the delay that began at a revision. The key gets a new revision, for watches. */
   due(key: Uint8Array, revision: Revision): void {
-    const { keys } = this.#options;
+    const { keys, locks, store } = this.#options;
     if (keys.hasDelay(key, revision)) {
       const found = keys.find(key);
       const job = found.record?.job;
       this.#rewrite(found, job?.attempts ? { ...job, delayMs: 0 } : undefined);
+      // The holder of a claim may have set the delay. Its end is no write by somebody else.
+      locks.wrote(key, found.record?.modRevision, store.revision);
     }
   }
 

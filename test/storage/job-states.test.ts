@@ -61,6 +61,18 @@ describe("A delayed job", () => {
     assert.equal(harness.machine.deadlineCount, 0);
   });
 
+  it("is finished by a holder whose own delay has ended during the claim", async () => {
+    for (const isRewritten of [false, true]) {
+      const harness = await started();
+      const { fence } = take(harness);
+      const job = { ...newJob, delayMs: 1000 };
+      harness.run(make.put("q/1", "new", { job, fence: isRewritten ? null : fence }));
+      harness.lead(1000);
+      harness.run(make.delete("q/1", { fence }));
+      assert.equal(valueOf(harness), isRewritten ? "new" : undefined);
+    }
+  });
+
   it("stays as it is while the shard is closed for writes", async () => {
     const harness = await started();
     const { fail } = take(harness);
