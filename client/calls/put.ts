@@ -10,7 +10,9 @@ import * as wire from "../wire.ts";
 import type { PutOptions } from "./options.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
-export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent">;
+export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
+  readonly query?: wire.Query;
+};
 
 /** Stores a value: a small one with an ordinary request, and a large one with an upload. */
 export async function putValue(
@@ -18,7 +20,7 @@ export async function putValue(
   given: Key,
   value: Value | StreamedValue,
   options: PutOptions,
-  extras: Extras = {},
+  { query, ...extras }: Extras = {},
 ): Promise<PutResult> {
   const { sizeBytes = null, sha256 } = options;
   const key = fixedKey(given);
@@ -27,6 +29,7 @@ export async function putValue(
     ...wire.ttlQuery(options.ttl),
     ...wire.delayQuery(options.delay),
     previous: options.previous,
+    ...query,
   });
   const source =
     encoded === null

@@ -19,6 +19,17 @@ async function read(content: string | Buffer, format?: FileFormat, mayBePartial 
 const base64 = (text: string) => Buffer.from(text).toString("base64");
 const lines = (...documents: object[]) => documents.map((each) => JSON.stringify(each)).join("\n");
 
+test("import checks the state of a job, and passes over foreign text with that name", async () => {
+  const job = { attempts: 2, last_error: "no", delay_ms: 5 };
+  const file = (state: unknown) => lines({ key: "a", value: "b", job_state: state });
+  const [own, foreign] = [await read(file(job)), await read(file("done"))];
+  assert.deepEqual([own.items[0]?.job, own.warnings], [job, ""]);
+  assert.match(foreign.warnings, /"job_state" is unknown/);
+  for (const wrong of [{ delay_ms: -1 }, { delay: "1h" }, { last_error: "é".repeat(501) }]) {
+    await assert.rejects(read(file({ ...job, ...wrong })), /"job_state" must be/);
+  }
+});
+
 describe("import recognises", () => {
   const values = { city: "Köln, Süd", port: "80", none: "" };
   const pairs = Object.entries(values);

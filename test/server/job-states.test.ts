@@ -23,6 +23,22 @@ describe("Retries, delays and dead letters over HTTP", () => {
       headers,
     );
 
+  test("a put copies the state that a list shows, and refuses any other", async () => {
+    const state = { attempts: 1, last_error: "no", delay_ms: 1000 };
+    const put = (json: string, more = "") =>
+      send(`PUT /v1/kv/{q}/1?job_state=${encodeURIComponent(json)}${more}`, "job");
+    for (const wrong of ["{", "null", "[]", '{"attempts":-1}', '{"attempts":0,"delay_ms":1e12}']) {
+      assert.equal((await put(wrong))["status"], 400, wrong);
+    }
+    assert.equal((await put(JSON.stringify(state), "&delay=1s"))["status"], 400);
+    assert.equal((await put(JSON.stringify(state)))["status"], 201);
+    const { items } = await send("GET /v1/kv?prefix={q}/");
+    assert.deepEqual((items as Answer[])[0]?.["job_state"], state);
+    assert.equal((await take())["code"], "queue_empty");
+    server.service.advance(1000);
+    assert.equal((await take())["attempt"], 2);
+  });
+
   test("a job returns after its backoff, and becomes a dead letter after its last attempt", async () => {
     await send("PUT /v1/kv/{q}/1", '"job"', { "content-type": "application/json" });
     const first = await take();

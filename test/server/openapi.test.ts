@@ -165,6 +165,7 @@ describe("the API's description", () => {
       "ttl",
       "previous",
       "delay",
+      "job_state",
       "prev",
     ]);
     assert.ok(names("/v1/kv", "get").includes("delimiter"));

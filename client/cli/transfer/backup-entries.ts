@@ -7,6 +7,7 @@ import {
   type GroupRecord,
   type KeyBackupRecord,
 } from "../../../storage/backup/records.ts";
+import { jobJson } from "../../../storage/backup/job-json.ts";
 import { Entry } from "../../values.ts";
 import { bytesType } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";
@@ -14,6 +15,8 @@ import { chunksOfFile } from "./large-values.ts";
 /** An entry, and the bytes of its large value. They can be read until the next entry is. */
 export interface ExportedKey {
   readonly entry: Entry;
+  /** The `job_state` of the key, if it has one. */
+  readonly job: unknown;
   readonly chunks?: AsyncIterable<Uint8Array>;
 }
 
@@ -39,9 +42,10 @@ export async function* keysOfBackup(
           const { group, large } = record;
           const leftMs = group ? remainingMs.get(nameOf({ name: group })) : record.remainingMs;
           const entry = entryOf(record, leftMs ?? null);
+          const job = record.job && jobJson(record.job);
           yield spool && large
-            ? { entry, chunks: chunksOfFile(spool, large.sizeBytes) }
-            : { entry };
+            ? { entry, job, chunks: chunksOfFile(spool, large.sizeBytes) }
+            : { entry, job };
           await spool?.close();
           spool = null;
         }

@@ -38,7 +38,7 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
     for await (const key of keysOf(input, connection, salvage)) {
       const { entry } = key;
       if (entry.large === undefined && key.chunks === undefined) {
-        await file.add(fieldsOf(entry));
+        await file.add(fieldsOf(key));
         progress?.set(count++);
         continue;
       }
@@ -100,7 +100,7 @@ async function* keysOf(
   for await (const page of salvage?.pages() ??
     pagesOf((cursor, signal) => readPage(caller, size, query, cursor, signal))) {
     for (const item of wire.listOf(page["items"])) {
-      yield { entry: wire.entryOf(item) };
+      yield { entry: wire.entryOf(item), job: item["job_state"] };
     }
   }
 }
@@ -180,11 +180,12 @@ class ExportFile {
  */
 async function* linesOf(
   caller: Caller,
-  { entry, chunks }: ExportedKey,
+  key: ExportedKey,
   isStale: boolean,
 ): AsyncGenerator<object> {
+  const { entry, chunks } = key;
   if (entry.large === undefined || chunks !== undefined) {
-    return yield* withParts(entry, chunks ?? null);
+    return yield* withParts(key, chunks ?? null);
   }
   const consistency = isStale ? "stale" : "linearizable";
   const value = await download(caller, entry.keyBytes, { consistency });
@@ -194,19 +195,32 @@ async function* linesOf(
   try {
     const large = { sizeBytes: value.sizeBytes, sha256: value.sha256 ?? "" };
     const ttlGroup = value.expiresInMs === null ? undefined : entry.ttlGroup;
-    yield* withParts(new Entry({ ...value, value: new Uint8Array(), large, ttlGroup }), value);
+    const isSame = value.revision === entry.revision;
+    const job = isSame ? key.job : await jobStateOf(caller, entry.keyBytes, consistency);
+    const now = new Entry({ ...value, value: new Uint8Array(), large, ttlGroup });
+    yield* withParts({ entry: now, job }, value);
   } finally {
     value.cancel();
   }
 }
 
+/** Reads the `job_state` of one key, which only lists have. */
+async function jobStateOf(caller: Caller, key: Uint8Array, consistency: string): Promise<unknown> {
+  const prefix = Buffer.from(key).toString("hex").replace(/../g, "%$&");
+  const query = { consistency, limit: 1, keys_only: true };
+  const path = `${wire.pathWith(wire.paths.range, query)}&prefix=${prefix}`;
+  const { body } = await caller.call({ method: "GET", kind: "repeatable", path });
+  const [item] = wire.listOf(wire.parseDocument(body)["items"]);
+  return item && Buffer.compare(wire.keyOf(item), key) === 0 ? item["job_state"] : undefined;
+}
+
 async function* withParts(
-  entry: Entry,
+  key: ExportedKey,
   chunks: AsyncIterable<Uint8Array> | null,
 ): AsyncGenerator<object> {
-  const head = fieldsOf(entry);
+  const head = fieldsOf(key);
   yield head;
-  for await (const part of chunks === null || entry.large?.sizeBytes === 0
+  for await (const part of chunks === null || key.entry.large?.sizeBytes === 0
     ? []
     : inBase64(chunks)) {
     yield { key: head["key"], key64: head["key64"], part };
@@ -230,11 +244,11 @@ function lostText({ shard, range_start: start, range_end: end }: wire.Document):
   return `The keys of shard ${String(shard)} from ${name(start)} ${to} are damaged on the disk.`;
 }
 
-function fieldsOf(entry: Entry): Readonly<Record<string, unknown>> {
+function fieldsOf({ entry, job }: ExportedKey): Readonly<Record<string, unknown>> {
   // Nodes report times outside the range that they accept, such as 0 for a key that is due.
   const left =
     entry.expiresInMs === null ? null : Math.min(Math.max(1, entry.expiresInMs), ttlMsMax);
-  return { ...entryJson(entry), expires_in_ms: left };
+  return { ...entryJson(entry), expires_in_ms: left, job_state: job };
 }
 
 function textOf(line: object): string {

@@ -174,7 +174,7 @@ class Import {
    * reads the keys for that.
    */
   async #check(reads: boolean, preview: PassOptions["handle"]): Promise<Pass> {
-    const largest: { key?: Item; value?: Item } = {};
+    const largest: { key?: Item; value?: Item; job?: Item } = {};
     const pass = await this.#pass(false, async (items) => {
       for (const item of items) {
         if (item.key.length > (largest.key?.key.length ?? 0)) {
@@ -183,10 +183,13 @@ class Import {
         if (sizeOf(item) > (largest.value === undefined ? 0 : sizeOf(largest.value))) {
           largest.value = item;
         }
+        if (item.job !== undefined) {
+          largest.job ??= item;
+        }
       }
       return preview(items);
     });
-    // Only the cluster knows its limits.
+    // Only the cluster knows its limits, and whether it can store the state of a job.
     for (const item of new Set(Object.values(largest))) {
       const error = await this.#target.probe(item);
       // The condition of a probe needs the permission to read, which the import may not need.

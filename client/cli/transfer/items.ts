@@ -1,4 +1,5 @@
 /** The keys of a file, and the rules for their fields, which all formats share. */
+import { type JobJson, jobJson, jobJsonForm, jobOfJson } from "../../../storage/backup/job-json.ts";
 import { milliseconds, type Duration } from "../../time.ts";
 import type { LargeValue } from "../../values.ts";
 import { Exit, exitCodes } from "../failure.ts";
@@ -16,6 +17,8 @@ export interface Item {
   readonly ttlMs: number | null;
   /** Name of the key's TTL group. `ttlMs` is then the remaining time of the group. */
   readonly group?: Buffer;
+  /** The delay and the failures of a key in a queue. */
+  readonly job?: JobJson;
   /** The line on which the key begins, or 0 if the key comes from no file. */
   readonly line: number;
 }
@@ -96,6 +99,7 @@ export class FilePlace {
       contentType: this.#contentType(fields["content_type"] ?? (isBase64 ? bytesType : textType)),
       ttlMs,
       ...this.#group(fields, ttlMs),
+      ...this.#job(fields),
       line: this.line,
     };
   }
@@ -124,6 +128,10 @@ export class FilePlace {
 
   #checkNames(fields: Fields): void {
     for (const name of Object.keys(fields).filter((each) => !knownNames.has(each))) {
+      // A file of another program may have text of its own under this name.
+      if (name === "job_state" && typeof fields[name] === "object") {
+        continue;
+      }
       if (meaningfulName.test(name)) {
         const known = "key, key64, value, encoding, content_type, ttl, ttl_group and expires_in_ms";
         throw this.error(`the field ${quoted(name)} is unknown; the fields are ${known}`);
@@ -153,6 +161,17 @@ export class FilePlace {
       throw this.error(`a TTL group needs a name, and its time in "expires_in_ms" or "ttl"`);
     }
     return { group };
+  }
+
+  #job({ job_state: given }: Fields): Pick<Item, "job"> {
+    if (typeof given !== "object" || given === null) {
+      return {};
+    }
+    const job = jobOfJson(given);
+    if (job === undefined) {
+      throw this.error(`"job_state" must be ${jobJsonForm}, not ${quoted(given)}`);
+    }
+    return { job: jobJson(job) };
   }
 
   #ttlMs({ ttl = null, expires_in_ms: left, ttl_ms: whole }: Fields): number | null {

@@ -12,6 +12,7 @@ import type { Item } from "./items.ts";
 export type Operation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
   /** Stands in for the value of a put. */
   readonly large?: Item["large"];
+  readonly job?: Item["job"];
   /** Called when an attempt may have been applied, whatever the last answer says. */
   readonly onDoubt?: () => void;
 };
@@ -71,7 +72,9 @@ export class Sender {
     if (operations.some(isUpload)) {
       return this.#sendSmaller(operations);
     }
-    const body = wire.jsonBody({ operations: operations.map(wire.operationJson) });
+    const body = wire.jsonBody({
+      operations: operations.map((each) => ({ ...wire.operationJson(each), job_state: each.job })),
+    });
     if (body.body.length >= this.#refusedBytes * refusedShare) {
       return this.#sendSmaller(operations);
     }
@@ -143,16 +146,20 @@ export class Sender {
     if (operation.op === "get") {
       return orError(client.get(operation.key));
     }
-    const { key, value, large, contentType, ttl, ifRevision } = operation;
+    const { key, value, large, contentType, ttl, ifRevision, job } = operation;
+    const query = { job_state: job && JSON.stringify(job) };
     const condition = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
     if (isUpload(operation)) {
       const given = { ...(contentType && { contentType }), ...(ttl !== undefined && { ttl }) };
       const options = { ...given, ...large, signal: this.#signal };
-      const put = putValue(caller, key, large?.read ?? value, options, { headers: condition });
+      const put = putValue(caller, key, large?.read ?? value, options, {
+        headers: condition,
+        query,
+      });
       return orError(put.then(() => null));
     }
     const { body, headers } = wire.valueBody(value, contentType);
-    const path = wire.keyPath(key, wire.ttlQuery(ttl));
+    const path = wire.keyPath(key, { ...wire.ttlQuery(ttl), ...query });
     const request = { path, body, headers: { ...headers, ...condition } };
     // Without an idempotency key, a repeated creation would fail at the key that it has created.
     const kind = ifRevision === null ? "write" : "repeatable";

@@ -74,13 +74,13 @@ export class Target {
   }
 
   /** Returns the error that a put would get, for example for its size. Changes nothing. */
-  async probe({ key, value, large }: Item): Promise<FlotillaError | null> {
+  async probe({ key, value, large, job }: Item): Promise<FlotillaError | null> {
     // A node judges a large value by its announced size, before it asks for the bytes.
     const accepted = new Error("the node has asked for the value");
     const read = (): never => {
       throw accepted;
     };
-    const put = { op: "put", key, value, ifRevision: noRevision } as const;
+    const put = { op: "put", key, value, job, ifRevision: noRevision } as const;
     const result = await this.#sender
       .alone({ ...put, large: large && { ...large, read } })
       .catch((error: unknown) => (error === accepted ? null : Promise.reject(error)));
@@ -113,10 +113,19 @@ export class Target {
   }
 
   #putOf(item: Item): Extract<Operation, { op: "put" }> {
-    const { key, value, large, contentType } = item;
+    const { key, value, large, contentType, job } = item;
     const ttl = this.groups.ttlOf(item);
     const onDoubt = (): void => void this.#doubtful.add(item);
-    return { op: "put", key, value, large, contentType, ...(ttl === null ? {} : { ttl }), onDoubt };
+    return {
+      op: "put",
+      key,
+      value,
+      large,
+      contentType,
+      job,
+      ...(ttl === null ? {} : { ttl }),
+      onDoubt,
+    };
   }
 
   async #outcomeOf(item: Item, result: Result): Promise<Outcome> {

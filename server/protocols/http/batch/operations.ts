@@ -9,7 +9,8 @@ import { isHeaderValue } from "../../../data/keyspace/limits.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { parseDuration } from "../../../base/runtime/duration.ts";
-import { delayDescription, delayOf } from "../forms/delay.ts";
+import { copiedJobOf, delayDescription, delayOf, jobStateDescription } from "../forms/delay.ts";
+import { jobStateSchema } from "../forms/json-values.ts";
 import { durationPattern, parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
@@ -39,6 +40,7 @@ const putSchema = Type.Object(
     content_type: Type.Optional(Type.String({ maxLength: 255 })),
     ttl: Type.Optional(Type.String({ pattern: ttlPattern, description: ttlForm })),
     delay: Type.Optional(Type.String({ pattern: durationPattern, description: delayDescription })),
+    job_state: jobStateSchema(jobStateDescription),
     ...conditionMembers,
   },
   strict,
@@ -117,6 +119,7 @@ export function operationOf(json: JsonOperation, where: string): Operation {
         ttlMs: ttlOf(json.ttl, where),
         ...(json.delay !== undefined &&
           delayOf(parseDuration(json.delay) ?? Infinity, ttlOf(json.ttl, where))),
+        ...(json.job_state !== undefined && copiedJobOf(json.job_state, json.delay !== undefined)),
         condition: conditionFor(json.ttl === "keep" ? "keep" : null, conditionOf(json, where)),
         fence: null,
         wantPrevious: json.previous ?? false,

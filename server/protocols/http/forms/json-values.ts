@@ -165,6 +165,15 @@ export const previousSchema = Type.Optional(Type.Nullable(recordSchema));
 export const previousOmittedSchema = Type.Optional(
   Type.Boolean("`previous` was asked for and is left out: it is too large."),
 );
+/** Returns the schema of the result of `jobJson`. */
+export function jobStateSchema(description: string) {
+  const members = {
+    attempts: Type.Integer({ description: "Number of failed attempts." }),
+    last_error: Type.Optional(Type.String()),
+    delay_ms: Type.Optional(Type.Integer({ description: "Time until a take can get the job." })),
+  };
+  return Type.Optional(Type.Object(members, { description }));
+}
 /** Schema of the result of `jsonLiveRecord` together with the key. */
 export const liveRecordSchema = Type.Object(
   {
@@ -178,6 +187,7 @@ export const liveRecordSchema = Type.Object(
     ttl_group64: Type.Optional(
       Type.String("In place of `ttl_group`: a name that is not UTF-8, in base64url."),
     ),
+    job_state: jobStateSchema("Only in lists: set if the key has a delay or failed attempts."),
   },
   { title: "Item" },
 );

@@ -22,6 +22,7 @@ import {
 import { sessionHeader } from "../forms/session-token.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
+import { jobJson } from "../../../../storage/backup/job-json.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Consistency } from "../../../base/api/service.ts";
 import {
@@ -295,5 +296,6 @@ function jsonItem(item: ScanItem, withValue: boolean): object {
     ...jsonKey(item.key),
     ...jsonLiveRecord(item.record, withValue),
     ...jsonGroup(item.group),
+    ...(item.record.job && { job_state: jobJson(item.record.job) }),
   };
 }

@@ -31,7 +31,7 @@ import {
   type RouteKit,
 } from "../kit/route-kit.ts";
 import { oldLength } from "../deprecated/answers.ts";
-import { delayDescription, delayOf } from "../forms/delay.ts";
+import { copiedJobOf, delayDescription, delayOf, jobStateDescription } from "../forms/delay.ts";
 import { delayMsMax } from "../../../../storage/commands/job-state.ts";
 
 /** Content type of a value if the client sent none. */
@@ -63,6 +63,12 @@ export function writeForms(kit: RouteKit) {
       ttl,
       previous,
       delay: durationParameter(delayDescription, delayMsMax),
+      job_state: textParameter({
+        description: jobStateDescription,
+        allowed: "a JSON object",
+        otherwise: null,
+        read: parseJson,
+      }),
     }),
     delete: queryForm({ ...common, previous }),
     increment: queryForm({ ...common, op: operation, ttl, by: byParameter() }),
@@ -92,6 +98,14 @@ function ttlParameter(description: string): Parameter<TtlChange | undefined> {
     read: parseTtl,
   });
   return { schema, allowed, read, otherwise: undefined };
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text) ?? undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 function byParameter(): Parameter<bigint> {
@@ -141,6 +155,7 @@ export function putOf({ request, key, form }: WriteOf<"put">): PutCommand {
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
     ...delayOf(form.delay, form.ttl ?? null),
+    ...(form.job_state !== null && copiedJobOf(form.job_state, form.delay !== null)),
   };
 }
 

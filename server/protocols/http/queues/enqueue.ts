@@ -23,6 +23,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
   const {
     previous: _previous,
     redirect: _redirect,
+    job_state: _jobState,
     ...parameters
   } = writeForms(kit).put.parameters;
   const queries = queryForm({
@@ -57,7 +58,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
       return sendJson(reply, request.exchange, 200, jsonKey(first));
     }
     const key = await kit.keyspace.keyOfNewJob(prefix, nextName(), call, idempotency);
-    const form = { ...query, previous: false, redirect: false };
+    const form = { ...query, previous: false, redirect: false, job_state: null };
     const write = { request, reply: new SingleReply(reply), key, form, isKeyNew: true };
     const { body } = request;
     return body instanceof BodyStream ? putStream(kit, write, body) : put(kit, write);

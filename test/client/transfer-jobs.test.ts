@@ -1,0 +1,59 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { Flotilla } from "../../client/index.ts";
+import { startCluster } from "../support/cluster.ts";
+import { startShell } from "./input/shell.ts";
+
+test("export and import keep the state of jobs", async (context) => {
+  const { urls } = await startCluster(context, { nodes: 1, shards: 2, replicationFactor: 1 });
+  const url = urls[0] ?? "";
+  await using client = new Flotilla({ endpoints: url });
+  const { run, folder } = await startShell(context, url);
+  const large = new Uint8Array(3_000_000);
+  const states = async (prefix: string) =>
+    (await Array.fromAsync(client.jobs(prefix))).map(({ attempts, lastError, delayMs }) => [
+      attempts,
+      lastError ?? null,
+      Math.round((delayMs ?? 0) / 3_600_000),
+    ]);
+  const error = `"é" & ${"ü".repeat(490)}`;
+  // The second job expires before its backoff ends.
+  await client.put("q/1", large);
+  await client.put("q/2", "job", { ttl: "30m" });
+  await client.put("q/3", "job");
+  for (const backoff of ["1h", "1h", "0s"] as const) {
+    await (await client.take("q/", { backoff })).fail(error);
+  }
+  await client.put("q/4", large, { delay: "2h" });
+  await client.put("q/5", "job", { delay: "366d" });
+  await client.put("q/6", "job");
+  const failed = [1, 1, 0].map((hours) => [1, error, hours]);
+  const expected = [...failed, ...[2, 366 * 24, 0].map((hours) => [0, null, hours])];
+  assert.deepEqual(await states("q/"), expected);
+
+  for (const [name, option] of Object.entries({ list: "", backup: "--snapshot" })) {
+    await context.test(`from a ${name}`, async () => {
+      const { code, stderr } = await run(
+        `flotilla export q/ ${option} > file && flotilla import file --prefix ${name}/`,
+      );
+      assert.equal(code, 0, stderr);
+      assert.deepEqual(await states(`${name}/q/`), expected);
+      assert.equal((await run("grep -c job_state file")).stdout, "5\n");
+    });
+  }
+
+  await context.test("of a large job that is written during the export", async () => {
+    const words = [join(folder, "flotilla"), "export", "q/", "--endpoints", url];
+    const env = { ...process.env, FLOTILLA_CONTEXTS: join(folder, "contexts.json") };
+    const { stdout } = spawn(process.execPath, words, { env });
+    // The first value does not fit into the pipe, so the export waits.
+    await once(stdout, "readable");
+    await client.put("q/4", large, { delay: "5h" });
+    const line = (await text(stdout)).split("\n").find((each) => each.includes('"q/4"'));
+    assert.equal(Math.round(JSON.parse(line ?? "").job_state.delay_ms / 3_600_000), 5);
+  });
+});
