@@ -25,10 +25,17 @@ import {
 import {
   type ChangeRecord,
   type DropRecord,
+  jobOfAnswer,
   segmentForms,
   type SegmentRecord,
 } from "./segment-records.ts";
-import { type MaybeJob, readJobState, withJob, writeJobState } from "../commands/job-state.ts";
+import {
+  type MaybeJob,
+  type QueueJobState,
+  readJobState,
+  withJob,
+  writeJobState,
+} from "../commands/job-state.ts";
 
 /**
  * One item of a backup. Records name no shard, so they fit a cluster with any number of shards.
@@ -194,7 +201,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   key: {
     code: 6,
     fields: keyField,
-    // Release 0.4.0 asks for a newer release if it meets this code, and does not report damage.
+    // Only for requests and temporary folds. Release 0.4.0 cannot read it; see `answerOfJob`.
     later: { code: 17, isNeeded: ({ job }) => job !== undefined, fields: keyField },
   },
   answer: {
@@ -278,7 +285,7 @@ export function isFailure(block: Uint8Array): boolean {
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
  * `begin` first and `end` last, with true counts, whole large values and whole namespaces. Bytes in
- * records are views of the chunks.
+ * records are views of the chunks. The record of `answerOfJob` becomes a part of its key.
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
@@ -289,6 +296,8 @@ export class RecordReader {
   #rest: Uint8Array[] = [];
   #restBytes = 0;
   #neededBytes = lengthBytes;
+  /** The state of a job whose key has not followed yet. */
+  #announced: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
 
   /** Returns the records that end in this chunk. */
   push(chunk: Uint8Array): BackupRecord[] {
@@ -304,7 +313,13 @@ export class RecordReader {
     const records: BackupRecord[] = [];
     let at = 0;
     while (at + (this.#neededBytes = frameBytesAt(input, at)) <= input.length) {
-      records.push(this.#decode(input.subarray(at + lengthBytes, at + this.#neededBytes)));
+      const record = this.#decode(input.subarray(at + lengthBytes, at + this.#neededBytes));
+      const job = record.type === "answer" && jobOfAnswer(record);
+      if (job) {
+        this.#announced = { key: record.resource, job };
+      } else {
+        records.push(this.#withAnnounced(record));
+      }
       at += this.#neededBytes;
     }
     this.#restBytes = input.length - at;
@@ -320,6 +335,25 @@ export class RecordReader {
     if (this.#restBytes > 0) {
       throw new CodecError("trailing", "bytes follow the last record of the backup");
     }
+  }
+
+  #withAnnounced(record: BackupRecord): BackupRecord {
+    if (this.#announced === null || record.type === "upload" || record.type === "chunk") {
+      return record;
+    }
+    const { key, job } = this.#announced;
+    this.#announced = null;
+    if (record.type === "change" && record.change.type === "key") {
+      const { change } = record;
+      return {
+        ...record,
+        change: { ...change, record: change.record && { ...change.record, job } },
+      };
+    }
+    // A backup leaves out a large value that lacks chunks, but has already announced its state.
+    return record.type === "key" && Buffer.compare(record.key, key) === 0
+      ? { ...record, job }
+      : record;
   }
 
   #decode(frame: Buffer): BackupRecord {

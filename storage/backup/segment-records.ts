@@ -79,7 +79,7 @@ export function changeOfAnswer(answer: RestoredAnswer): ChangeRecord {
 }
 
 /**
- * Returns the fields of the `answer` record that precedes the change of a key with a job state,
+ * Returns the fields of the `answer` record that precedes a key with a job state, or its change,
  * for the same reason. It has an empty name, which no kept answer has.
  */
 export function answerOfJob(key: Uint8Array, job: QueueJobState): RestoredAnswer {

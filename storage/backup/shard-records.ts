@@ -24,6 +24,7 @@ import type { NamedSettings } from "./namespace-records.ts";
 import { type BackupRecord, blockBytes, encodeFailure, RecordWriter } from "./records.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { UploadRecord } from "./large-records.ts";
+import { answerOfJob } from "./segment-records.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
 
 /** Some encoded records, and their numbers. */
@@ -346,7 +347,12 @@ async function* blocksOf(
   };
   let silentSteps = 0;
   for await (const records of steps) {
-    for (const record of records) {
+    for (let record of records) {
+      if (record.type === "key" && record.job !== undefined) {
+        writer.add({ type: "answer", ...answerOfJob(record.key, record.job) });
+        counts.answers += 1;
+        record = { ...record, job: undefined };
+      }
       if (record.type === "key" && record.large !== undefined) {
         const { key, large, contentType } = record;
         const upload = { type: "upload", key, large, contentType } as const;

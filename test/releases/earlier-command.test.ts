@@ -5,7 +5,9 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
+import { readBackup } from "../../storage/backup/read.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
+import { isDelayed } from "../../storage/commands/job-state.ts";
 import { startShell } from "../client/input/shell.ts";
 import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { eventually } from "../support/eventually.ts";
@@ -89,27 +91,29 @@ test("When the command of the previous release meets a target of this version,",
   });
 
   await context.test(
-    "it refuses a backup with a delayed job, or warns that it passes over it",
+    "it exports delayed jobs, and restores the latest backup with them",
     async () => {
+      const large = "x".repeat(2 * 1024 * 1024);
       await withNode(async (url) => {
-        for (const [name, query] of [
-          ["one", ""],
-          ["two", "?delay=1h"],
+        for (const [name, query, body] of [
+          ["one", "", "1"],
+          ["two", "?delay=1h", "2"],
+          ["large", "?delay=1h", large],
         ]) {
-          await writerTo(url, {})(`PUT /v1/kv/${name}${query}`, "1");
+          assert.ok((await fetch(`${url}/v1/kv/q/${name}${query}`, { method: "PUT", body })).ok);
           const stream = await (await fetch(`${url}/v1/backups`, { method: "POST" })).bytes();
           await writeBackup(new DirectoryTarget(join(folder, `jobs/${name}`)), [stream], {});
         }
+        await succeed(`export --snapshot --endpoints ${url} > exported`);
       });
       await withNode(async (url) => {
-        const { code, stderr } = await old(`restore jobs/two --endpoints ${url}`);
-        assert.notEqual(code, 0);
-        assert.match(stderr, /newer release/);
-        assert.match(
-          (await old(`restore jobs --at latest --endpoints ${url}`)).stderr,
-          /a newer backup is passed over/,
-        );
+        await succeed(`restore jobs --at latest --endpoints ${url}`);
+        assert.deepEqual([await read(url, "q/one"), await read(url, "q/two")], ["1", "2"]);
+        assert.ok((await read(url, "q/large")) === large);
       });
+      const { batches } = await readBackup(new DirectoryTarget(join(folder, "jobs/large")));
+      const records = (await Array.fromAsync(batches())).flatMap((it) => it.records);
+      assert.equal(records.filter((it) => it.type === "key" && isDelayed(it)).length, 2);
     },
   );
 

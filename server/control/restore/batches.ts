@@ -152,6 +152,10 @@ export class RestoreBatches {
 
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
+    if (name.length === 0) {
+      // The command of release 0.4.0 passes on the record of `answerOfJob`, apart from its key.
+      return;
+    }
     const mayDelete = this.#attempt !== null && hasFeature(this.#table.featureLevel, "fed_answers");
     if (name.length !== nameBytes || !(outcome.length === 0 ? mayDelete : isOutcome(outcome))) {
       throw malformed("a kept answer is malformed");

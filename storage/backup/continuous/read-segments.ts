@@ -3,9 +3,8 @@ import { damaged } from "../failure.ts";
 import { type Manifest, segmentVersion } from "../manifest.ts";
 import type { Backup } from "../read.ts";
 import type { BackupRecord } from "../records.ts";
-import { changeOfAnswer, jobOfAnswer, type SegmentRecord } from "../segment-records.ts";
+import { changeOfAnswer, type SegmentRecord } from "../segment-records.ts";
 import type { Segments } from "./open-segment.ts";
-import { type QueueJobState } from "../../commands/job-state.ts";
 
 /** A segment whose reading has begun. */
 export interface OpenSegment {
@@ -57,33 +56,15 @@ async function fetchSegment(
 
 /** Yields the records of a backup or a segment, some at a time. A segment's answers are changes. */
 export async function* batchesOf(backup: Backup): AsyncGenerator<readonly BackupRecord[]> {
-  const { manifest } = backup;
-  let job: QueueJobState | undefined;
-  const translate = (record: BackupRecord): BackupRecord | never[] => {
-    if (record.type === "answer") {
-      job = jobOfAnswer(record);
-      return job === undefined ? changeOfAnswer(record) : [];
-    }
-    if (job === undefined || record.type !== "change" || record.change.type !== "key") {
-      return record;
-    }
-    const change = {
-      ...record.change,
-      record: record.change.record && { ...record.change.record, job },
-    };
-    job = undefined;
-    return { ...record, change };
-  };
   for await (const { records } of backup.batches()) {
-    yield manifest.version === segmentVersion
-      ? checked(() => records.flatMap(translate), manifest)
-      : records;
+    const { manifest } = backup;
+    yield manifest.version === segmentVersion ? withAnswersAsChanges(records, manifest) : records;
   }
 }
 
-function checked(read: () => BackupRecord[], of: Manifest): BackupRecord[] {
+function withAnswersAsChanges(records: readonly BackupRecord[], of: Manifest): BackupRecord[] {
   try {
-    return read();
+    return records.map((it) => (it.type === "answer" ? changeOfAnswer(it) : it));
   } catch (error) {
     throw error instanceof CodecError
       ? damaged(`the segment ${of.backup_id}`, error.message)

@@ -1,10 +1,10 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Config } from "../../../server/base/config/config.ts";
-import { blockOf } from "../../../storage/backup/records.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { readBackup } from "../engine/closing.ts";
 import { on } from "./going-back.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
+import { streamOf } from "./memory-archive.ts";
 import { record } from "../parts/archive.ts";
 
 /** The settings of a node with continuous backup. */
@@ -30,7 +30,7 @@ export async function startAt(
 export async function takeBase(cluster: ScriptedCluster, name = "base"): Promise<void> {
   await cluster.until(() => cluster.nodes.some(({ archiver }) => archiver.needsBase()), 9000);
   const records = await on(cluster, "n1", (node) => readBackup(node, new AbortController().signal));
-  await writeBackup(cluster.target.below(name), [Buffer.concat(records.map(blockOf))]);
+  await writeBackup(cluster.target.below(name), streamOf(records));
   await on(cluster, "n1", (node) => record(node, name));
   await stored(cluster);
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import type { Manifest } from "../../../storage/backup/manifest.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
+import { type BackupRecord, blockOf, RecordReader } from "../../../storage/backup/records.ts";
 import { summaryOfStream } from "../../../storage/backup/write.ts";
 
 /** A backup or a segment in memory. */
@@ -40,6 +40,12 @@ export async function recordsIn(stream: AsyncIterable<Uint8Array>): Promise<Back
   }
   reader.end();
   return records;
+}
+
+/** Encodes decoded records again. Their keys now hold the job states, which counted as answers. */
+export function streamOf(records: readonly BackupRecord[]): Uint8Array[] {
+  const answers = records.filter(({ type }) => type === "answer").length;
+  return [Buffer.concat(records.map((it) => blockOf(it.type === "end" ? { ...it, answers } : it)))];
 }
 
 /** Reads a backup or a segment into memory. */

@@ -12,7 +12,7 @@ import {
 import { BackupError } from "../../../storage/backup/failure.ts";
 import { restorablePeriods } from "../../../storage/backup/inventory.ts";
 import { readBackup as openBackup } from "../../../storage/backup/read.ts";
-import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { type Base, type Stretch, takenAtMs } from "../../../storage/backup/timeline.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Prng } from "../../support/prng.ts";
@@ -21,7 +21,7 @@ import { readBackup } from "../engine/closing.ts";
 import type { Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";
 import type { Machine } from "../node/machine.ts";
-import { essenceOf, keepAll, type Kept, recordsIn } from "../node/memory-archive.ts";
+import { essenceOf, keepAll, type Kept, recordsIn, streamOf } from "../node/memory-archive.ts";
 import { type Gate, MemoryTarget } from "../node/memory-target.ts";
 import { text } from "../node/simulated-door.ts";
 import { check } from "../violation.ts";
@@ -162,7 +162,7 @@ export class Archiving implements Part {
       const records = await readBackup(node, call.gone);
       if (!generation.isOver && this.#stage.nodes.includes(node)) {
         const name = `base-${++this.#bases}`;
-        await writeBackup(this.#target.below(name), [Buffer.concat(records.map(blockOf))]);
+        await writeBackup(this.#target.below(name), streamOf(records));
         await record(node, name);
       }
       return records;
