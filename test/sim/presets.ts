@@ -136,15 +136,11 @@ function all(seed: number, random: Prng): Plan {
   const procedures = (["transactions", "large", "arcs", "restores", "map"] as const).filter(() =>
     has(0.25),
   );
+  const loads = ["restore_stage", "restore_load"];
   const [aims = ["job", "setReplicas"]] = random.sample(
     [
       ...(reshards ? [arcAims, arcAims, arcAims] : []),
-      ...(restores
-        ? [
-            ["restore_stage", "restore_load", "restore"],
-            ["restore_stage", "restore_load"],
-          ]
-        : []),
+      ...(restores ? [[...loads, "restore"], loads] : []),
       ...(hasTransactions ? [stepsOf("transactions")] : []),
       ...(hasLarge ? [stepsOf("large")] : []),
       ...(hasTenants ? [["addNamespace", "openNamespace", "removeShard"]] : []),

@@ -64,7 +64,7 @@ export async function deletePrefix(
   if (fence !== null) {
     requireShardOfFence(guard.map, prefix, fence);
   }
-  let position = start ?? prefix;
+  const position = start ?? prefix;
   const scanFrom = (first: Uint8Array): MergedScan =>
     new MergedScan(guard, call, {
       prefix,
@@ -78,11 +78,28 @@ export async function deletePrefix(
   // One Idempotency-Key serves all pages of a deletion.
   const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${textOf(position)}` };
   const choices = choicesOf(guard, prefix, page);
-  if (choices !== null) {
-    return deleteOnce({ choices, call, scanFrom, onDeleted }, position, limit, fence);
-  }
-  const scan = scanFrom(position);
+  const parts = { call, scanFrom, onDeleted };
   const plain: Executor = { execute: (command, context) => guard.execute(command, context, null) };
+  return choices === null
+    ? deleteScanned(plain, parts, position, limit, fence)
+    : deleteOnce(choices, parts, position, limit, fence);
+}
+
+interface Parts {
+  readonly call: Call;
+  readonly scanFrom: (start: Uint8Array) => MergedScan;
+  readonly onDeleted: (count: number, isExact: boolean) => void;
+}
+
+async function deleteScanned(
+  plain: Executor,
+  { call, scanFrom, onDeleted }: Parts,
+  start: Uint8Array,
+  limit: number,
+  fence: Fence | null,
+): Promise<Deleted> {
+  const scan = scanFrom(start);
+  let position = start;
   let count = 0;
   let next = await scan.peek();
   for (let left = limit; left > 0 && next !== null;) {
@@ -129,17 +146,12 @@ type KeyResult = Executed<"delete">["value"] | ServiceError;
  * meets at the same key, gives a partial answer. After another failure, a repetition goes on.
  */
 async function deleteOnce(
-  parts: {
-    readonly choices: Choices;
-    readonly call: Call;
-    readonly scanFrom: (start: Uint8Array) => MergedScan;
-    readonly onDeleted: (count: number, isExact: boolean) => void;
-  },
+  choices: Choices,
+  { call, scanFrom, onDeleted }: Parts,
   start: Uint8Array,
   limit: number,
   fence: Fence | null,
 ): Promise<Deleted> {
-  const { choices, call, scanFrom, onDeleted } = parts;
   let [count, replayed] = [0, true];
   let next: Uint8Array | null = start;
   try {
