@@ -315,6 +315,23 @@ test("a switchover", async (context) => {
   });
 });
 
+test("a switchover goes on after a backup of the closed source", async (context) => {
+  const { sides, target, flotilla, archived, follow } = await startPair(context, 1, "300ms");
+  const [source, standby] = sides;
+  await source.client.put("a", "1");
+  await archived(source);
+  await follow(standby);
+  const { cluster_id: id } = await (await fetch(`${standby.url}/v1/cluster`)).json();
+  const path = `${source.url}/v1/restores/switchover`;
+  await fetch(`${path}?action=close&standby_id=${id}&number=0`, { method: "POST" });
+  await eventually("the final segment", limits.jobMs, async () =>
+    /"final"/.exec(await (await fetch(path)).text()),
+  );
+  await flotilla(0, source, "backup", join(target, "manual"));
+  await flotilla(0, source, "switchover", `--to=${standby.all}`);
+  assert.equal((await standby.client.get("a"))?.text(), "1");
+});
+
 test("a switchover can be repeated after it has turned access control on", async (context) => {
   const { sides, flotilla, archived, follow } = await startPair(context, 1, "300ms");
   const [source, standby] = sides;

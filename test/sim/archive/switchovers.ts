@@ -137,7 +137,7 @@ export class Switchovers {
   async #load(pair: Pair, run = pair.standby.run): Promise<void> {
     const { target, keys } = this.#site;
     const { point, content } = await this.#site.restore("latest", null, pair.source.disk.id);
-    const place = await new StandbySource(target, "", keys).placeOf(point);
+    const place = await new StandbySource(target, "", keys).placeOf(point, pair.standby.chain);
     if (pair.standby.run === run && pair.standby.needs_records) {
       [pair.standby, pair.content] = [{ ...pair.standby, ...place }, content];
     }
