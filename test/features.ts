@@ -9,7 +9,7 @@ export interface Feature {
 export const features: Readonly<Record<string, Feature>> = {
   promises: {
     pattern: /^releases\/|release|upgrade|migration|stored-bytes|feature-level|backup\/versions/,
-    gate: ["releases/!(earlier-command)", "e2e/upgrade", "storage/migration"],
+    gate: ["releases/*", "e2e/upgrade", "storage/migration"],
   },
   replication: {
     pattern:
