@@ -229,7 +229,7 @@ test("a value that has lost a chunk fails reads and backups, and can be replaced
   await scene.end(collector.cleanup.send({ ...command, type: "chunk_delete" }));
   assert.equal(codeOf(await scene.end(scene.read("n1", "k"))), "value_incomplete");
   const backUp = () => scene.end(scene.backUp());
-  assert.match(String(await backUp()), /the key "k" has lost a part/);
+  assert.match(String(await backUp()), /have lost a part: "k"/);
   done(await scene.end(scene.upload("n1", uploadOf("k", old))));
   done(await backUp());
   await scene.collected(["k"]);
