@@ -1,7 +1,7 @@
 import type { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Call } from "./call.ts";
-import { moveKey, moveMsOf, type KeyMover } from "./move-key.ts";
+import { moveKey, moveMsOf, withSuffix, type KeyMover } from "./move-key.ts";
 
 /** A claimed job that has no attempt left. */
 export interface ExhaustedJob {
@@ -90,7 +90,6 @@ function namesOf({ deadLetter, createRevision }: ExhaustedJob, bytesMax: number)
     if (at === 0 && deadLetter.length <= bytesMax) {
       return deadLetter;
     }
-    const suffix = Buffer.from(`~${createRevision}${at > 1 ? `.${at}` : ""}`);
-    return Buffer.concat([deadLetter.subarray(0, bytesMax - suffix.length), suffix]);
+    return withSuffix(deadLetter, `~${createRevision}${at > 1 ? `.${at}` : ""}`, bytesMax);
   });
 }

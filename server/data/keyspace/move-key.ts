@@ -45,6 +45,12 @@ export function moveMsOf(bytes: number): number {
   return copyMs + Math.ceil(bytes / bytesPerMs);
 }
 
+/** Returns a name with a suffix, for a name that is taken. It is shortened to fit `bytesMax`. */
+export function withSuffix(name: Uint8Array, suffix: string, bytesMax: number): Uint8Array {
+  const end = Buffer.from(suffix);
+  return Buffer.concat([name.subarray(0, bytesMax - end.length), end]);
+}
+
 /**
  * Gives a key another name in one step, and no time to live. Resolves to false if the key has
  * changed or the name is taken. The chunks of a large value belong to its name, so they are copied.

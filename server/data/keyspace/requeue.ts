@@ -7,7 +7,7 @@ import { checkSeparator } from "../queues/policy.ts";
 import type { Call } from "./call.ts";
 import type { Keyspace } from "./keyspace.ts";
 import { checkedKey } from "./limits.ts";
-import { moveKey, moveMsOf } from "./move-key.ts";
+import { moveKey, moveMsOf, withSuffix } from "./move-key.ts";
 
 /** The keys to move: up to `limit` with the prefix `from`, beginning at `start`. */
 export interface RequeueRequest {
@@ -123,8 +123,8 @@ async function moveJob(
       return false;
     }
     if (now.modRevision === record.modRevision) {
-      const suffix = Buffer.from(`~${now.modRevision}${to === name ? "" : `.${tries}`}`);
-      to = Buffer.concat([name.subarray(0, keyspace.limits.keyBytesMax - suffix.length), suffix]);
+      const suffix = `~${now.modRevision}${to === name ? "" : `.${tries}`}`;
+      to = withSuffix(name, suffix, keyspace.limits.keyBytesMax);
     }
     record = now;
   }
