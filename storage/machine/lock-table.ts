@@ -123,7 +123,7 @@ export class LockTable {
     return holder.token;
   }
 
-  /** Returns the terms of the claim of a key, if it has any. */
+  /** Returns the terms of the claim of a key, or undefined without one. */
   termsOf(key: Uint8Array): ClaimTerms | undefined {
     return this.#find(key).lock?.terms;
   }

@@ -143,7 +143,7 @@ const typed = `
   export const client: Flotilla = new Flotilla({ endpoints: ["127.0.0.1:1"] });
   export const all = [new KeyvFlotilla(client), rateLimitStore(client), fastifySessionStore(client)];
   export const url: () => Promise<string> = () => startNode().then((node) => node.url);
-  // @ts-expect-error
+  // @ts-expect-error A number is no key. This fails if the types have not loaded.
   export const wrong = () => client.get(1);`;
 
 test("The packed client", async (context) => {
