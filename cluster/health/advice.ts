@@ -47,20 +47,52 @@ export function starting({ state: { views = [] }, absentFounders = [] }: Situati
       ];
 }
 
+/** Returns whether a node runs without its data. Empty further processes wait for it. */
+function awaitsAdmission(id: string, { state }: Situation): boolean {
+  return state.shards.some(({ emptyVoters }) => emptyVoters.includes(id));
+}
+
+/** Returns the way to get nodes back. A further process starts only with its process 1. */
+export function bringBack(away: readonly ReportedNode[], situation: Situation): string {
+  const [services, held] = [new Set<string>(), new Array<string>()];
+  for (const node of away) {
+    const first = firstProcessOf(node, situation.state.nodes);
+    if (first !== null && awaitsAdmission(first, situation)) {
+      held.push(`Without data, ${node.id} starts only after ${first} is admitted.`);
+    } else {
+      const isWithFirst = first === null || away.some(({ id }) => id === first);
+      services.add(isWithFirst ? (first ?? node.id) : `${first} again with all its processes`);
+    }
+  }
+  const start = `Start ${[...services].join(", ") || "the nodes that are away"}, or repair the network.`;
+  return (services.size === 0 && held.length > 0 ? held : [start, ...held]).join(" ");
+}
+
 /** Describes a node that is away. */
 export function unreachable(node: ReportedNode, situation: Situation): Words {
-  const first = node.isBanned ? firstProcessOf(node, situation.state.nodes) : null;
-  if (first !== null) {
-    const number = node.id.slice(first.length + 1);
-    return [
-      `${node.id} is not reachable, and a recovery has banned its data directory.`,
-      `Move the folder processes/${number} in the data directory of ${first} aside, and restart that service with \`--processes ${number}\` or more.`,
-    ];
-  }
   const { id, role } = node;
   const { state, gone, waiting } = situation;
+  const first = firstProcessOf(node, state.nodes);
+  const number = first === null ? "" : id.slice(first.length + 1);
+  const processes = `\`--processes ${number}\` or more`;
+  const aside = `the folder processes/${number} in the data directory of ${first} aside`;
+  if (first !== null && node.isBanned) {
+    return [
+      `${id} is not reachable, and a recovery has banned its data directory.`,
+      `Move ${aside}, and restart that service with ${processes}.`,
+    ];
+  }
+  if (first !== null && awaitsAdmission(first, situation)) {
+    return [
+      `${id} is not reachable. Without data, it starts only after ${first} is admitted, which is process 1 of its machine.`,
+      `If the service of ${first} has the wrong directory or lacks its mount, restart it with its own. Otherwise the log of ${first} says what it waits for. Then run ${wait}.`,
+    ];
+  }
   const remove = `\`flotilla remove ${id}\``;
-  const start = `Start or resume ${id}, or repair its network.`;
+  const start =
+    first === null
+      ? `Start or resume ${id}, or repair its network.`
+      : `Start or restart the service of ${first} with ${processes}, or repair the network of its machine.`;
   const keep = state.nodes.some((other) => other.id.startsWith(`${id}.`) && !other.isBanned)
     ? " Leave its folder processes in place, which holds other nodes."
     : "";
@@ -73,7 +105,10 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
       `Move its files aside, and start ${id} with an empty directory: \`flotilla start ${options}\`, with its other options except --initial-cluster.${keep}${removal}`,
     ];
   }
-  const empty = `If its data is lost or a recovery has banned it, start it with an empty directory and the same --node-id.${keep}`;
+  const empty =
+    first === null
+      ? `If its data is lost or a recovery has banned it, start it with an empty directory and the same --node-id.${keep}`
+      : `If the data of ${id} is damaged, first move ${aside}.`;
   if (isDrained(node, state)) {
     return [
       `${id} is drained and not reachable, and no shard needs it.`,

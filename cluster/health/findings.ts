@@ -1,6 +1,7 @@
 import { newestFeatureLevel } from "../feature-level.ts";
 import {
   addNodes,
+  bringBack,
   drained,
   join,
   lacksNodes,
@@ -92,7 +93,7 @@ export const rules = {
         const away = situation.away.filter(({ id }) => shards.some((s) => s.voters.includes(id)));
         return [
           `${contentOf(shards)} cannot be used until a majority of their nodes is back${empty.length > 0 ? ` (running without data: ${empty.join(", ")})` : ""}.`,
-          `Start ${away.map(({ id }) => id).join(", ") || "the nodes that are away"}, or repair the network. Only if their data is lost for good, ${recover(situation)}.`,
+          `${bringBack(away, situation)} Only if their data is lost for good, ${recover(situation)}.`,
         ];
       }),
   },

@@ -192,6 +192,24 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /Move the folder processes\/2 .* of n1 aside, and restart/,
     /--node-id/,
   ],
+  "a further process whose process 1 waits for admission": [
+    {
+      ...{ ids: ["n1", "n2", "n2.2"], down: ["n2", "n2.2"], ...leaderless(["n2"]) },
+      nodes: { "n2.2": { machine: "n2" } },
+    },
+    "bad majority_lost node_unreachable",
+    /n2\.2 starts only after n2 .*admitted.*n2\.2 .*starts only after n2 .*log of n2/s,
+    /Start (or resume )?n2\.2/,
+  ],
+  "a machine with two processes away": [
+    {
+      ...{ ids: ["n1", "n2", "n2.2"], down: ["n2", "n2.2"], ...leaderless() },
+      nodes: { "n2.2": { machine: "n2" } },
+    },
+    "bad majority_lost minority_view node_unreachable node_unreachable",
+    /Start n2, or repair.*service of n2 with `--processes 2` or more/s,
+    /Start (or resume |n2, )n2\.2/,
+  ],
   "a new process that has not joined": [
     { facts: { newProcesses: ["n2.2", "n3"] } },
     "warning process_missing",
