@@ -51,10 +51,14 @@ export class Switchover {
   /** Throws if the switchover must not begin or go on. Resolves to whether the standby is open. */
   async check(): Promise<boolean> {
     const { source, standby } = this.#options;
-    const closing = await this.#closing();
+    // In this order, the record has the final segment if a switchover has promoted the standby.
     const { standby: found, promotedAt } = await standby.read();
+    const closing = await this.#closing();
     if (closing?.phase === "switched" || (closing && promotedAt && reaches(promotedAt, closing))) {
       return true;
+    }
+    if (promotedAt !== null && closing !== null && closing.phase !== "opening") {
+      throw new PromotedEarly();
     }
     if (found === null || !this.#follows(found)) {
       throw new Error(
@@ -82,7 +86,7 @@ export class Switchover {
         const { code, text } = describeFailure(asExit(error));
         const outcome = await this.undo().then(
           () => "The switchover is undone: the source takes writes.",
-          () => unfinished,
+          (cause: unknown) => (cause instanceof PromotedEarly ? cause.message : unfinished),
         );
         throw new Exit(code, `${text.replace(/ ?Nothing was changed\./, "")}\n${outcome}`);
       }
@@ -108,8 +112,13 @@ export class Switchover {
     const closing = found.phase === "switched" ? tooLate() : await source.change("undo", found);
     for (let tries = 0; closing.phase === "undoing"; tries++) {
       const { standby: now, promotedAt } = await standby.read();
-      if (promotedAt !== null || now?.needs_records === false) {
-        tooLate();
+      const openedAt = now?.needs_records === false ? endOf(now) : promotedAt;
+      if (openedAt !== null) {
+        // Another command may have closed the source again, and promoted the standby after that.
+        if (reaches(openedAt, (await this.#closing()) ?? closing)) {
+          tooLate();
+        }
+        throw new PromotedEarly();
       } else if (now === null || !this.#follows(now)) {
         throw new Error(
           `the cluster ${standby.id} is no standby of this one any more. If it takes no writes, add --without-standby`,
@@ -164,10 +173,9 @@ export class Switchover {
     if (closing?.phase !== "closed") {
       overtaken();
     }
-    const { chain, applied: segment, stamp = "" } = standby;
-    if (!isWhole(standby) || !reaches({ chain, segment, stamp }, closing)) {
+    if (!isWhole(standby) || !reaches(endOf(standby), closing)) {
       throw new Error(
-        `the target has brought the standby to ${chain}/${segment}, which is not the last segment of the source`,
+        `the target has brought the standby to ${standby.chain}/${standby.applied}, which is not the last segment of the source`,
       );
     }
   }
@@ -175,6 +183,23 @@ export class Switchover {
 
 const unfinished =
   "The source may be closed for writes. Run the command again, or add --undo to go back.";
+
+/** Neither going on nor going back is safe, so the operator must choose a cluster. */
+class PromotedEarly extends Error {
+  constructor() {
+    super(
+      [
+        "`flotilla promote` has overtaken this switchover, so the standby may lack the last writes of the source, and may have writes of its own. The source stays closed.",
+        "To keep the standby, complete `flotilla promote` if it was interrupted, and send all clients there. `flotilla export` still reads the keys of the source.",
+        "To keep the source, stop all nodes of the standby for good, and then run `flotilla switchover --undo --without-standby`.",
+      ].join("\n"),
+    );
+  }
+}
+
+function endOf({ chain, applied: segment, stamp = "" }: Standby): SegmentEnd {
+  return { chain, segment, stamp };
+}
 
 /** Returns whether a state is that of the final segment. The source writes no later one. */
 function reaches({ chain, stamp }: SegmentEnd, { final }: Closing): boolean {
