@@ -1,3 +1,4 @@
+import { hash } from "node:crypto";
 import { readManifest } from "./catalog.ts";
 import { type BackupKey, Cipher } from "./encryption.ts";
 import { BackupError, damaged, isRefusedFile } from "./failure.ts";
@@ -244,4 +245,15 @@ export function namedError(chain: Chain, number: number, error: BackupError): Ba
   return error.code === "missing"
     ? new BackupError("missing", `the segment ${name} is missing`)
     : error;
+}
+
+/**
+ * Returns the digest that identifies the promotion of a cluster at a segment. The stamp is random,
+ * so the digest tells nothing to a client that does not know it already.
+ */
+export function promotionDigest(
+  clusterId: string,
+  { chain, stamp = "" }: { readonly chain: string; readonly stamp?: string | undefined },
+): string {
+  return hash("sha256", `promotion ${clusterId} ${chain} ${stamp}`);
 }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { cp, mkdtemp, rm } from "node:fs/promises";
+import { cp, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
@@ -18,12 +18,18 @@ import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 
 const seed = Number(process.env["FLOTILLA_SWITCHOVER_SEED"] ?? 1);
 
 /** Starts two clusters with different shards, which share one target. */
-async function startPair(context: TestContext, nodes: number, interval: string) {
+async function startPair(
+  context: TestContext,
+  nodes: number,
+  interval: string,
+  second: string[] = [],
+) {
   const folder = await mkdtemp(join(tmpdir(), "flotilla-switchover-"));
   const target = join(folder, "backups");
   const flags = [
@@ -31,13 +37,13 @@ async function startPair(context: TestContext, nodes: number, interval: string) 
     "--backup-continuous",
     `--backup-segment-interval=${interval}`,
   ];
-  const start = async (shards: number) => {
+  const start = async (shards: number, own: string[] = []) => {
     const port = await freePorts(nodes);
     const options = {
       nodes,
       shards,
       replicationFactor: nodes,
-      flags,
+      flags: [...flags, ...own],
       etcdBasePorts: { shop: port },
     };
     const started = await startCluster(context, options);
@@ -46,7 +52,7 @@ async function startPair(context: TestContext, nodes: number, interval: string) 
     context.after(() => (etcd.close(), client.close()));
     return { ...started, client, etcd, url: started.urls[0] ?? "", all: started.urls.join() };
   };
-  const sides = await Promise.all([start(3), start(2)]);
+  const sides = await Promise.all([start(3), start(2, second)]);
   type Side = (typeof sides)[number];
   const run = flotillaWith(folder);
   const flotilla = async (expected: number, side: Side, ...words: string[]) => {
@@ -337,7 +343,7 @@ test("a switchover can be repeated after it has turned access control on", async
   const [source, standby] = sides;
   await source.client.put("kept", "1");
   await archived(source);
-  await follow(standby);
+  const follower = await follow(standby);
   await flotilla(0, source, "user", "put", "ann", "admin");
   const { token } = JSON.parse(await flotilla(0, source, "token", "create", "ann", "-o", "json"));
   await flotilla(0, standby, "context", "west");
@@ -350,7 +356,27 @@ test("a switchover can be repeated after it has turned access control on", async
 
   await flotilla(0, source, "switchover", "--to-context=west");
 
-  await context.test("asks the promoted standby with the token of the source", async () => {
+  await context.test("ends the follower that it has locked out with 0", async () => {
+    assert.deepEqual(await follower.ended, [0, null], follower.said);
+    assert.match(follower.said, /has been promoted/);
+  });
+
+  await context.test("keeps the token of the source from a wrong address", async (inner) => {
+    const tokens = new Set<string | undefined>();
+    const problem = { code: "unauthenticated", applied: "no", promotion: "00" };
+    const server = createServer(({ headers }, response) => {
+      tokens.add(headers.authorization);
+      response.writeHead(401, { "content-type": "application/problem+json" });
+      response.end(JSON.stringify(problem));
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    inner.after(() => (server.closeAllConnections(), server.close()));
+    const to = `--to=127.0.0.1:${(server.address() as AddressInfo).port}`;
+    await flotilla(1, source, "switchover", to, "--to-token=other");
+    assert.deepEqual([...tokens], ["Bearer other"]);
+  });
+
+  await context.test("recognizes the promoted standby without a valid token", async () => {
     assert.match(
       await flotilla(1, source, "switchover", "--to-context=west", "--undo"),
       /promoted/,
@@ -362,6 +388,36 @@ test("a switchover can be repeated after it has turned access control on", async
     const said = await flotilla(0, source, "switchover", `--to=${standby.all}`, "--context=east");
     assert.doesNotMatch(said, /not using/);
   });
+});
+
+test("a follower with the standby's first token", async (context) => {
+  const folder = await temporaryDirectory(context);
+  const [file, first] = [join(folder, "first"), randomBytes(24).toString("hex")];
+  await writeFile(file, first, { mode: 0o600 });
+  const pair = await startPair(context, 1, "300ms", [`--bootstrap-token-file=${file}`]);
+  const { sides, flotilla, archived, follow } = pair;
+  const [source, standby] = sides;
+  await source.client.put("a", "1");
+  await archived(source);
+  const follower = await follow(standby, `--token=${first}`);
+  await flotilla(0, source, "user", "put", "ann", "admin");
+  const { token } = JSON.parse(await flotilla(0, source, "token", "create", "ann", "-o", "json"));
+  const tokens = [`--token=${token}`, `--to-token=${first}`];
+  await flotilla(0, source, "switchover", `--to=${standby.all}`, ...tokens);
+  assert.deepEqual(await follower.ended, [0, null], follower.said);
+  assert.match(follower.said, /has been promoted/);
+});
+
+test("a follower fails if its token ends without a promotion", async (context) => {
+  const { sides, flotilla, archived, follow } = await startPair(context, 1, "300ms");
+  const [source, standby] = sides;
+  await source.client.put("a", "1");
+  await archived(source);
+  const follower = await follow(standby);
+  await flotilla(0, standby, "user", "put", "bob", "admin");
+  await flotilla(0, standby, "token", "create", "bob");
+  assert.deepEqual(await follower.ended, [1, null], follower.said);
+  assert.doesNotMatch(follower.said, /promote/);
 });
 
 test("a standby follows an old snapshot of its source only with --discard", async (context) => {

@@ -21,6 +21,7 @@ import { lookMs, type Plan, type StandbySource } from "./standby-source.ts";
 import {
   isWhole,
   type Place,
+  promotionBehindRefusal,
   type Standby,
   StandbyClient,
   type StepsOptions,
@@ -99,12 +100,13 @@ export class Follower {
           pauseMs = pausesMs.failure;
           return `Waiting: ${text}`;
         }
+        if (!isStarting && isDenied(error) && (await promotionBehindRefusal(caller)) !== null) {
+          throw new Promoted(
+            "The standby has been promoted. It now has the users of its source, and refuses this command.",
+          );
+        }
         if (isStarting || isFinal(error) || caller.closing.aborted) {
-          const advice = hasCode(error, "unauthenticated")
-            ? "Perhaps `flotilla promote` has opened the standby, and turned access control on."
-            : "";
-          const isPlain = error instanceof Ending || isStarting;
-          throw isPlain ? error : await this.#explained(error, advice);
+          throw error instanceof Ending || isStarting ? error : await this.#explained(error);
         }
         // The next round finds out who has taken the standby.
         if (hasCode(error, "cluster_refuses") && (await this.#isTaken())) {
@@ -460,8 +462,11 @@ function stateText(standby: Standby | null): string {
 
 /** Returns whether a failure needs the operator, so that a follower must not hide it. */
 function isFinal(error: unknown): boolean {
-  const isDenied = error instanceof FlotillaError && (error.status === 401 || error.status === 403);
-  return error instanceof Ending || isDenied || hasFault(error, "key");
+  return error instanceof Ending || isDenied(error) || hasFault(error, "key");
+}
+
+function isDenied(error: unknown): boolean {
+  return error instanceof FlotillaError && (error.status === 401 || error.status === 403);
 }
 
 function gone({ isPromoted }: StandbyClient): never {

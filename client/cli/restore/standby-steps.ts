@@ -5,7 +5,7 @@ import { type BackupRecord, standbyBackupId } from "../../../storage/backup/reco
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
-import { hasCode } from "../../errors.ts";
+import { FlotillaError, hasCode } from "../../errors.ts";
 import { type Document, listOf, parseDocument, paths, pathWith } from "../../wire.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { checkRequestSize, post } from "./requests.ts";
@@ -54,6 +54,17 @@ export interface StepsOptions {
 
 const path = `${paths.restores}/standby`;
 const nothing = new Uint8Array(0);
+
+/** Resolves to the `promotionDigest` of a promoted cluster that refuses the caller, or to null. */
+export function promotionBehindRefusal(caller: Caller): Promise<string | null> {
+  return caller.call({ method: "GET", path, kind: "repeatable" }).then(
+    () => null,
+    (error: unknown) => {
+      const digest = error instanceof FlotillaError ? error.problem["promotion"] : null;
+      return typeof digest === "string" ? digest : null;
+    },
+  );
+}
 
 /**
  * Makes the requests that change a standby; see server/control/restore/README.md. Each step has a

@@ -1,5 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { openTarget } from "../../../storage/backup/open-target.ts";
+import { promotionDigest } from "../../../storage/backup/chains.ts";
 import type { Caller } from "../../caller.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { randomName } from "../../encoding.ts";
@@ -10,13 +11,18 @@ import { targetOf } from "../backup/arguments.ts";
 import { describeFailure, Exit } from "../failure.ts";
 import { Input, UsageError } from "../input.ts";
 import { note, report, timeText } from "../output.ts";
-import { callerFor, type Connection, settingsFor } from "../settings.ts";
+import { callerFor, type Connection } from "../settings.ts";
 import { Follower } from "./follower.ts";
 import { roles } from "./follower-states.ts";
 import { asExit } from "./point.ts";
 import { post } from "./requests.ts";
 import { keysOf, optionsOf, sourceOf } from "./standby.ts";
-import { type Closing, type Standby, StandbyClient } from "./standby-steps.ts";
+import {
+  type Closing,
+  promotionBehindRefusal,
+  type Standby,
+  StandbyClient,
+} from "./standby-steps.ts";
 import { type SourceSide, type StandbySide, Switchover } from "./switchover.ts";
 
 const path = `${paths.restores}/switchover`;
@@ -35,22 +41,16 @@ export async function switchover(input: Input, connection: Connection): Promise<
     await post(connection.caller, pathWith(path, { action: "force_open" }), nothing);
     return report(input, { phase: "open" }, opened);
   }
-  let caller = await callerFor(standbyInputOf(input));
+  const caller = await callerFor(standbyInputOf(input));
   try {
     const source = await sourceSideOf(connection);
-    const id = await idOf(caller, "standby")
-      .catch(async (error: unknown) => {
-        const phase = hasCode(error, "unauthenticated") ? (await source.read())?.phase : undefined;
-        if (phase === undefined || phase === "open") {
-          throw error;
-        }
-        // A promotion brings the users of the source, and can end the standby's own token.
-        await caller.close();
-        caller = await callerFor(standbyInputOf(input, (await settingsFor(input)).token));
-        return idOf(caller, "standby");
-      })
-      .catch(blameStandby);
-    const standby = await standbySideOf(input, caller, id, source.id);
+    const standby = await idOf(caller, "standby").then(
+      (id) => standbySideOf(input, caller, id, source.id),
+      async (error: unknown) =>
+        (hasCode(error, "unauthenticated", "forbidden") &&
+          (await promotedSideOf(caller, source))) ||
+        blameStandby(error),
+    );
     let closedMs: number | null = null;
     const change: SourceSide["change"] = (action, closing) => {
       closedMs ??= action === "close" ? now() : null;
@@ -82,14 +82,31 @@ export async function switchover(input: Input, connection: Connection): Promise<
 }
 
 /** Returns the options for the standby. Without a context of its own, it shares the credentials. */
-function standbyInputOf(input: Input, token = input.text("toToken")): Input {
+function standbyInputOf(input: Input): Input {
   const [endpoints, context] = [input.text("to"), input.text("toContext")];
   if (!endpoints && !context) {
     throw new UsageError("name the standby with --to or --to-context");
   }
   const shared = context ? ["timeout"] : ["timeout", "context", "token", "ca", "cert", "key"];
   const options = Object.fromEntries(shared.map((name) => [name, input.text(name)]));
-  return new Input([], { context, ...options, endpoints, token: token ?? options["token"] });
+  const token = input.text("toToken") ?? options["token"];
+  return new Input([], { context, ...options, endpoints, token });
+}
+
+/**
+ * Resolves to the standby if its refusal shows that it has opened at the final segment, otherwise
+ * to null. The command needs nothing more of it then, and so sends it no other token.
+ */
+async function promotedSideOf(caller: Caller, source: SourceSide): Promise<StandbySide | null> {
+  const digest = await promotionBehindRefusal(caller);
+  const closing = await source.read();
+  if (!closing?.final || digest !== promotionDigest(closing.standby_id, closing.final)) {
+    return null;
+  }
+  const state = { standby: null, promotedAt: closing.final };
+  const refuse = () => Promise.reject(new Error("the standby has been promoted"));
+  const read = () => Promise.resolve(state);
+  return { id: closing.standby_id, read, check: refuse, promote: refuse, release: refuse };
 }
 
 /** The usual advice for these errors names the options for the source. */
@@ -98,7 +115,7 @@ function blameStandby(error: unknown): never {
     throw error;
   }
   const advice = hasCode(error, "unauthenticated")
-    ? "Give a token of the standby with --to-token, or name its context with --to-context."
+    ? "Give a token of the standby with --to-token, or name its context with --to-context. After a promotion, it has the users of the source."
     : "Check --to or --to-context, and `flotilla status` of the standby.";
   throw new Exit(describeFailure(error).code, `the standby: ${error.message}\n${advice}`);
 }

@@ -232,6 +232,7 @@ export const problemSchema = Type.Object(
     shard: Type.Optional(Type.Integer()),
     leader: Type.Optional(Type.String()),
     home_shard: Type.Optional(Type.Integer("The shard that decides a transaction in the way.")),
+    promotion: Type.Optional(Type.String("Identifies the promotion of a former standby.")),
     missing_voters: Type.Optional(
       Type.Array(Type.String(), "Nodes without which the shard has no majority."),
     ),

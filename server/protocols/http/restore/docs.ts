@@ -274,7 +274,7 @@ export function standbyDocs(forms: ReturnType<typeof restoreForms>) {
       responses: {
         ...commonProblems,
         200: json(
-          "`standby` is left out if the cluster is none. `promoted` says that it was one.",
+          "`standby` is left out if the cluster is none. `promoted` says that it was one. Such a cluster also adds `promotion` to the errors 401 and 403 of this route.",
           Type.Object({
             standby: Type.Optional(standby),
             promoted: Type.Optional(Type.Boolean()),

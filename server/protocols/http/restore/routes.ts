@@ -1,5 +1,6 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { FastifyRequest } from "fastify";
+import { promotionDigest } from "../../../../storage/backup/chains.ts";
 import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
 import { isPromoted } from "../../../../storage/commands/restore-commands.ts";
@@ -99,7 +100,17 @@ const standbyRoutes: Routes = (app, kit) => {
   const { restores } = kit.service;
   const forms = restoreForms(kit.config);
   const docs = standbyDocs(forms);
-  app.get("/v1/restores/standby", admin(docs.state), async () => {
+  // A promotion can end the token of the commands that wait for it, so their refusal tells of it.
+  const errorHandler = (error: unknown): never => {
+    const place = isPromoted(restores.mark) ? restores.mark?.standby : undefined;
+    if (place && error instanceof ServiceError && [401, 403].includes(error.status)) {
+      const promotion = promotionDigest(kit.service.map?.clusterId ?? "", place);
+      const extra = { ...error.options.extra, promotion };
+      throw new ServiceError(error.code, error.message, { ...error.options, extra });
+    }
+    throw error;
+  };
+  app.get("/v1/restores/standby", { ...admin(docs.state), errorHandler }, async () => {
     const state = await restores.standby();
     if (state !== null) {
       return { standby: jsonState(state) };
