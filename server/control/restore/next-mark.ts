@@ -59,7 +59,8 @@ export function standbyMark(
     ...now,
     ...(summary && {
       backupId: summary.backupId,
-      revision: higher(now.revision, summary.revision),
+      // A report reaches no shard, so they would open below a revision that it has raised.
+      revision: previousRun === run ? now.revision : higher(now.revision, summary.revision),
     }),
     // A follower takes over a standby that is half abandoned, and applies what it lacks.
     phase: now.phase === "discarding" ? "loading" : now.phase,

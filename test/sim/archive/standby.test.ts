@@ -10,6 +10,7 @@ import type { BackupKey } from "../../../storage/backup/encryption.ts";
 import type { Lineage } from "../../../storage/backup/lineage.ts";
 import type { Manifest } from "../../../storage/backup/manifest.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
+import { readBackup } from "../engine/closing.ts";
 import { arrange, doomed, freeze, lose, lossOf, on, recover } from "../node/going-back.ts";
 import { MemoryTarget } from "../node/memory-target.ts";
 import { ask, ended, place } from "../node/moving.ts";
@@ -38,6 +39,18 @@ test("a backup that is newer than the last segment is no gap", async () => {
   await scene.reaches();
   assert.deepEqual([follower.notes, paths.filter((it) => /applied=0|contents/.test(it))], [[], []]);
   await scene.promotes();
+});
+
+test("a backup after a promotion reaches its revision, so that no node takes another", async () => {
+  // Revisions follow only a clock that has been set.
+  const { scene, cluster } = await Scene.start(start, {}, async (it) => {
+    it.machine("n1").startOfTimeMs = Date.UTC(2026, 0);
+  });
+  await scene.promotes();
+  const { signal } = new AbortController();
+  const [begin] = await on(cluster, "n1", (node) => readBackup(node, signal));
+  const promoted = cluster.node("n1").restorer.mark?.revision ?? Infinity;
+  assert.ok(begin?.type === "begin" && begin.revision >= promoted);
 });
 
 test("after a gap, a standby stays closed, and applies only the difference", async () => {
