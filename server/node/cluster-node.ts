@@ -76,7 +76,12 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     isDiskLow: (shard) => core.majorities.isDiskLow(shard),
   });
   const restorer = new Restorer(core, namespaces, jobs.namespaces);
-  const recovery = new MajorityRecovery(core, jobs.alignment, restorer.settlement);
+  const recovery = new MajorityRecovery(
+    core,
+    jobs.alignment,
+    restorer.settlement,
+    restorer.closures,
+  );
   const backups = new Backups(core, options.isDiskExhausted ?? (() => false));
   const healing = new Healing(options, core);
   const requests = new RequestServer({ ...env, ...core, ...data, namespaces: namespaceReplicas });

@@ -1,6 +1,9 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
+import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
+import { answerField, questionField } from "../../storage/namespace/message-codec.ts";
+import type { NamespaceAnswer, NamespaceQuery } from "../../storage/namespace/messages.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
 import type { NodeCore } from "./node-core.ts";
 import { bytesForm } from "./peer-calls.ts";
@@ -25,8 +28,23 @@ export async function queryReplica(
   return bytes && decodeQueryResult(bytes);
 }
 
+/** Like `queryReplica`, for a namespace. */
+export async function queryNamespaceReplica(
+  core: NodeCore,
+  node: NodeId,
+  shard: ShardId,
+  query: NamespaceQuery,
+): Promise<NamespaceAnswer | null> {
+  if (node === core.env.nodeId) {
+    return core.replicas.namespace(shard)?.query(query) ?? null;
+  }
+  const question = { query, isConfirmed: false, revisionMin: 0, waitMs: 0 };
+  const bytes = await readRemote(core, node, shard, encodeWith(questionField.write, question));
+  return bytes && decodeWith(answerField.read, bytes);
+}
+
 /** Sends an encoded read to another node. Resolves to null if it does not answer. */
-export function readRemote(
+function readRemote(
   { peers }: NodeCore,
   node: NodeId,
   shard: ShardId,

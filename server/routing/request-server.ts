@@ -236,7 +236,9 @@ export class RequestServer {
     const hold = (bytes: number): ServiceError | null =>
       multiRaft.backlogBytes(from) + bytes > backlogBytesMax ? backlogged : holding.hold(bytes);
     // A recovery also asks survivors that the map no longer wants.
-    const isOfRecovery = query.type === "restore_progress" && consistency.type === "stale";
+    const isOfRecovery =
+      (query.type === "restore_progress" || query.type === "restore_gate") &&
+      consistency.type === "stale";
     const isHere = isOfRecovery || localReads.hosts(request.shard);
     const read = isHere
       ? await localReads.read(request.shard, query, consistency, {

@@ -44,11 +44,39 @@ export interface ClosureCommand {
   readonly closure: Closure;
 }
 
-/** Closes a data shard or a namespace for writes, or opens it. A late command does nothing. */
-export interface GateCommand {
-  readonly type: "write_gate";
-  readonly number: number;
+/** The latest closing that a data shard or a namespace knows. The number 0 stands for none. */
+export interface GateState extends Pick<Closure, "number" | "standbyId"> {
   readonly isClosed: boolean;
+}
+
+/** Closes a data shard or a namespace for writes, or opens it. A late command does nothing. */
+export interface GateCommand extends GateState {
+  readonly type: "write_gate";
+}
+
+/** Tells the meta shard of a closing that a recovery has made it forget; see `closureWith`. */
+export interface FoundGateCommand extends GateState {
+  readonly type: "found_gate";
+}
+
+/** Returns whether a gate is later than another. The opening of a number follows its closing. */
+export function isLaterGate(gate: GateState, than: GateState): boolean {
+  return (
+    gate.number > than.number || (gate.number === than.number && than.isClosed && !gate.isClosed)
+  );
+}
+
+/** Returns the record that takes a gate into account, or null if `now` knows its closing. */
+export function closureWith(now: Closure | null, gate: GateState): Closure | null {
+  const { number, standbyId, isClosed } = gate;
+  if (number <= (now?.number ?? 0)) {
+    return null;
+  }
+  const next = { step: (now?.step ?? 0) + 1, number };
+  // An open gate opens no closed record, because the next closing may be lost, too.
+  return !isClosed && now !== null
+    ? { ...now, ...next }
+    : { ...next, phase: isClosed ? "closing" : "open", standbyId, final: null };
 }
 
 /** Returns whether some shards may refuse writes. */
@@ -76,10 +104,14 @@ export const closureField: field.Field<Closure> = struct<Closure>({
   final: optional(struct<FinalSegment>({ chain: text, number: uint, stamp: text, revision: uint })),
 });
 
-/** The binary form of a `GateCommand`. */
-export const gateFields: field.Fields<Omit<GateCommand, "type">> = { number: uint, isClosed: bool };
+/** The binary form of a `GateState`. */
+export const gateFields: field.Fields<GateState> = {
+  number: uint,
+  isClosed: bool,
+  standbyId: text,
+};
 
-/** The row of that command for data shards. */
+/** The row of `GateCommand` for data shards. */
 export const gateDescriptions: Descriptions<GateCommand> = {
   write_gate: { ...ofNodes, code: 60, fields: gateFields, feature: () => "switchover" },
 };

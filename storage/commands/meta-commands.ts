@@ -17,7 +17,7 @@ import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
-import { type ClosureCommand, closureField } from "./closure.ts";
+import { type ClosureCommand, closureField, type FoundGateCommand, gateFields } from "./closure.ts";
 import { arcMoveField, jobField, nodeIdField, routingField, shardIdField } from "./job-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
@@ -30,6 +30,7 @@ export type MetaCommand =
   | AccessCommand
   | RestoreMarkCommand
   | ClosureCommand
+  | FoundGateCommand
   | BackupCommand;
 
 /** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
@@ -176,6 +177,7 @@ const commands = field.union<MetaCommand>("meta command", {
   access: { code: 4, fields: accessCommand },
   restore: markCommandForm,
   closure: { code: 21, fields: { closure: closureField } },
+  found_gate: { code: 71, fields: gateFields },
   backup: { code: 5, fields: { ifStep: uint, change: backupChangeField } },
 });
 

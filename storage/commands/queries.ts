@@ -1,5 +1,6 @@
 import type { LogIndex, Revision } from "../../cluster/types.ts";
 import type { ArcsAnswer, ArcsQuery, ArcHolding, HoldingQuery } from "./arc-commands.ts";
+import type { GateState } from "./closure.ts";
 import type { KeyRecord } from "./key-commands.ts";
 import type { LockView } from "./lock-commands.ts";
 import type { Contents, ContentsQuery, RestoreProgress } from "./restore-commands.ts";
@@ -18,6 +19,8 @@ export type Query =
   /** A loading shard answers this query and the next, too. Release 0.2.0 knows neither. */
   | { readonly type: "restore_progress" }
   | ContentsQuery
+  /** Needs a node of feature level 6. A loading shard answers it. */
+  | { readonly type: "restore_gate" }
   | HoldingQuery
   | JudgeQuery
   | RecheckQuery;
@@ -138,6 +141,7 @@ export type QueryResult = AsOf &
     | { readonly type: "expired" }
     | ({ readonly type: "arcs" } & ArcsAnswer)
     | ({ readonly type: "restore_progress" } & RestoreProgress)
+    | ({ readonly type: "restore_gate" } & GateState)
     | ({ readonly type: "restore_contents" } & Contents)
     | ({ readonly type: "holding" } & ArcHolding)
     | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }

@@ -4,6 +4,7 @@ import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { arcQueryForms, arcsAnswerFields, holdingFields } from "./arc-commands.ts";
+import { gateFields } from "./closure.ts";
 import { largeQueryForms, stageField } from "./large-commands.ts";
 import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./manifest.ts";
@@ -96,6 +97,7 @@ const queries = field.union<Query>("query", {
   ...largeQueryForms,
   ...arcQueryForms,
   restore_progress: { code: 20, fields: {} },
+  restore_gate: { code: 60, fields: {} },
   restore_contents: { code: 24, fields: { ofGroups: bool, start: bytes } },
   ...stepQueryForms,
 });
@@ -150,6 +152,7 @@ type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 const results = field.union<Plain<QueryResult>>("answer", {
   arcs: { code: 11, fields: { ...asOf, ...arcsAnswerFields } },
   restore_progress: { code: 20, fields: { ...asOf, ...progressFields } },
+  restore_gate: { code: 60, fields: { ...asOf, ...gateFields } },
   restore_contents: { code: 24, fields: { ...asOf, ...contentsFields } },
   holding: { code: 17, fields: { ...asOf, ...holdingFields } },
   moved: { code: 12, fields: asOf },

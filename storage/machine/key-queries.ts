@@ -98,6 +98,8 @@ export class KeyQueries {
       }
       case "restore_progress":
         return { type: "restore_progress", ...this.#options.restore.progress, ...this.#asOf() };
+      case "restore_gate":
+        return { type: "restore_gate", ...this.#options.restore.gate.state, ...this.#asOf() };
       case "restore_contents":
         return this.#contents(query);
       case "holding": {
@@ -152,6 +154,7 @@ export class KeyQueries {
       case "chunk":
       case "arcs":
       case "restore_progress":
+      case "restore_gate":
       case "restore_contents":
       case "holding":
         return [];
@@ -455,6 +458,7 @@ export function namesOfQuery(query: Query): readonly Uint8Array[] {
     case "locks":
     case "arcs":
     case "restore_progress":
+    case "restore_gate":
     case "restore_contents":
     case "holding":
       return [];

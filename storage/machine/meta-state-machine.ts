@@ -53,7 +53,13 @@ import { StateStore } from "../state/state-store.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { ByteReader, type ByteWriter } from "../codec/wire-codec.ts";
-import { type Closure, closedText, isClosedForWrites } from "../commands/closure.ts";
+import {
+  type Closure,
+  closedText,
+  closureWith,
+  type GateState,
+  isClosedForWrites,
+} from "../commands/closure.ts";
 import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
 
 /** Dependencies of the state machine of the meta shard. */
@@ -180,7 +186,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
               ? this.#mark(command)
               : command.type === "closure"
                 ? this.#close(command.closure)
-                : this.#execute(command, floor);
+                : command.type === "found_gate"
+                  ? this.#adopt(command)
+                  : this.#execute(command, floor);
         return { encode: () => encodeMetaOutcome(outcome) };
       });
     });
@@ -302,6 +310,15 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
     this.#marks.putClosure(closure);
     return { type: "changed", epoch };
+  }
+
+  /** Nothing may object, because the cluster that has taken over may take writes. */
+  #adopt(gate: GateState): MetaOutcome {
+    const closure = closureWith(this.closure, gate);
+    if (closure !== null) {
+      this.#marks.putClosure(closure);
+    }
+    return { type: closure === null ? "stale" : "changed", epoch: this.#map?.epoch ?? 0 };
   }
 
   #objectionTo({ phase }: Closure): string | null {

@@ -257,6 +257,7 @@ export function answerBytesOf(query: Query, store: StateStore): number {
     case "upload":
     case "arcs":
     case "restore_progress":
+    case "restore_gate":
     case "restore_contents":
     case "holding":
     case "txn_recheck":

@@ -220,6 +220,7 @@ export const outcomeField: Field<NamespaceOutcome> = field.union<NamespaceOutcom
 const query = field.union<NamespaceQuery>("query of a namespace", {
   verdict: { code: 1, fields: { request } },
   status: { code: 3, fields: {} },
+  gate: { code: 20, fields: {} },
   page: {
     code: 4,
     fields: { ...range, at: optional(position), revision: int, limit: int, keysOnly: bool },
@@ -281,5 +282,6 @@ export const answerField: Field<NamespaceAnswer> = field.union<NamespaceAnswer>(
   },
   leases: { code: 8, fields: { revision: uint, ids: list(int64) } },
   renew: { code: 9, fields: { revision: uint, ttlSeconds: list(optional(uint)) } },
+  gate: { code: 20, fields: { revision: uint, ...gateFields } },
   loaded: { code: 10, fields: { kvs: list(keyValue), next } },
 });

@@ -1,5 +1,5 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
-import type { GateCommand } from "../commands/closure.ts";
+import type { GateState, GateCommand } from "../commands/closure.ts";
 import type { RequestId } from "../commands/commands.ts";
 import type {
   NamespaceRange,
@@ -89,6 +89,8 @@ export type NamespaceOutcome =
 /** A read that takes a few milliseconds at most. A long read is a series of them. */
 export type NamespaceQuery =
   | { readonly type: "status" }
+  /** Needs a node of feature level 6. */
+  | { readonly type: "gate" }
   /** Runs a request that has no write in any branch. */
   | { readonly type: "verdict"; readonly request: KeyRequest }
   /** Reads the first keys of a range at `at`, or else at `revision`, or else now. */
@@ -120,6 +122,7 @@ export type NamespaceAnswer =
   | Rejection
   | RequestCourse
   | ({ readonly type: "status" } & NamespaceStatus)
+  | ({ readonly type: "gate"; readonly revision: number } & GateState)
   | {
       readonly type: "page";
       readonly revision: number;

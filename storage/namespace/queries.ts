@@ -36,7 +36,7 @@ export function statusOf({ history, deletion }: NamespaceTables): NamespaceStatu
 export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): NamespaceAnswer {
   const { history, leases } = tables;
   const isOfLoad = query.type === "loaded" || (query.type === "leases" && query.isOfLoad === true);
-  if (history.counters.isLoading && query.type !== "status" && !isOfLoad) {
+  if (history.counters.isLoading && query.type !== "status" && query.type !== "gate" && !isOfLoad) {
     return rejection("loading");
   }
   if (mustWait(tables, query)) {
@@ -45,6 +45,8 @@ export function answerQuery(tables: NamespaceTables, query: NamespaceQuery): Nam
   switch (query.type) {
     case "status":
       return { type: "status", ...statusOf(tables) };
+    case "gate":
+      return { type: "gate", revision: history.counters.revision, ...tables.gate.state };
     case "verdict":
       if (mayWrite(query.request)) {
         throw new Error("a query must not write");

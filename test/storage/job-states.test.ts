@@ -76,9 +76,14 @@ describe("A delayed job", () => {
   it("stays as it is while the shard is closed for writes", async () => {
     const harness = await started();
     const { fail } = take(harness);
-    harness.run(delayed("q/2", 1000), { type: "write_gate", number: 1, isClosed: true });
+    harness.run(delayed("q/2", 1000), {
+      type: "write_gate",
+      number: 1,
+      standbyId: "b",
+      isClosed: true,
+    });
     assert.deepEqual([harness.lead(2000), fail().type], [[], "writes_closed"]);
-    harness.run({ type: "write_gate", number: 1, isClosed: false });
+    harness.run({ type: "write_gate", number: 1, standbyId: "b", isClosed: false });
     harness.lead(2100);
     assert.deepEqual([await free(harness), fail().type], [["q/2"], "failed"]);
   });

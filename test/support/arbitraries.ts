@@ -277,7 +277,12 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     revision,
   }),
   fc.record({ type: fc.constant("revision_close" as const), revision }),
-  fc.record({ type: fc.constant("write_gate" as const), number: fc.nat(), isClosed: fc.boolean() }),
+  fc.record({
+    type: fc.constant("write_gate" as const),
+    number: fc.nat(),
+    isClosed: fc.boolean(),
+    standbyId: fc.string(),
+  }),
   fc.record({
     type: fc.constant("restore_drop" as const),
     attempt: fc.nat(),

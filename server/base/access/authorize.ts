@@ -32,6 +32,7 @@ export function authorize(principal: Principal, operation: Command | Query): Den
       return lacks(principal, "lock", operation.prefix);
     case "arcs":
     case "restore_progress":
+    case "restore_gate":
     case "restore_contents":
     case "holding":
       return lacks(principal, "admin", everyKey);

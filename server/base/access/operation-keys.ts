@@ -31,6 +31,7 @@ export function targetsOf(operation: Command | Query): readonly AccessTarget[] {
       return [keyTarget(operation.lock)];
     case "arcs":
     case "restore_progress":
+    case "restore_gate":
     case "restore_contents":
     case "holding":
       return [];

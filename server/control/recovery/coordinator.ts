@@ -15,6 +15,7 @@ import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { Writes } from "../../base/api/writes.ts";
 import type { Alignment } from "../jobs/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
+import type { Closures } from "../restore/closures.ts";
 import type { Settlement } from "../restore/settlement.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { pause } from "../../base/runtime/timers.ts";
@@ -47,12 +48,14 @@ export class MajorityRecovery implements RecoveryService {
   readonly #core: NodeCore;
   readonly #alignment: Alignment;
   readonly #settlement: Settlement;
+  readonly #closures: Closures;
   readonly #survivor: Survivor;
 
-  constructor(core: NodeCore, alignment: Alignment, settlement: Settlement) {
+  constructor(core: NodeCore, alignment: Alignment, settlement: Settlement, closures: Closures) {
     this.#core = core;
     this.#alignment = alignment;
     this.#settlement = settlement;
+    this.#closures = closures;
     this.#survivor = new Survivor(core);
     core.peers.serve(recoverCall, (request) => this.#survivor.answer(request));
   }
@@ -140,6 +143,12 @@ export class MajorityRecovery implements RecoveryService {
   async #settle(map: ClusterMap, recovery: Recovery, deadlineMs: number): Promise<boolean> {
     const repeat = `repeat flotilla recover apply ${recovery.id}`;
     const lost = recovery.shards.map(({ shard }) => shard);
+    // If a shard does not answer yet, the leader of the meta shard goes on.
+    await this.#closures
+      .settle(Math.min(deadlineMs, this.#core.env.clock() + answerMs))
+      .catch((error: unknown) =>
+        this.#core.env.log.debug({ error }, "the gates may differ from the record"),
+      );
     while (locksFromBefore(await this.#census(map, lost), recovery)) {
       const detail = `the shards work again, but open transactions still lock keys: ${repeat}`;
       await this.#nextRound(deadlineMs, detail);

@@ -10,6 +10,7 @@ import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
 import { refillOf } from "../../../storage/arcs/holdings.ts";
 import { encodeWith } from "../../../storage/codec/wire-codec.ts";
+import type { FoundGateCommand } from "../../../storage/commands/closure.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
@@ -18,16 +19,17 @@ import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { closingMark, mayHaveMissedLoads } from "../restore/forgotten.ts";
+import { closingMark, forgottenGate, mayHaveMissedLoads } from "../restore/forgotten.ts";
 import { levelOfJump } from "../restore/outline.ts";
 import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts";
 import { openOn } from "./open-transactions.ts";
 import { floorAfter } from "./plan.ts";
 
-/** The traces of a restore that the meta shard has missed. */
+/** The traces of a restore or a switchover that the meta shard has missed. */
 interface Missed {
   /** The mark with which the meta shard starts again, or null. */
   readonly mark: RestoreMark | null;
+  readonly gate: FoundGateCommand | null;
   /** Whether the map may lack the note that a namespace was loaded. */
   readonly mayMissLoads: boolean;
 }
@@ -49,11 +51,12 @@ export class Survivor {
     const { recovery, shards } = request;
     const isMetaRevived = recovery?.shards.some(({ shard }) => shard === metaShard) === true;
     const mark = shards.includes(metaShard) ? closingMark(this.#core) : null;
+    const gate = shards.includes(metaShard) ? forgottenGate(this.#core) : null;
     const missed = isMetaRevived && shards.some(isNamespace) && mayHaveMissedLoads(this.#core);
     return mark === null && missed === false
-      ? this.#answer(request, { mark, mayMissLoads: missed })
-      : Promise.all([mark, missed]).then((found) =>
-          this.#answer(request, { mark: found[0], mayMissLoads: found[1] }),
+      ? this.#answer(request, { mark, gate: null, mayMissLoads: missed })
+      : Promise.all([mark, gate, missed]).then((found) =>
+          this.#answer(request, { mark: found[0], gate: found[1], mayMissLoads: found[2] }),
         );
   }
 
@@ -153,7 +156,7 @@ export class Survivor {
     const { env, meta, replicas } = this.#core;
     const { nodeId, log, onEvent, work } = env;
     const { lastIndex } = raft;
-    const commands = revivalCommands(shard, recovery, meta, missed.mark);
+    const commands = revivalCommands(shard, recovery, meta, missed);
     const record = meta.map?.shards.find(({ id }) => id === shard)?.namespace;
     // This closes only a namespace that has never had a change. The settlement then deletes it.
     if (record !== undefined && (record.hasLoad === true || missed.mayMissLoads) && lastIndex > 0) {
@@ -203,13 +206,12 @@ function revivalCommands(
   shard: ShardId,
   recovery: Recovery,
   meta: Meta,
-  mark: RestoreMark | null,
+  { mark, gate }: Missed,
 ): Uint8Array[] {
   if (shard === metaShard) {
-    const ban = encodeMetaCommand({ type: "ban", recovery, ifEpoch: null });
-    return mark === null
-      ? [ban]
-      : [ban, encodeMetaCommand({ type: "restore", mark, access: null })];
+    const ban = { type: "ban", recovery, ifEpoch: null } as const;
+    const restore = mark && ({ type: "restore", mark, access: null } as const);
+    return [ban, restore, gate].filter((it) => it !== null).map(encodeMetaCommand);
   }
   const level = Math.max(featureLevels.recovery, meta.map?.featureLevel ?? 0);
   const envelope = { level, request: null, idempotency: null };

@@ -1,3 +1,4 @@
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { namespacesOf } from "../../../cluster/sharding/namespace-changes.ts";
 import { isDataShard, isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import type { Closure } from "../../../storage/commands/closure.ts";
@@ -8,20 +9,22 @@ import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { eachShard } from "../backup/continuous/survey.ts";
+import { forgottenGate } from "./forgotten.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { closureAfter, closureAfterGates } from "./next-closure.ts";
+import { ShardWork } from "./shard-work.ts";
 
 /** Number of times that a change is tried while other requests change the record. */
 const triesMax = 20;
-/** Time that the gates get to open after a recovery, and the pause before the next attempt. */
-const [openingMs, retryMs] = [5000, 1000];
+/** Time for one attempt to settle a recovery, and the pause before the next one. */
+const [settlingMs, retryMs] = [5000, 1000];
 
 /** Closes the source of a switchover for writes, and opens it again; see README.md. */
 export class Closures {
   readonly #core: NodeCore;
   readonly #namespaces: NamespaceLoader;
-  /** The term of the last recovery after which this node has opened all gates. */
-  #openedEra = 0;
+  /** The term of the last recovery that this node has settled. */
+  #settledEra = 0;
   #dueMs = -Infinity;
 
   constructor(core: NodeCore, namespaces: NamespaceLoader) {
@@ -51,18 +54,39 @@ export class Closures {
     return this.#replace((now) => closureAfterGates(now, closure), context);
   }
 
-  /** Opens the shards that a recovery has taken back to before an undo. Call with each tick. */
+  /** Lets the leader of the meta shard settle each recovery. Call with each tick. */
   tick(): void {
     const { meta, env } = this.#core;
-    const [{ closure }, era] = [meta, meta.recovery?.term ?? 0];
-    const isDue = closure?.phase === "open" && closure.number <= era && era !== this.#openedEra;
-    if (isDue && env.clock() >= this.#dueMs && meta.isLedHere()) {
+    const isDue = (meta.recovery?.term ?? 0) !== this.#settledEra && env.clock() >= this.#dueMs;
+    if (isDue && meta.isLedHere()) {
       this.#dueMs = Infinity;
-      void this.#setGates(closure, ownContext(env.clock() + openingMs))
-        .then(() => (this.#openedEra = era))
-        .catch((error: unknown) => env.log.debug({ error }, "some shards may refuse writes"))
+      void this.settle(env.clock() + settlingMs)
+        .catch((error: unknown) => env.log.debug({ error }, "the gates may differ from the record"))
         .finally(() => (this.#dueMs = env.clock() + retryMs));
     }
+  }
+
+  /** Makes the record and the gates agree after a recovery, which may have taken either back. */
+  async settle(deadlineMs: number): Promise<void> {
+    const { meta, router } = this.#core;
+    const era = meta.recovery?.term ?? 0;
+    if (!router.hasTable || !hasFeature(router.table.featureLevel, "switchover")) {
+      return;
+    }
+    const context = ownContext(deadlineMs);
+    if (((await this.read())?.number ?? 0) <= era) {
+      // After these reads, a replica of each shard has applied the log with which it was revived.
+      const { shards, namespaces } = this.#shardsWithGates();
+      await new ShardWork(router, context, shards).progress();
+      await eachShard(namespaces, (id) => this.#namespaces.status(id, context));
+      const gate = await forgottenGate(this.#core);
+      await (gate && meta.propose(gate));
+      const closure = await this.read();
+      if (closure && closure.number <= era && ["open", "closing"].includes(closure.phase)) {
+        await this.#setGates(closure, context);
+      }
+    }
+    this.#settledEra = era;
   }
 
   /** Gives all shards the gate of a record, unless another record has replaced it. */
@@ -71,18 +95,22 @@ export class Closures {
     if ((await this.read())?.step !== closure.step) {
       return;
     }
-    const { meta, router } = this.#core;
-    const isClosed = closure.phase === "closing";
-    const gate = { type: "write_gate", number: closure.number, isClosed } as const;
-    const { map } = meta;
+    const { number, standbyId, phase } = closure;
+    const gate = { type: "write_gate", number, standbyId, isClosed: phase === "closing" } as const;
+    const { shards, namespaces } = this.#shardsWithGates();
+    const own = ownContext(context.deadlineMs);
+    await eachShard(shards, (id) => this.#core.router.executeShard(id, gate, own));
+    await eachShard(namespaces, (id) => this.#namespaces.load(id, gate, context));
+  }
+
+  #shardsWithGates() {
+    const { map } = this.#core.meta;
     if (map === null) {
       throw new ServiceError("starting", "this node does not know the cluster map yet");
     }
     const shards = map.shards.filter((it) => isDataShard(it) && !isUnfilled(it) && !it.retired);
-    const own = ownContext(context.deadlineMs);
-    await eachShard(shards, ({ id }) => router.executeShard(id, gate, own));
     const namespaces = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
-    await eachShard(namespaces, ({ id }) => this.#namespaces.load(id, gate, context));
+    return { shards: shards.map(({ id }) => id), namespaces: namespaces.map(({ id }) => id) };
   }
 
   async #replace(decide: (now: Closure | null) => Closure, { writes }: WritingContext) {

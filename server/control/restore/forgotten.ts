@@ -1,10 +1,12 @@
-import { hasFeature } from "../../../cluster/feature-level.ts";
+import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
-import { Revision } from "../../../cluster/types.ts";
+import { metaShard, type NodeId, Revision, type ShardId } from "../../../cluster/types.ts";
+import { type FoundGateCommand, isLaterGate } from "../../../storage/commands/closure.ts";
 import { isRestoring, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { unknownBackupId } from "../../base/api/restores.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { queryReplica } from "../../routing/replica-reads.ts";
+import { queryNamespaceReplica, queryReplica } from "../../routing/replica-reads.ts";
 
 /** Describes a restore that the meta shard has forgotten. `mark` is an earlier one. */
 export function forgottenAfter(
@@ -42,21 +44,45 @@ export async function mayHaveMissedLoads(core: NodeCore): Promise<boolean> {
   );
 }
 
+/** Returns the latest gate of all reachable replicas, if the meta shard has missed its closing. */
+export async function forgottenGate(core: NodeCore): Promise<FoundGateCommand | null> {
+  // The map may have gone back to before the feature level rose, so each node's own level counts.
+  const nodes = reachableNodes(core).filter((id) =>
+    hasFeature(core.levelOf(id) ?? firstFeatureLevel, "switchover"),
+  );
+  const gateOf = async (node: NodeId, shard: ShardId) => {
+    const answer = await (isNamespace(shard)
+      ? queryNamespaceReplica(core, node, shard, { type: "gate" })
+      : queryReplica(core, node, shard, { type: "restore_gate" }));
+    return answer?.type === "gate" || answer?.type === "restore_gate" ? [answer] : [];
+  };
+  const shards = core.meta.map?.shards.filter(({ id }) => id !== metaShard) ?? [];
+  const gates = await Promise.all(shards.flatMap(({ id }) => nodes.map((it) => gateOf(it, id))));
+  const missed = gates.flat().filter(({ number }) => number > (core.meta.closure?.number ?? 0));
+  if (missed.length === 0) {
+    return null;
+  }
+  const { number, isClosed, standbyId } = missed.reduce((a, b) => (isLaterGate(b, a) ? b : a));
+  return { type: "found_gate", number, isClosed, standbyId };
+}
+
+function reachableNodes({ env, meta, replicas }: NodeCore): readonly NodeId[] {
+  const ids = meta.map?.nodes.map(({ id }) => id) ?? [];
+  return ids.filter((id) => id === env.nodeId || replicas.multiRaft.isReachable(id));
+}
+
 /** Returns whether a reachable replica of a data shard has seen a later attempt of a restore. */
 async function hasLaterAttempt(core: NodeCore, attempt: number): Promise<boolean> {
-  const { env, meta, replicas } = core;
-  const { map } = meta;
+  const { map } = core.meta;
   if (map === null) {
     return false;
   }
-  const nodes = map.nodes.filter(
-    ({ id }) => id === env.nodeId || replicas.multiRaft.isReachable(id),
-  );
+  const nodes = reachableNodes(core);
   const answers = await Promise.all(
     map.shards
       .filter(isDataShard)
       .flatMap((shard) =>
-        nodes.map(({ id }) => queryReplica(core, id, shard.id, { type: "restore_progress" })),
+        nodes.map((id) => queryReplica(core, id, shard.id, { type: "restore_progress" })),
       ),
   );
   return answers.some((it) => it?.type === "restore_progress" && it.attempt > attempt);

@@ -1,16 +1,14 @@
 import { isNamespace, type NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
-import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import {
   hasRecords,
   isRestoring,
   type RestoreMark,
   type RestoreProgress,
 } from "../../../storage/commands/restore-commands.ts";
-import { answerField, questionField } from "../../../storage/namespace/message-codec.ts";
 import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import type { LostShard } from "../../base/api/recovery.ts";
-import { queryReplica, readRemote } from "../../routing/replica-reads.ts";
+import { queryNamespaceReplica, queryReplica } from "../../routing/replica-reads.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { mayHaveMissedLoads } from "./forgotten.ts";
 import { hasLoaded } from "./marks.ts";
@@ -186,12 +184,6 @@ async function progressOn(core: NodeCore, node: NodeId, shard: ShardId) {
 }
 
 async function statusOn(core: NodeCore, node: NodeId, shard: ShardId) {
-  if (node === core.env.nodeId) {
-    return core.replicas.namespace(shard)?.status ?? null;
-  }
-  const terms = { isConfirmed: false, revisionMin: 0, waitMs: 0 };
-  const question = encodeWith(questionField.write, { query: { type: "status" }, ...terms });
-  const bytes = await readRemote(core, node, shard, question);
-  const answer = bytes && decodeWith(answerField.read, bytes);
+  const answer = await queryNamespaceReplica(core, node, shard, { type: "status" });
   return answer?.type === "status" ? answer : null;
 }

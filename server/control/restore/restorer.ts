@@ -68,9 +68,9 @@ const lookMs = 250;
 /** Restores backups. README.md describes the steps. */
 export class Restorer implements Restores<RequestContext> {
   readonly settlement: Settlement;
+  readonly closures: Closures;
   readonly #options: RestorerOptions;
   readonly #marks: Marks;
-  readonly #closures: Closures;
   readonly #steps: StandbySteps;
   readonly #prefixes: PrefixRestore;
   #beatAtMs = -Infinity;
@@ -104,7 +104,7 @@ export class Restorer implements Restores<RequestContext> {
     });
     this.#options = options;
     this.#marks = new Marks(options);
-    this.#closures = new Closures(core, options.namespaces);
+    this.closures = new Closures(core, options.namespaces);
     this.settlement = new Settlement(options);
     this.#steps = new StandbySteps({
       ...options,
@@ -123,7 +123,7 @@ export class Restorer implements Restores<RequestContext> {
     this.#prefixes.tick(hasMap ? this.settlement.era : null);
     if (hasMap) {
       this.settlement.tick();
-      this.#closures.tick();
+      this.closures.tick();
     }
   }
 
@@ -136,11 +136,11 @@ export class Restorer implements Restores<RequestContext> {
   }
 
   readClosure(): Promise<Closure | null> {
-    return this.#closures.read();
+    return this.closures.read();
   }
 
   changeClosure(request: ClosureRequest, context: RequestContext): Promise<Closure> {
-    return writing(context, (it) => this.#closures.change(request, it));
+    return writing(context, (it) => this.closures.change(request, it));
   }
 
   begin(request: RestoreRequest, context: RequestContext): Promise<RestoreBegun> {

@@ -43,6 +43,7 @@ interface Client {
 function mayAsk(client: Client, query: NamespaceQuery): boolean {
   switch (query.type) {
     case "status":
+    case "gate":
       return true;
     case "verdict":
       return has(client, needsOf(query.request));

@@ -176,3 +176,101 @@ test("a record that a recovery takes back to before an undo names no old segment
   assert.ok(has(cluster, keys[0] ?? ""));
   assert.notDeepEqual((await step(cluster, "close")).final, old);
 });
+
+const startFive = () => startReady(5, { shards: 2, replaceAfterMs: 3_600_000 });
+/** Makes steps on a node that sees them although the survivors are frozen. */
+const unseen = (
+  cluster: ScriptedCluster,
+  standbyId: string,
+  ...actions: ClosureRequest["action"][]
+) =>
+  on(cluster, "n4", async ({ restorer }, context) => {
+    for (const action of actions) {
+      const number = (await restorer.readClosure())?.number ?? 0;
+      await restorer.changeClosure({ action, standbyId, number }, context);
+    }
+  });
+
+/** Asserts that a key is refused until the closing for the standby `b` is undone. */
+async function assertClosedUntilUndo(cluster: ScriptedCluster, number: number): Promise<void> {
+  const keys = namesOn(cluster, one, 1);
+  assert.equal(await put(cluster, keys), "writes_closed");
+  await cluster.pass(3000);
+  assert.equal(await put(cluster, keys), "writes_closed");
+  await step(cluster, "undo", number).then(() => step(cluster, "open", number));
+  assert.equal(await put(cluster, pairOf(cluster)), "transaction");
+}
+
+test("shard 0 starts again with a closing that only another shard knows", async () => {
+  const cluster = await startFive();
+  await arrange(cluster, [metaShard, one]);
+  freeze(cluster, [metaShard, one]);
+  await unseen(cluster, "b", "close");
+  const plan = await lose(cluster);
+  // No later step may be needed, because a client could come before it.
+  cluster.nodes.forEach(({ restorer }) =>
+    Object.assign(restorer.closures, { settle: async () => {} }),
+  );
+  await recover(cluster, plan);
+  await assertClosedUntilUndo(cluster, 1);
+});
+
+test("shard 0 does not take a later closing for the one that it has undone", async () => {
+  const cluster = await startFive();
+  await arrange(cluster, [metaShard, one]);
+  await unseen(cluster, "a", "close");
+  await cluster.pass(300);
+  freeze(cluster, [one]);
+  await unseen(cluster, "a", "undo", "open");
+  await cluster.pass(300);
+  freeze(cluster, [metaShard]);
+  await unseen(cluster, "b", "close");
+  await recover(cluster, await lose(cluster));
+  await assertClosedUntilUndo(cluster, 2);
+});
+
+test("shard 0 adopts a closing that only a namespace knows", async () => {
+  const cluster = await startFive();
+  await create(cluster);
+  await arrange(cluster, [metaShard, one, two]);
+  freeze(cluster, [metaShard, one, two]);
+  await unseen(cluster, "b", "close");
+  await recover(cluster, await lose(cluster));
+  await assertClosedUntilUndo(cluster, 1);
+});
+
+test("shard 0 adopts a closing that a survivor has stored, but not applied", async () => {
+  const cluster = await startFive();
+  await arrange(cluster, [metaShard, one, two]);
+  freeze(cluster, [metaShard, one]);
+  const { multiRaft } = cluster.node("n1");
+  const onFrame = multiRaft.onFrame.bind(multiRaft);
+  const commitIndex = multiRaft.replica(two)?.raft.commitIndex;
+  multiRaft.onFrame = (from, frame) => {
+    const messages = frame.messages.map((it) =>
+      it.shard === two && "commit" in it.message
+        ? { ...it, message: { ...it.message, commit: commitIndex } }
+        : it,
+    );
+    onFrame(from, { ...frame, messages });
+  };
+  await unseen(cluster, "b", "close");
+  const plan = await lose(cluster);
+  multiRaft.onFrame = onFrame;
+  assert.equal(multiRaft.replica(two)?.raft.commitIndex, commitIndex);
+  await recover(cluster, plan);
+  await assertClosedUntilUndo(cluster, 1);
+});
+
+test("a closing that shard 0 has missed together with its undo closes nothing", async () => {
+  const cluster = await startFive();
+  await arrange(cluster, [metaShard, one]);
+  freeze(cluster, [metaShard]);
+  await unseen(cluster, "b", "close");
+  await cluster.pass(300);
+  freeze(cluster, [one]);
+  await unseen(cluster, "b", "undo", "open");
+  await recover(cluster, await lose(cluster));
+  await cluster.pass(3000);
+  assert.equal(await put(cluster, pairOf(cluster)), "transaction");
+});
