@@ -41,7 +41,10 @@ export interface Manifest {
   readonly lowest_revision?: number;
   /** Number of data shards. */
   readonly shards: number;
+  /** Those of the `end` record, which release 0.4.0 compares. Show `contentsOf` to users. */
   readonly counts: RecordCounts;
+  /** Number of the `answers` in `counts` that are states of jobs. Absent if there are none. */
+  readonly job_states?: number;
   /** Size of the records before compression. */
   readonly record_bytes: number;
   readonly encryption: {
@@ -52,6 +55,11 @@ export interface Manifest {
   readonly files: readonly DataFile[];
   /** Only segments have it, from feature level 5 on. */
   readonly lineage?: Lineage;
+}
+
+/** Returns the counts of a backup, with only the kept answers in `answers`. */
+export function contentsOf({ counts, job_states: jobStates = 0 }: Manifest): RecordCounts {
+  return { ...counts, answers: counts.answers - jobStates };
 }
 
 /** Returns the size of all data files. */
@@ -238,6 +246,7 @@ const checks: Readonly<Record<keyof Manifest, Check>> = {
     namespaces: isCountOrAbsent,
     namespace_keys: isCountOrAbsent,
   }),
+  job_states: isCountOrAbsent,
   record_bytes: isCount,
   encryption: (value) => value === null || isEncryption(value),
   files: (value) => Array.isArray(value) && value.length > 0 && value.every(isFile),

@@ -110,6 +110,7 @@ class BackupWriter {
   #segment: SegmentRecord | null = null;
   #end: EndRecord | null = null;
   #recordBytes = 0;
+  #keptAnswers = 0;
 
   constructor(target: Target, options: WriteOptions) {
     this.#target = target;
@@ -150,6 +151,8 @@ class BackupWriter {
       for (const record of reader.push(chunk)) {
         if (record.type === "key" || record.type === "namespace_key") {
           keys++;
+        } else if (record.type === "answer") {
+          this.#keptAnswers++;
         } else if (record.type === "namespace") {
           this.#options.onNamespace?.(record.name);
         } else if (record.type === "begin") {
@@ -219,6 +222,7 @@ class BackupWriter {
     assert(begin !== null && end !== null, "a complete stream has `begin` and `end`");
     return {
       ...summaryOfStream(begin, this.#segment, end),
+      ...(end.answers > this.#keptAnswers && { job_states: end.answers - this.#keptAnswers }),
       record_bytes: this.#recordBytes,
       encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
       files,

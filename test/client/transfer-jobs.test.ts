@@ -57,3 +57,18 @@ test("export and import keep the state of jobs", async (context) => {
     assert.equal(Math.round(JSON.parse(line ?? "").job_state.delay_ms / 3_600_000), 5);
   });
 });
+
+test("a backup does not count the states of jobs as kept answers", async (context) => {
+  const url = async () =>
+    (await startCluster(context, { nodes: 1, shards: 1, replicationFactor: 1 })).urls[0] ?? "";
+  const [source, empty] = [await url(), await url()];
+  const { run } = await startShell(context, source);
+  for (const headers of [{}, {}, { "idempotency-key": "one" }]) {
+    const init = { method: "PUT", body: "job", headers };
+    assert.ok((await fetch(`${source}/v1/kv/q/${crypto.randomUUID()}?delay=1h`, init)).ok);
+  }
+  assert.match((await run("flotilla backup saved")).stdout, /3 keys, 0 TTL groups, 1 kept answer,/);
+  const json = async (words: string) => JSON.parse((await run(`flotilla ${words} -o json`)).stdout);
+  assert.equal((await json("verify saved")).counts.answers, 1);
+  assert.equal((await json(`restore saved --dry-run --endpoints ${empty}`)).answers, 1);
+});

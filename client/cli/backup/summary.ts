@@ -1,4 +1,4 @@
-import { storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
+import { contentsOf, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import type { Input } from "../input.ts";
 import { counted, formatOf, print, printJson, sizeText, timeText } from "../output.ts";
@@ -13,7 +13,8 @@ export function printSummary(
   manifest: Manifest,
   more: object = {},
 ): void {
-  const { version, encryption, files, counts, ...facts } = manifest;
+  const { version, encryption, files, counts: _counts, job_states: _jobs, ...facts } = manifest;
+  const counts = contentsOf(manifest);
   const bytes = storedBytesOf({ files });
   if (formatOf(input) === "json") {
     const stored = { bytes, encrypted: encryption !== null, format_version: version };

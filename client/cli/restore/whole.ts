@@ -1,5 +1,5 @@
 import { hash, randomBytes } from "node:crypto";
-import { storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { contentsOf, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
@@ -33,7 +33,8 @@ interface Begun {
 
 /** Restores a whole backup into an empty cluster. */
 export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<void> {
-  const { backup_id: id, taken_at: takenAt, counts } = backup.manifest;
+  const { backup_id: id, taken_at: takenAt } = backup.manifest;
+  const counts = contentsOf(backup.manifest);
   const begun = await beginWhole(input, caller, backup);
   const facts = { backup_id: id, taken_at: takenAt, ...counts, dry_run: input.has("dryRun") };
   const namespaces = counts.namespaces > 0 ? `, ${namespacesText(counts)},` : "";
