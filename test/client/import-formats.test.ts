@@ -19,15 +19,40 @@ async function read(content: string | Buffer, format?: FileFormat, mayBePartial 
 const base64 = (text: string) => Buffer.from(text).toString("base64");
 const lines = (...documents: object[]) => documents.map((each) => JSON.stringify(each)).join("\n");
 
-test("import checks the state of a job, and passes over foreign text with that name", async () => {
+test("import checks the state of a job, and passes over foreign data with that name", async () => {
   const job = { attempts: 2, last_error: "no", delay_ms: 5 };
   const file = (state: unknown) => lines({ key: "a", value: "b", job_state: state });
-  const [own, foreign] = [await read(file(job)), await read(file("done"))];
+  const own = await read(file(job));
   assert.deepEqual([own.items[0]?.job, own.warnings], [job, ""]);
-  assert.match(foreign.warnings, /"job_state" is unknown/);
+  for (const foreign of ["done", { status: "done" }, ["done"]]) {
+    assert.match((await read(file(foreign))).warnings, /"job_state" is unknown/);
+  }
   for (const wrong of [{ delay_ms: -1 }, { delay: "1h" }, { last_error: "é".repeat(501) }]) {
     await assert.rejects(read(file({ ...job, ...wrong })), /"job_state" must be/);
   }
+});
+
+describe("import keeps the state of a job", () => {
+  const job = { attempts: 2, delay_ms: 5 };
+  const file = (state: unknown) => lines({ key: "a", value: "b", job_state: state });
+  const cell = JSON.stringify(job).replaceAll('"', '""');
+  for (const [name, content] of Object.entries({
+    "whose numbers are text": file({ attempts: "2", delay_ms: "5" }),
+    "with null for a missing member": file({ ...job, last_error: null }),
+    "that is JSON in a text": file(JSON.stringify(job)),
+    "in a cell of a table": `key,value,job_state\na,b,"${cell}"\nc,d,\n`,
+  })) {
+    test(name, async () => {
+      const { items, warnings } = await read(content);
+      assert.deepEqual([items[0]?.job, warnings], [{ ...job, last_error: "" }, ""]);
+    });
+  }
+
+  test("or names its wrong member", async () => {
+    const long = { attempts: 2, last_error: "x".repeat(100) };
+    await assert.rejects(read(file({ ...long, delay_ms: "1h" })), /its "delay_ms" is "1h"/);
+    await assert.rejects(read(file({ ...long, attempts: null })), /its "attempts" is missing/);
+  });
 });
 
 describe("import recognises", () => {

@@ -128,8 +128,7 @@ export class FilePlace {
 
   #checkNames(fields: Fields): void {
     for (const name of Object.keys(fields).filter((each) => !knownNames.has(each))) {
-      // A file of another program may have text of its own under this name.
-      if (name === "job_state" && typeof fields[name] === "object") {
+      if (name === "job_state" && (fields[name] === null || jobFieldsOf(fields[name]) !== null)) {
         continue;
       }
       if (meaningfulName.test(name)) {
@@ -163,13 +162,18 @@ export class FilePlace {
     return { group };
   }
 
-  #job({ job_state: given }: Fields): Pick<Item, "job"> {
-    if (typeof given !== "object" || given === null) {
+  #job({ job_state: field }: Fields): Pick<Item, "job"> {
+    const given = jobFieldsOf(field);
+    if (given === null) {
       return {};
     }
     const job = jobOfJson(given);
     if (job === undefined) {
-      throw this.error(`"job_state" must be ${jobJsonForm}, not ${quoted(given)}`);
+      const [name, value] = Object.entries(given).find(
+        ([each, it]) => jobOfJson({ attempts: 0, [each]: it }) === undefined,
+      ) ?? ["attempts"];
+      const found = `its ${quoted(name)} is ${value === undefined ? "missing" : quoted(value)}`;
+      throw this.error(`"job_state" must be ${jobJsonForm}, but ${found}`);
     }
     return { job: jobJson(job) };
   }
@@ -200,6 +204,27 @@ export class FilePlace {
     }
     return ms;
   }
+}
+
+/**
+ * Returns the members of a `job_state`. Converters write it as JSON in a text, its numbers as text,
+ * and null for what it lacks. Returns null for the data of another program under this name.
+ */
+function jobFieldsOf(field: unknown): Fields | null {
+  let members: [string, unknown][];
+  try {
+    members = Object.entries((typeof field === "string" ? JSON.parse(field) : field) ?? {});
+  } catch {
+    return null;
+  }
+  if (!members.some(([name]) => ["attempts", "last_error", "delay_ms"].includes(name))) {
+    return null;
+  }
+  const read = (name: string, value: unknown): unknown =>
+    name !== "last_error" && typeof value === "string" && /^\d+$/.test(value) ? +value : value;
+  return Object.fromEntries(
+    members.flatMap(([name, value]) => (value === null ? [] : [[name, read(name, value)]])),
+  );
 }
 
 /** Returns the beginning of something from a file, in a form that is safe for a terminal. */
