@@ -10,7 +10,13 @@ import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
 import { revisionOf } from "../forms/json-input.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
-import { numberParameter, queryForm, switchParameter, textParameter } from "../forms/query.ts";
+import {
+  numberParameter,
+  type Parameter,
+  queryForm,
+  switchParameter,
+  textParameter,
+} from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import {
   callOf,
@@ -55,6 +61,17 @@ export const jobStateRoutes: Routes = (app, kit) => {
   add(bareRoute, withKey64);
 };
 
+/** Returns the query parameter `token` of a claim. `more` is added to its description. */
+export function tokenParameter(more = ""): Parameter<string | null> {
+  return textParameter({
+    description: `The token that was returned when the key was taken.${more}`,
+    allowed: "the token that taking the key gave",
+    pattern: "^[0-9]+$",
+    otherwise: null,
+    read: (text) => text,
+  });
+}
+
 function formsOf({ config }: RouteKit) {
   const common = { ...commonParameters(config), key64: key64Parameter() };
   return {
@@ -69,16 +86,7 @@ function formsOf({ config }: RouteKit) {
       }),
       cursor: cursorParameter(),
     }),
-    fail: queryForm({
-      ...common,
-      token: textParameter({
-        description: "The token that was returned when the key was taken. Required.",
-        allowed: "the token that taking the key gave",
-        pattern: "^[0-9]+$",
-        otherwise: null,
-        read: (text) => text,
-      }),
-    }),
+    fail: queryForm({ ...common, token: tokenParameter(" Required.") }),
   };
 }
 

@@ -26,7 +26,7 @@ import {
   withKey64,
 } from "../kit/route-kit.ts";
 import { finishDocs, takeDocs } from "./docs.ts";
-import { jobStateRoutes } from "./jobs.ts";
+import { jobStateRoutes, tokenParameter } from "./jobs.ts";
 import { delayMsMax } from "../../../../storage/commands/job-state.ts";
 import { type QueuePolicy } from "../../../base/api/service.ts";
 
@@ -93,13 +93,7 @@ function queueForms(kit: RouteKit) {
     finish: queryForm({
       ...common,
       owner,
-      token: textParameter({
-        description: "The token that was returned when the key was taken.",
-        allowed: "the token that taking the key gave",
-        pattern: "^[0-9]+$",
-        otherwise: null,
-        read: (text) => text,
-      }),
+      token: tokenParameter(),
     }),
   };
 }
