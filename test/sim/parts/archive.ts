@@ -233,7 +233,8 @@ export class Archiving implements Part {
       all.filter(isInside).map((change) => ({ ...change, key, revision: change.revision ?? 0 })),
     );
     // A survivor applies the rest of its log in a recovery, with revisions that lost changes had.
-    const lost = inside.filter(({ place, atMs }) => place?.lostMs && atMs <= takenAtMs(end));
+    // A segment has the time at which its cut began, so a slow one also has later changes.
+    const lost = inside.filter(({ place }) => place?.lostMs);
     const isRevived = ({ place, atMs }: Happened): boolean =>
       lost.some((it) => it.place?.shard === place?.shard && atMs >= (it.place?.lostMs ?? 0));
     const changes = inside
