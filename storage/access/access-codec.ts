@@ -50,14 +50,14 @@ const permissionBits = new Field<Grant["permissions"]>(
   },
 );
 
-const grants = list(field.struct<Grant>({ prefix: copied, permissions: permissionBits }), 2);
+const grants = list(field.struct<Grant>({ prefix: copied, permissions: permissionBits }));
 const token = field.struct<Token>({ id: uint, hash, createdAtMs: uint, expiresAtMs: nullable });
 
 /** A user. */
 export const userField: Field<User> = field.struct({
   name: text,
   roles: list(text),
-  tokens: list(token, hashBytes + 4),
+  tokens: list(token),
 });
 
 /** A role. */

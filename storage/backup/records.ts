@@ -191,7 +191,7 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
       takenAtMs: uint,
       featureLevel: uint,
       revision,
-      shards: field.list(shardCutField, 4),
+      shards: field.list(shardCutField),
     },
   },
   access: { code: 2, fields: { isOn: bool, epoch: uint } },

@@ -110,11 +110,11 @@ export function optional<T>({ write, read }: Field<T>): Field<T | null> {
   );
 }
 
-/** Returns the field for a list whose elements have at least `elementBytesMin` bytes each. */
-export function list<T>({ write, read }: Field<T>, elementBytesMin = 1): Field<readonly T[]> {
+/** Returns the field for a list whose elements have at least one byte each. */
+export function list<T>({ write, read }: Field<T>): Field<readonly T[]> {
   return new Field(
     (writer, elements) => writeList(writer, elements, write),
-    (reader) => readList(reader, elementBytesMin, read),
+    (reader) => readList(reader, read),
   );
 }
 

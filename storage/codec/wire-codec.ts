@@ -278,15 +278,9 @@ export function decodeWith<T>(read: (reader: ByteReader) => T, bytes: Uint8Array
   return value;
 }
 
-/**
- * Reads the length of a list, then its elements. Each element has at least `elementBytesMin` bytes.
- */
-export function readList<T>(
-  reader: ByteReader,
-  elementBytesMin: number,
-  read: (reader: ByteReader) => T,
-): readonly T[] {
-  const count = reader.count(elementBytesMin);
+/** Reads the length of a list, then its elements. Each element has at least one byte. */
+export function readList<T>(reader: ByteReader, read: (reader: ByteReader) => T): readonly T[] {
+  const count = reader.count(1);
   const list: T[] = [];
   for (let i = 0; i < count; i++) {
     list.push(read(reader));

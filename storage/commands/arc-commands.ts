@@ -216,7 +216,7 @@ export interface RowPage {
 
 const { bool, bytes, list, optional, struct, text, uint } = field;
 const cursor = struct<RowCursor>({ table: uint, key: bytes, change: uint });
-const rows = list(struct<MovedRow>({ table: uint, key: bytes, body: optional(bytes) }), 3);
+const rows = list(struct<MovedRow>({ table: uint, key: bytes, body: optional(bytes) }));
 const sum = struct<RowSum>({ count: uint, sum: uint });
 const markFields = { position: field.checked(uint, LogIndex), revision: field.floor };
 const mark = struct<ArcMark>(markFields);

@@ -31,7 +31,7 @@ export function describeBatch(commands: () => field.Field<Command>): Description
   );
   return {
     code: 25,
-    fields: { writes: field.list(write, 3) },
+    fields: { writes: field.list(write) },
     targets: ({ writes }) => writes.flatMap(({ command }) => rowOf(command).targets(command)),
     fences: ({ writes }) => writes.flatMap(({ command }) => rowOf(command).fences(command)),
     joins: ({ writes }) => writes.flatMap(({ command }) => rowOf(command).joins(command)),

@@ -77,7 +77,7 @@ function readPayload(reader: ByteReader): EntryPayload {
   if (stamp === undefined) {
     expectVersion(reader, version, "an entry");
   }
-  const payload = { floor: Revision(reader.varuint()), commands: readList(reader, 1, readCommand) };
+  const payload = { floor: Revision(reader.varuint()), commands: readList(reader, readCommand) };
   return stamp === undefined ? payload : { ...payload, stamp };
 }
 

@@ -30,7 +30,7 @@ export const shardIdField: Field<ShardId> = checked(uint, (id) =>
 
 /** A set of hashes. */
 export const arcsField: Field<Arcs> = checked(
-  list(field.struct<Arc>({ first: uint, last: uint }), 2),
+  list(field.struct<Arc>({ first: uint, last: uint })),
   (arcs) => (areArcs(arcs) ? arcs : refuse("malformed", "arcs overlap or leave the circle")),
 );
 
@@ -53,7 +53,6 @@ export const routingField: Field<readonly RoutingRule[]> = list(
     },
     "malformed",
   ),
-  2,
 );
 
 const moveState = oneOf("state of a move", ["planned", "moving", "done", "dropped"] as const);
@@ -76,7 +75,6 @@ const ring = field.struct<RingWork>({
       hashes: uint,
       state: moveState,
     }),
-    4,
   ),
   attempt: optional(
     field.struct<MoveAttempt>({
@@ -100,7 +98,7 @@ const common = field.struct<Omit<Job, "ring" | "resize">>({
   state: oneOf("state of a job", ["running", "cancelling", "done", "cancelled"]),
   step: uint,
   waiting: optional(text),
-  moves: checked(list(move, 5), (moves) =>
+  moves: checked(list(move), (moves) =>
     moves.length <= jobLimits.moves
       ? moves
       : refuse("malformed", `a job has at most ${jobLimits.moves} moves`),

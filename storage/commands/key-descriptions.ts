@@ -236,9 +236,9 @@ function readCompare(reader: ByteReader): Compare {
   }
 }
 
-const branch = list(field.union<TransactionOperation>("operation", operationForms, "malformed"), 2);
+const branch = list(field.union<TransactionOperation>("operation", operationForms, "malformed"));
 
-const compares = list(new Field(writeCompare, readCompare), 4);
+const compares = list(new Field(writeCompare, readCompare));
 
 /** The fields of a transaction. */
 export const transactionFields: Field<TransactionCommand> = new Field(

@@ -171,7 +171,7 @@ const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wai
 /** The binary form of a `LockView`. */
 export const lockView: field.Field<LockView> = field.struct({
   holder: field.optional(party),
-  waiters: field.list(party, 4),
+  waiters: field.list(party),
 });
 
 const onLock = {

@@ -115,7 +115,7 @@ const change = field.union<MapChange>("change of the map", {
     },
   },
   removeNode: { code: 2, fields: { id: nodeIdField } },
-  setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas), 3) } },
+  setReplicas: { code: 3, fields: { replicas: list(struct<ShardReplicas>(replicas)) } },
   putShard: {
     code: 4,
     fields: {

@@ -94,7 +94,7 @@ const results: Field<CommandResult> = field.union<CommandResult>("result", {
   done: { code: 18, fields: {} },
   too_many_keys: { code: 19, fields: { retryAfterMs: uint } },
   group_kept: { code: 22, fields: { created: bool, ttlMs: uint } },
-  batch: { code: 25, fields: { outcomes: field.list(new Field(writeOutcome, readOutcome), 4) } },
+  batch: { code: 25, fields: { outcomes: field.list(new Field(writeOutcome, readOutcome)) } },
   ...refusalForms,
   ...stepResultForms,
   ...arcResultForms,

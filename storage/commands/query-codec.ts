@@ -17,7 +17,7 @@ import type {
   ScanItem,
   ScanQuery,
 } from "./queries.ts";
-import { recordBytesMin, writeRecord } from "./record-codec.ts";
+import { writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
 import { stepQueryForms, verdictField } from "./step-commands.ts";
 import { readJobState, withJob } from "./job-state.ts";
@@ -160,12 +160,12 @@ const results = field.union<Plain<QueryResult>>("answer", {
   get: { code: 1, fields: { ...asOf, record: optional(liveRecord) } },
   scan: {
     code: 3,
-    fields: { ...asOf, items: list(item, 1 + recordBytesMin), ...page },
+    fields: { ...asOf, items: list(item), ...page },
     later: {
       code: 8,
       isNeeded: ({ items, counted }) =>
         counted !== undefined || items.some(({ group }) => group !== undefined),
-      fields: { ...asOf, items: list(itemWithGroup, 2 + recordBytesMin), ...page },
+      fields: { ...asOf, items: list(itemWithGroup), ...page },
       later: {
         code: 35,
         isNeeded: ({ counted }) => counted !== undefined,
@@ -179,7 +179,7 @@ const results = field.union<Plain<QueryResult>>("answer", {
     },
   },
   lock: { code: 4, fields: { ...asOf, lock: lockView } },
-  locks: { code: 5, fields: { ...asOf, locks: list(namedLock, 3) } },
+  locks: { code: 5, fields: { ...asOf, locks: list(namedLock) } },
   get_many: { code: 6, fields: { ...asOf, records: list(optional(liveRecord)) } },
   txn_judge: {
     code: 9,

@@ -86,19 +86,10 @@ export const optionalRecord: Field<KeyRecord | null> = field.optional(
   ),
 );
 
-/**
- * Minimum size of an encoded record. Readers use it to refuse a list that claims more records than
- * its bytes can contain.
- */
-export const recordBytesMin = 6;
-
 /** Kinds of changes. The code of each is its position + 1. */
 const kinds: readonly ChangeEvent["kind"][] = ["put", "delete", "expire"];
 
-/**
- * Minimum size of an encoded event. Readers use it to refuse a list that claims more events than
- * its bytes can contain.
- */
+/** Minimum size of an encoded event. */
 export const eventBytesMin = 5;
 
 /** Added to the code of the kind if the change belongs to a transaction. */
@@ -174,10 +165,8 @@ const operationResult = field.union<TransactionOperationResult>("operation resul
 });
 
 /** The results of the operations of a transaction. */
-export const operationResults: Field<readonly TransactionOperationResult[]> = field.list(
-  operationResult,
-  2,
-);
+export const operationResults: Field<readonly TransactionOperationResult[]> =
+  field.list(operationResult);
 
 /** The forms of refusals. Their codes are those of results; see outcome-codec.ts. */
 export const refusalForms: field.Forms<KeyRefusal> = {

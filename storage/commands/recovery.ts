@@ -58,6 +58,5 @@ export const recoveryField: field.Field<Recovery> = struct<Recovery>({
   alive: list(text),
   shards: list(
     struct<Revival>({ shard: shardIdField, node: nodeIdField, lastTerm: uint, lastIndex: uint }),
-    4,
   ),
 });

@@ -373,9 +373,9 @@ const answer = struct({ name, resource: bytes, client: text, fingerprint: text, 
 const mode = { attempt: field.nullable, overwrites: bool };
 const loadFields = {
   ...mode,
-  groups: list(struct({ name: bytes, ...timeFields }), 3),
-  answers: list(answer, 5),
-  keys: list(keyField, 6),
+  groups: list(struct({ name: bytes, ...timeFields })),
+  answers: list(answer),
+  keys: list(keyField),
 };
 const uploadFields = { ...mode, key: bytes, large: manifestField, contentType: contentTypeField };
 const incomplete = list(text) as field.Field<RestoreLoadCommand["incomplete"]>;
@@ -540,6 +540,6 @@ export const markCommandForm: field.Form<RestoreMarkCommand> = {
 
 /** The binary form of `Contents`. */
 export const contentsFields: field.Fields<Contents> = {
-  items: list(struct({ name: bytes, digest: uint, isLarge: bool }), 3),
+  items: list(struct({ name: bytes, digest: uint, isLarge: bool })),
   next: optionalBytes,
 };

@@ -212,7 +212,7 @@ export const verdictField: field.Field<PartVerdict> = struct<PartVerdict>({
   failure: trial,
 });
 
-const places = list(struct<Place>({ part: uint, answers: bool }), 2);
+const places = list(struct<Place>({ part: uint, answers: bool }));
 const layout = struct<Layout>({
   compares: list(uint),
   success: places,
@@ -264,7 +264,7 @@ export const stepDescriptions: Descriptions<StepCommand> = {
       ...head,
       resource: bytes,
       layout,
-      others: list(struct({ shard: shardIdField, verdict: verdictField }), 9),
+      others: list(struct({ shard: shardIdField, verdict: verdictField })),
       isAbridged: bool,
     },
     hasResource: true,

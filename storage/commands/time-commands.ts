@@ -73,7 +73,7 @@ export const deadlineFields: field.Fields<Omit<ExpireCommand, "type">> = {
 };
 
 const { uint } = field;
-const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }), 5);
+const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }));
 
 /** The rows of these commands. */
 export const timeDescriptions: Descriptions<TimeCommand> = {

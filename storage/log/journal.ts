@@ -226,7 +226,7 @@ function readLogChange(reader: ByteReader): LogChange | null {
 
 function readEntries(reader: ByteReader): readonly Entry[] {
   let index = reader.varuint();
-  return readList(reader, 3, (from): Entry => {
+  return readList(reader, (from): Entry => {
     const type = entryTypes[from.u8() - 1];
     if (type === undefined || index > Number.MAX_SAFE_INTEGER) {
       throw new CodecError("malformed", "an entry of an unknown type, or beyond all indexes");

@@ -49,7 +49,7 @@ function decodeStateNote(bytes: Uint8Array): StateNote {
     (reader) => ({
       sequence: reader.varuint(),
       firstNeeded: reader.varuint(),
-      intent: readList(reader, 2, (from): StateChange => [
+      intent: readList(reader, (from): StateChange => [
         from.bytes(),
         from.bool() ? from.bytes() : null,
       ]),

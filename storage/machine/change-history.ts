@@ -457,7 +457,7 @@ function decodeEntry(
   values?: UnreadValues,
 ): EntryChanges {
   const own = isReused(block) ? new ByteReader(Buffer.from(entry.raw(entry.remaining))) : entry;
-  const read = readList(own, eventBytesMin, readEvent);
+  const read = readList(own, readEvent);
   const withUnread = (event: ChangeEvent, at: number): ChangeEvent => {
     const unread = values?.[at];
     return unread === undefined ? event : { ...event, unread };

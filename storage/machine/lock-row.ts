@@ -93,7 +93,7 @@ export function decodeStoredLock(body: Uint8Array): StoredLock {
     const version = reader.u8();
     const readParty = partyReader(version);
     const isClaim = version === claimVersion || version >= clockClaimVersion;
-    const lock = { holder: readParty(reader), waiters: readList(reader, 6, readParty), isClaim };
+    const lock = { holder: readParty(reader), waiters: readList(reader, readParty), isClaim };
     return version === termsVersion ? { ...lock, terms: termsField.read(reader) } : lock;
   }, body);
 }

@@ -184,13 +184,13 @@ function readHead(reader: ByteReader) {
   return {
     epoch: reader.varuint(),
     isOn: reader.bool(),
-    users: readList(reader, 1, (from) => from.string()),
-    roles: readList(reader, 1, (from) => from.string()),
+    users: readList(reader, (from) => from.string()),
+    roles: readList(reader, (from) => from.string()),
     // Early builds wrote no answers.
     answers: new Map(
       reader.remaining === 0
         ? []
-        : readList(reader, 2, (from) => [from.string(), readAccessOutcome(from)] as const),
+        : readList(reader, (from) => [from.string(), readAccessOutcome(from)] as const),
     ),
   };
 }

@@ -57,7 +57,7 @@ export const partField: field.Field<PreparedPart> = versioned(
     attempt: attemptField,
     patienceMs: uint,
     revision,
-    locks: list(struct<KeyLock>({ name, changes: bool }), 2),
+    locks: list(struct<KeyLock>({ name, changes: bool })),
     bytes,
   }),
 );
@@ -76,8 +76,8 @@ export const ledgerField: field.Field<LedgerRow> = versioned(
   struct<LedgerRow>({
     horizon: revision,
     prepared: list(text),
-    decisions: list(decisionField, 4),
-    overdue: list(struct<Overdue>(deadlineFields), 4),
+    decisions: list(decisionField),
+    overdue: list(struct<Overdue>(deadlineFields)),
   }),
 );
 

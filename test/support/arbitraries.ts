@@ -187,6 +187,7 @@ const operationResult: fc.Arbitrary<TransactionOperationResult> = fc.oneof(
     deleted: fc.boolean(),
     previous: fc.option(record),
   }),
+  fc.constant({ type: "delete", deleted: false, previous: null, rewritten: true } as const),
   fc.record({
     type: fc.constant("update" as const),
     created: fc.boolean(),

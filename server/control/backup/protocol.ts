@@ -105,8 +105,8 @@ export function miss(reason: Miss["reason"], shard: ShardId | null = null): Miss
 
 const { bytes, list, optional, struct, text: id, uint } = field;
 const shard = field.checked(uint, ShardId);
-const decisions = list(decisionField, 4);
-const namespaces = list(struct<IncludedNamespace>({ shard, ...settingsFields }), 4);
+const decisions = list(decisionField);
+const namespaces = list(struct<IncludedNamespace>({ shard, ...settingsFields }));
 
 /** The binary form of a request. */
 export const requestField: field.Field<BackupRequest> = field.union<BackupRequest>(

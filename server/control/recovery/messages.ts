@@ -80,7 +80,7 @@ const replica = struct<ReplicaState>({
   revision: uint,
   voters: nodeIds,
   votersOutgoing: nodeIds,
-  transactions: list(struct<OpenTransaction>({ id: text, stamp: field.nullable }), 2),
+  transactions: list(struct<OpenTransaction>({ id: text, stamp: field.nullable })),
 });
 
 const state = field.versioned(
@@ -93,7 +93,7 @@ const state = field.versioned(
     floor: uint,
     mayStartEmpty: bool,
     reachable: nodeIds,
-    replicas: list(replica, 9),
+    replicas: list(replica),
     objection: text,
   }),
 );

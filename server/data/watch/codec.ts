@@ -111,8 +111,8 @@ export function decodeAnswer(bytes: Uint8Array): WatchAnswer {
     switch (type) {
       case code.answer.changes: {
         const position = readPosition(reader);
-        const chunk = { position, changes: readList(reader, 8, readChange) };
-        const rest = reader.remaining > 0 && { moves: readList(reader, 8, readMove) };
+        const chunk = { position, changes: readList(reader, readChange) };
+        const rest = reader.remaining > 0 && { moves: readList(reader, readMove) };
         return { type: "changes", chunk, ...rest };
       }
       case code.answer.gone:
@@ -146,7 +146,7 @@ function writeFilter(writer: ByteWriter, filter: WatchFilter): void {
 function readFilter(reader: ByteReader): WatchFilter {
   const type = reader.u8();
   return type === code.filter.any_of
-    ? { type: "any_of", selectors: readList(reader, 2, readSelector) }
+    ? { type: "any_of", selectors: readList(reader, readSelector) }
     : selectorOf(type, reader);
 }
 

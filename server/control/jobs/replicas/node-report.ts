@@ -142,8 +142,8 @@ function writeReport(writer: ByteWriter, report: NodeReport): void {
 function readReport(reader: ByteReader): NodeReport {
   return {
     epoch: reader.varuint(),
-    held: readList(reader, 1, shardIdField.read),
-    led: readList(reader, 9, (from) => {
+    held: readList(reader, shardIdField.read),
+    led: readList(reader, (from) => {
       return {
         shard: shardIdField.read(from),
         term: from.varuint(),
@@ -156,8 +156,8 @@ function readReport(reader: ByteReader): NodeReport {
         following: readIds(from),
       };
     }),
-    copies: reader.remaining === 0 ? [] : readList(reader, 2, readCopy),
-    needed: reader.remaining === 0 ? [] : readList(reader, 1, shardIdField.read),
+    copies: reader.remaining === 0 ? [] : readList(reader, readCopy),
+    needed: reader.remaining === 0 ? [] : readList(reader, shardIdField.read),
   };
 }
 
@@ -166,5 +166,5 @@ function readCopy(reader: ByteReader): CopyReport {
 }
 
 function readIds(reader: ByteReader): readonly NodeId[] {
-  return readList(reader, 1, nodeIdField.read);
+  return readList(reader, nodeIdField.read);
 }
