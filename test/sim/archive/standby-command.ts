@@ -185,7 +185,9 @@ function itemsIn(records: readonly BackupRecord[]): Map<string, boolean> {
         it.lease !== 0n,
       );
     } else if (it.type === "key" && !text(it.key).startsWith("alive")) {
-      const content = `${text(it.key)}=${contentOf(it)} v${it.version}`;
+      // The end of a delay makes a new version.
+      const version = it.version + Math.sign(it.job?.delayMs ?? 0);
+      const content = `${text(it.key)}=${contentOf(it)} v${version}`;
       // A key that has lost its group has a time to live of its own.
       items.set(`${content} ${it.ttlMs !== null || !!it.group}`, it.ttlMs !== null || !!it.group);
     } else if (it.type === "group") {
