@@ -2,15 +2,17 @@ import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
 import { endOfPrefix, textOf } from "../../storage/disk/key-ranges.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import { Slots } from "../base/runtime/slots.ts";
+import { KeysLost } from "./damage.ts";
 import type { LocalReads } from "./local-reads.ts";
 
 /** The dependencies of `FreeKeys`. */
 export interface FreeKeysOptions {
   /** Returns whether the replica on this node leads the shard. */
   readonly leads: (shard: ShardId) => boolean;
-  readonly localReads: Pick<LocalReads, "confirm" | "outwait">;
+  readonly localReads: Pick<LocalReads, "confirm" | "outwait" | "hasOtherVoters">;
   readonly machine: (shard: ShardId) => KvStateMachine | null;
   readonly clock: () => number;
 }
@@ -112,8 +114,8 @@ export class FreeKeys {
   }
 
   /**
-   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, or if
-   * another arc move than `lastMove` has changed the shard.
+   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, if its
+   * replica is damaged, or if another arc move than `lastMove` has changed the shard.
    */
   async #search(
     shard: ShardId,
@@ -152,7 +154,11 @@ export class FreeKeys {
       free.forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
       return { keys: free.map(({ key }) => key), isUnsettled: passed + free.length > 0 };
     } catch (error) {
-      if (error instanceof ServiceError && error.code !== "key_locked") {
+      if (error instanceof DamagedRead && !localReads.hasOtherVoters(shard)) {
+        throw new KeysLost(shard, error);
+      }
+      const isRefusal = error instanceof ServiceError && error.code !== "key_locked";
+      if (isRefusal || error instanceof DamagedRead) {
         return null;
       }
       throw error;

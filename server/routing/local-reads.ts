@@ -86,6 +86,11 @@ export class LocalReads {
     return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
   }
 
+  /** Returns whether another replica can take over from a damaged one on this node. */
+  hasOtherVoters(shard: ShardId): boolean {
+    return this.#options.multiRaft.replica(shard)?.hasOtherVoters ?? true;
+  }
+
   /**
    * Returns whether a damaged replica serves a read although it is out of service. It serves reads
    * of any age if no other replica is known to work, so that its intact keys can be saved.

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { decodeChoice, FreeKeys } from "../../server/routing/free-keys.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { bytes, make, shard, ShardHarness } from "../support/shard-harness.ts";
 
 /**
@@ -11,15 +12,15 @@ import { bytes, make, shard, ShardHarness } from "../support/shard-harness.ts";
 async function leader(): Promise<{
   readonly harness: ShardHarness;
   /** Tests change whether the node leads, and whether its followers confirm this. */
-  readonly state: { leads: boolean; confirm: () => Promise<boolean> };
+  readonly state: { leads: boolean; isAlone: boolean; confirm: () => Promise<boolean> };
   readonly choose: () => Promise<string | null>;
 }> {
   const harness = await ShardHarness.create();
   harness.run(make.put("q/1", "a"), make.put("q/2", "b"), make.put("q/3", "c"));
-  const state = { leads: true, confirm: () => Promise.resolve(true) };
+  const state = { leads: true, isAlone: false, confirm: () => Promise.resolve(true) };
   const freeKeys = new FreeKeys({
     leads: () => state.leads,
-    localReads: { confirm: () => state.confirm(), outwait },
+    localReads: { confirm: () => state.confirm(), outwait, hasOtherVoters: () => !state.isAlone },
     machine: () => harness.machine,
     clock: () => harness.nowMs,
   });
@@ -117,4 +118,13 @@ test("a later search has the latest deadline of its own takers", async () => {
     [100, 200, 1].map((deadlineMs) => freeKeys.choose(shard, bytes("q/"), deadlineMs)),
   );
   assert.deepEqual(deadlines, [100, 200]);
+});
+
+test("a taker that meets damage tries another replica, or learns that there is none", async () => {
+  const { harness, state, choose } = await leader();
+  const range = { gte: bytes("a"), lt: bytes("b"), why: "a block is damaged" };
+  harness.machine.freeKeys = () => Promise.reject(new DamagedRead(range));
+  assert.equal(await choose(), "not the leader");
+  state.isAlone = true;
+  await assert.rejects(choose(), { code: "damaged" });
 });
