@@ -35,15 +35,25 @@ export function sharedMachines(stage: Stage): Part {
       .find(({ id }) => id === shard)
       ?.voters.toSorted()
       .join()}`;
+  /** Earlier voters of the groups. A move that is taken back restores those that are not dead. */
+  const earlier = new Map<string, readonly string[]>();
+  const isTakenBack = (map: ClusterMap, shard: ShardId): boolean =>
+    [...earlier].some(([group, voters]) => {
+      const alive = voters.filter((id) => map.nodes.find((it) => it.id === id)?.state !== "dead");
+      const isSame = `${shard}: ${alive.toSorted().join()}` === groupOf(map, shard);
+      return group.startsWith(`${shard}:`) && alive.length < voters.length && isSame;
+    });
   const compare = (before: ClusterMap, after: ClusterMap): void => {
     for (const { id, voters } of before.shards) {
+      earlier.set(groupOf(before, id), voters);
       if ([before, after].some((map) => crowdedMachines(map, voters).length > 0)) {
         crowded.add(groupOf(before, id));
       }
     }
     for (const shard of breachesOf(before, after)) {
       const change = () => `shard ${groupOf(before, shard)} became ${groupOf(after, shard)}`;
-      check(crowded.has(groupOf(after, shard)), "machine rule", change);
+      const isAllowed = crowded.has(groupOf(after, shard)) || isTakenBack(after, shard);
+      check(isAllowed, "machine rule", change);
     }
     stage.count("checked", "maps with machines");
   };
