@@ -62,6 +62,7 @@ export const errorDefinitions = {
   idempotency_mismatch: refusal(422, "The idempotency key was used for another request"),
   locked: refusal(423, "Another client holds the lock", "retryable"),
   client_limit: refusal(429, "The client has reached its limit on this node", "retryable"),
+  rate_limited: refusal(429, "The user has exceeded its rate limit on this node", "retryable"),
   too_many_idempotency_keys: refusal(
     429,
     "The server keeps no more idempotency keys for this client",
