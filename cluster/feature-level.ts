@@ -144,6 +144,8 @@ export const featureLevels = {
   kept_choices: 6,
   /** A key can have a delay and failed attempts. A claim has terms, and spares a newer value. */
   job_states: 6,
+  /** A user can have login rules and a limit. */
+  user_terms: 6,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -53,7 +53,9 @@ const permissionBits = new Field<Grant["permissions"]>(
 const grants = list(field.struct<Grant>({ prefix: copied, permissions: permissionBits }));
 const token = field.struct<Token>({ id: uint, hash, createdAtMs: uint, expiresAtMs: nullable });
 
-/** A user. */
+const claims = list(field.struct({ name: text, value: text }));
+
+/** A user without its login rules and its limit. */
 export const userField: Field<User> = field.struct({
   name: text,
   roles: list(text),
@@ -71,6 +73,9 @@ export const accessChangeField: Field<AccessChange> = field.union<AccessChange>(
   delete_token: { code: 4, fields: { user: text, id: uint } },
   put_role: { code: 5, fields: { name: text, grants } },
   delete_role: { code: 6, fields: { name: text } },
+  add_login: { code: 7, fields: { user: text, issuer: text, claims } },
+  delete_login: { code: 8, fields: { user: text, id: uint } },
+  set_limit: { code: 9, fields: { user: text, operations: nullable, bytes: nullable } },
 });
 
 const authorCode = { user: 1, open: 2, bootstrap: 3, node: 4 } as const satisfies Record<

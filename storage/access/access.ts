@@ -40,8 +40,31 @@ export interface Token {
   readonly expiresAtMs: number | null;
 }
 
+/** Lets the holder of a JWT act for a user, if the JWT is from `issuer` and has all `claims`. */
+export interface LoginRule {
+  /** Number of the rule, unique for its user. */
+  readonly id: number;
+  /** Name of the issuer in the settings of the nodes. */
+  readonly issuer: string;
+  /** At least one, sorted. A name may occur twice: a claim that is a list then needs both values. */
+  readonly claims: readonly { readonly name: string; readonly value: string }[];
+}
+
+/** The rates that a user may reach on each node, per second. Null: this rate has no limit. */
+export interface UserLimit {
+  readonly operations: number | null;
+  readonly bytes: number | null;
+}
+
+/** The login rules and the limit of a user. A field is absent if it would be empty. */
+export interface UserTerms {
+  /** Oldest first. */
+  readonly logins?: readonly LoginRule[];
+  readonly limit?: UserLimit;
+}
+
 /** A person or program with tokens and roles. */
-export interface User {
+export interface User extends UserTerms {
   readonly name: string;
   /** Names of the user's roles, without duplicates. */
   readonly roles: readonly string[];
@@ -86,7 +109,12 @@ export type AccessChange =
   | { readonly type: "delete_token"; readonly user: string; readonly id: number }
   /** Creates a role, or replaces its grants. */
   | { readonly type: "put_role"; readonly name: string; readonly grants: readonly Grant[] }
-  | { readonly type: "delete_role"; readonly name: string };
+  | { readonly type: "delete_role"; readonly name: string }
+  /** Adds a login rule, unless the user has an equal one. */
+  | ({ readonly type: "add_login"; readonly user: string } & Omit<LoginRule, "id">)
+  | { readonly type: "delete_login"; readonly user: string; readonly id: number }
+  /** Replaces the limit of a user. If both rates are null, the user has no limit. */
+  | ({ readonly type: "set_limit"; readonly user: string } & UserLimit);
 
 /**
  * The client that asks for a change of users or roles. Its right is checked when the change is
@@ -126,9 +154,9 @@ export type AccessOutcome =
   | {
       readonly type: "changed";
       readonly epoch: number;
-      /** Whether the user, token or role is new. */
+      /** Whether the user, token, login rule or role is new. */
       readonly created: boolean;
-      /** Id of the token that `create_token` has added, otherwise null. */
+      /** Id of the token of `create_token` or of the rule of `add_login`, otherwise null. */
       readonly tokenId: number | null;
     }
   | {
@@ -154,6 +182,8 @@ export const accessRefusals = [
   "upgrade_pending",
   "forbidden",
   "writes_closed",
+  "no_such_login",
+  "login_in_use",
 ] as const;
 
 /** Limits of the state. They must be equal on every replica. */
@@ -165,4 +195,9 @@ export const accessLimits = {
   grantsOfRole: 32,
   nameLength: 64,
   prefixBytes: 512,
+  logins: 2000,
+  loginsOfUser: 32,
+  claimsOfLogin: 8,
+  /** Size of all names and values of the claims of one login rule. */
+  loginBytes: 512,
 } as const;

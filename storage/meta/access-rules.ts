@@ -9,8 +9,10 @@ import {
   adminRole,
   type Grant,
   type AccessRole,
+  type LoginRule,
   type Token,
   type User,
+  type UserLimit,
 } from "../access/access.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
 
@@ -150,6 +152,12 @@ function makeChange(state: AccessState, change: AccessChange, atMs: number): Cha
       return putRole(state, { name: change.name, grants: change.grants });
     case "delete_role":
       return deleteRole(state, change.name);
+    case "add_login":
+    case "delete_login":
+    case "set_limit": {
+      const user = state.users.get(change.user);
+      return user === undefined ? noUser(change.user) : changeTerms(state, user, change);
+    }
     default:
       return unreachable(change);
   }
@@ -197,7 +205,7 @@ function putUser(state: AccessState, name: string, roles: readonly string[]): Ch
   if (known === undefined && users.size >= accessLimits.users) {
     return refused("limit", `a cluster has at most ${accessLimits.users} users`);
   }
-  const user = { name, roles, tokens: known?.tokens ?? [] };
+  const user = { ...known, name, roles, tokens: known?.tokens ?? [] };
   return changed(withUser(state, user), known === undefined);
 }
 
@@ -227,6 +235,87 @@ function createToken(
   const id = state.epoch + 1;
   const tokens = [...valid, { id, hash, createdAtMs: atMs, expiresAtMs }];
   return { ...changed(withUser(state, { ...user, tokens }), true), tokenId: id };
+}
+
+function changeTerms(
+  state: AccessState,
+  user: User,
+  change: Extract<AccessChange, { type: "add_login" | "delete_login" | "set_limit" }>,
+): ChangedAccess {
+  if (change.type === "add_login") {
+    return addLogin(state, user, change);
+  }
+  if (change.type === "delete_login") {
+    const { logins: before = [], ...rest } = user;
+    const logins = before.filter(({ id }) => id !== change.id);
+    return logins.length < before.length
+      ? changed(withUser(state, logins.length === 0 ? rest : { ...rest, logins }))
+      : refused("no_such_login", `user ${user.name} has no login rule ${change.id}`);
+  }
+  const { limit: _before, ...rest } = user;
+  const limit = { operations: change.operations, bytes: change.bytes };
+  const isLimited = limit.operations !== null || limit.bytes !== null;
+  const objection = objectionToLimit(limit);
+  return objection === null
+    ? changed(withUser(state, isLimited ? { ...rest, limit } : rest))
+    : refused("invalid", objection);
+}
+
+function addLogin(state: AccessState, user: User, asked: Omit<LoginRule, "id">): ChangedAccess {
+  const objection = objectionToLogin(asked);
+  if (objection !== null) {
+    return refused("invalid", objection);
+  }
+  const { issuer } = asked;
+  const claims = [...new Map(asked.claims.map((claim) => [claimKey(claim), claim]))]
+    .toSorted(([one], [other]) => (one < other ? -1 : 1))
+    .map(([, claim]) => claim);
+  const key = claims.map(claimKey).join();
+  const all = [...state.users.values()].flatMap(({ name, logins = [] }) =>
+    logins.map((rule) => ({ name, rule })),
+  );
+  const same = all.find(
+    ({ rule }) => rule.issuer === issuer && rule.claims.map(claimKey).join() === key,
+  );
+  if (same !== undefined) {
+    // A JWT that matches two users is refused, so a second owner would lock out the first.
+    return same.name === user.name
+      ? { ...changed(state), tokenId: same.rule.id }
+      : refused("login_in_use", `user ${same.name} has this login rule: delete it there first`);
+  }
+  const { logins = [] } = user;
+  if (logins.length >= accessLimits.loginsOfUser) {
+    return refused("limit", `a user has at most ${accessLimits.loginsOfUser} login rules`);
+  }
+  if (all.length >= accessLimits.logins) {
+    return refused("limit", `a cluster has at most ${accessLimits.logins} login rules`);
+  }
+  const id = state.epoch + 1;
+  const next = { ...user, logins: [...logins, { id, issuer, claims }] };
+  return { ...changed(withUser(state, next), true), tokenId: id };
+}
+
+function claimKey({ name, value }: LoginRule["claims"][number]): string {
+  return JSON.stringify([name, value]);
+}
+
+function objectionToLogin({ issuer, claims }: Omit<LoginRule, "id">): string | null {
+  const { claimsOfLogin, loginBytes } = accessLimits;
+  if (!isName(issuer)) {
+    return `the issuer of a login rule is given by its name: ${nameRule}`;
+  }
+  if (claims.length === 0 || claims.length > claimsOfLogin) {
+    return `a login rule has 1 to ${claimsOfLogin} claims`;
+  }
+  if (claims.some(({ name, value }) => name === "" || value === "")) {
+    return "each claim of a login rule needs a name and a value";
+  }
+  const bytes = claims.reduce((sum, { name, value }) => sum + Buffer.byteLength(name + value), 0);
+  return bytes > loginBytes ? `the claims of a login rule have at most ${loginBytes} bytes` : null;
+}
+
+function objectionToLimit({ operations, bytes }: UserLimit): string | null {
+  return operations === 0 || bytes === 0 ? "a limit is at least 1 per second" : null;
 }
 
 function putRole(state: AccessState, role: AccessRole): ChangedAccess {

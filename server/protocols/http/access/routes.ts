@@ -174,6 +174,8 @@ const refusalCodes: Readonly<Record<AccessRefusal, ErrorCode>> = {
   no_such_user: "no_such_user",
   no_such_role: "no_such_role",
   no_such_token: "cluster_refuses",
+  no_such_login: "cluster_refuses",
+  login_in_use: "cluster_refuses",
   role_in_use: "cluster_refuses",
   last_administrator: "cluster_refuses",
   limit: "cluster_refuses",
