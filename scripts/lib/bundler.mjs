@@ -13,6 +13,7 @@ const external = [
   // These are large, and most nodes never use them.
   "@aws-sdk/*",
   "@peculiar/x509",
+  "jose",
   "reflect-metadata",
   // Fastify would load these for features that a node does not use.
   "@fastify/ajv-compiler",

@@ -18,6 +18,7 @@ import {
 } from "./addresses.ts";
 import { backupRules, backupSettings } from "./backups.ts";
 import { etcdSettings } from "./etcd.ts";
+import { loginRules, loginSettings } from "./login.ts";
 import { type LogFormat, logFormats, type LogLevel, logLevels } from "../runtime/log.ts";
 import { type MemoryPlan, planMemory } from "./memory-plan.ts";
 import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
@@ -224,6 +225,7 @@ const table = {
     max: "1024GiB",
   }),
   ...accessSettings,
+  ...loginSettings,
   ...backupSettings,
   scrubInterval: duration({
     section: scrubbing,
@@ -595,6 +597,7 @@ function contradictions(config: Config): readonly string[] {
   const processes = processRules(config);
   const rules: readonly (readonly [holds: boolean, otherwise: string])[] = [
     ...accessRules(config),
+    ...loginRules(config),
     ...backupRules(config),
     ...pathRules(config),
     ...portRules(config, processes.last),
