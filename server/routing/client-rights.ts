@@ -5,7 +5,7 @@ import { CodecError } from "../../storage/codec/wire-codec.ts";
 import type { AccessAuthor } from "../../storage/access/access.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import type { Command } from "../../storage/commands/commands.ts";
-import { type AccessControl, noToken } from "../base/access/access-control.ts";
+import { type AccessControl, proofOf } from "../base/access/access-control.ts";
 import { authorize, authorizeQueue, type Denial } from "../base/access/authorize.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import type { Principal } from "../base/api/principal.ts";
@@ -43,7 +43,7 @@ export class ClientRights {
     if (author.kind === "node") {
       return "";
     }
-    const user = author.kind === "user" ? ` ${principal.token?.id ?? noToken} ${author.name}` : "";
+    const user = author.kind === "user" ? ` ${proofOf(principal)} ${author.name}` : "";
     return `${principal.epoch} ${author.kind}${user}`;
   }
 
@@ -112,7 +112,7 @@ export function rightLost(): ServiceError {
 interface Client {
   readonly epoch: number;
   readonly author: AccessAuthor;
-  /** Number of the user's token. Has no meaning for other clients. */
+  /** The result of `proofOf`. Has no meaning for other clients. */
   readonly tokenId: number;
 }
 

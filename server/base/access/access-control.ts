@@ -11,9 +11,18 @@ import {
   type User,
 } from "../../../storage/access/access.ts";
 import { grantsOf, hasAdministrator, isValidAt } from "../../../storage/meta/access-rules.ts";
+import { clientOf } from "../api/client-name.ts";
 import { ServiceError } from "../api/errors.ts";
-import { allRights, anyone, type Principal, type Rights, rightsOf } from "../api/principal.ts";
-import { noLongerValid, notConfirmed } from "./authorize.ts";
+import {
+  allRights,
+  anyone,
+  type Login,
+  type Principal,
+  type Rights,
+  rightsOf,
+} from "../api/principal.ts";
+import { noLongerValid, notConfirmed, notSureYet } from "./authorize.ts";
+import { errorOfRefusal, type LoginVerifier, matchesOf, refusalOfLogin } from "./logins.ts";
 
 /** The dependencies of `AccessControl`. */
 export interface AccessControlOptions {
@@ -39,10 +48,17 @@ export interface AccessControlOptions {
   readonly propose: (command: Omit<AccessCommand, "id">) => Promise<AccessOutcome>;
   /** Returns the time of day in milliseconds since 1970. */
   readonly wallClock: () => number;
+  /** Omitted if this node has no issuer. */
+  readonly verifier?: LoginVerifier | undefined;
 }
 
 /** Stands for the number of the token if a certificate has identified the user. */
-export const noToken = -1;
+const noToken = -1;
+
+/** Returns the number by which other nodes find a user's token or, below `noToken`, its rule. */
+export function proofOf({ token, ruleId }: Principal): number {
+  return ruleId === undefined ? (token?.id ?? noToken) : noToken - 1 - ruleId;
+}
 
 /** A client that has sent the token of the first administrator. */
 const firstAdministrator: Principal = {
@@ -70,6 +86,8 @@ export class AccessControl {
    * Clients by their tokens, so that repeated requests need no hash. Contains no unknown tokens.
    */
   #clients = new Map<string, Principal>();
+  /** The client of each login, or null if its claims match no user or several. */
+  #logins = new WeakMap<Login, Principal | null>();
   #rights = new Map<string, Rights>();
   /** Whether this node has asked the meta shard for newer users and roles since its start. */
   #hasAsked = false;
@@ -87,6 +105,7 @@ export class AccessControl {
     if (state !== null && state !== this.#state) {
       this.#state = state;
       this.#clients = new Map();
+      this.#logins = new WeakMap();
       this.#rights = new Map();
       this.#owners = new Map(
         [...state.users.values()].flatMap((user) =>
@@ -100,6 +119,11 @@ export class AccessControl {
   /** Whether every client needs a token. */
   get isOn(): boolean {
     return this.state.isOn || this.#options.bootstrapHash !== null;
+  }
+
+  /** The names of the issuers whose JWTs this node accepts. */
+  get issuers(): readonly string[] {
+    return this.#options.verifier?.names ?? [];
   }
 
   /** Whether this node's replica of the meta shard has users and roles. */
@@ -132,6 +156,10 @@ export class AccessControl {
     if (known !== undefined) {
       return this.#isValid(known) ? known : null;
     }
+    const login = this.#options.verifier?.known(token);
+    if (login !== undefined) {
+      return this.#loggedIn(login);
+    }
     const tokenHash = hashOf(token);
     const owner = this.#owners.get(tokenHash);
     if (owner === undefined) {
@@ -140,6 +168,50 @@ export class AccessControl {
     const principal = this.#principal(owner.user, owner.token);
     this.#clients.set(token, principal);
     return this.#isValid(principal) ? principal : null;
+  }
+
+  /**
+   * Decides about a JWT that `principalOf` has not accepted. Returns null if the token is no JWT,
+   * or if this node has no issuer. `wait` asks the meta shard for newer rules.
+   */
+  logIn(
+    token: string | null,
+    address: string,
+    wait: { next(): Promise<boolean> },
+  ): Promise<Principal | ServiceError> | null {
+    const { verifier } = this.#options;
+    // The tokens of users have no dots.
+    return verifier !== undefined && token?.includes(".") === true
+      ? this.#logIn(verifier, token, clientOf({ remoteAddress: address }), wait)
+      : null;
+  }
+
+  async #logIn(
+    verifier: LoginVerifier,
+    token: string,
+    client: string,
+    wait: { next(): Promise<boolean> },
+  ): Promise<Principal | ServiceError> {
+    if (this.isUnsure) {
+      await wait.next();
+    }
+    if (!this.isOn || !this.knowsUsers) {
+      return this.isUnsure || this.isOn ? notSureYet() : anyone;
+    }
+    const login = await verifier.verify(token, client);
+    if ("cause" in login) {
+      verifier.refuse(login, client);
+      return errorOfRefusal(login);
+    }
+    const isCurrent = this.#loggedIn(login) !== null || (await wait.next());
+    const principal = this.#loggedIn(login);
+    if (principal !== null) {
+      verifier.accept(token, login);
+      return principal;
+    }
+    const refusal = refusalOfLogin(this.state, login);
+    verifier.refuse(refusal, client);
+    return isCurrent ? errorOfRefusal(refusal) : notConfirmed(errorOfRefusal(refusal));
   }
 
   /** Returns whether newer users could make a refused token valid. An expired one stays invalid. */
@@ -166,6 +238,10 @@ export class AccessControl {
       case "bootstrap":
         return this.#acceptsBootstrap() ? principal : null;
       case "user": {
+        if (principal.login !== undefined) {
+          const present = this.#loggedIn(principal.login);
+          return present?.user === principal.user ? present : null;
+        }
         if (principal.epoch !== this.state.epoch) {
           return this.#owner(principal.user ?? "", principal.token?.id ?? noToken);
         }
@@ -178,7 +254,7 @@ export class AccessControl {
 
   /**
    * Returns a client that another node has checked, with its present rights. Returns null if the
-   * client no longer has any rights. `tokenId` is the number of a user's token.
+   * client no longer has any rights. `tokenId` is the result of `proofOf`.
    */
   forwarded(author: AccessAuthor, tokenId: number): Principal | null {
     switch (author.kind) {
@@ -257,13 +333,28 @@ export class AccessControl {
 
   /** Returns the owner of a token. Returns null if the token is not valid. */
   #owner(name: string, tokenId: number): Principal | null {
-    if (tokenId === noToken) {
+    const user = this.state.users.get(name);
+    if (tokenId === noToken || user?.logins?.some(({ id }) => noToken - 1 - id === tokenId)) {
       return this.certified(name);
     }
-    const user = this.state.users.get(name);
     const token = user?.tokens.find(({ id }) => id === tokenId);
     const principal = user && token ? this.#principal(user, token) : null;
     return principal !== null && this.#isValid(principal) ? principal : null;
+  }
+
+  /** Returns the client of a login. Returns the same object while the rules are the same. */
+  #loggedIn(login: Login): Principal | null {
+    const { state } = this;
+    let principal = this.#logins.get(login);
+    if (principal === undefined) {
+      const [match, other] = matchesOf(state, login);
+      principal =
+        match === undefined || other !== undefined
+          ? null
+          : { ...this.#principal(match.user, null), login, ruleId: match.rule.id };
+      this.#logins.set(login, principal);
+    }
+    return login.validUntilMs > this.#options.wallClock() && login.isSigned() ? principal : null;
   }
 
   #principal(user: User, token: Token | null): Principal {

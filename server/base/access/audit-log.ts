@@ -157,6 +157,7 @@ function lineOf(entry: AuditEntry) {
     ...(principal?.kind === "bootstrap" ? { bootstrap: true } : {}),
     ...(principal === nodeTokenHolder ? { node_token: true } : {}),
     ...(principal?.token ? { token_id: String(principal.token.id) } : {}),
+    ...(principal?.login && { issuer: principal.login.issuer, subject: principal.login.subject }),
     operation,
     on: targets.slice(0, targetsMax).map(jsonTarget),
     ...(omitted > 0 ? { omitted_targets: omitted } : {}),

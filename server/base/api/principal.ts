@@ -6,7 +6,7 @@ import { type Permission, permissions } from "../../../storage/access/access.ts"
  */
 export interface Principal {
   /**
-   * - `user`: has sent a valid token of a user, or a certificate with the name of a user.
+   * - `user`: has sent a token of a user, a JWT that matches its rule, or its certificate.
    * - `bootstrap`: has sent the token of `--bootstrap-token-file`.
    * - `open`: has sent no token, and the cluster does not need one yet.
    * - `node`: this node itself, or a request that its `NodeToken` allows.
@@ -16,11 +16,28 @@ export interface Principal {
   readonly user: string | null;
   /** Names of the user's roles. Empty for the other kinds. */
   readonly roles: readonly string[];
-  /** Token of the request. Null for a certificate, and for the other kinds. */
+  /** Token of the request. Null for a JWT, for a certificate, and for the other kinds. */
   readonly token: { readonly id: number; readonly expiresAtMs: number | null } | null;
+  /** The JWT of the request, and the number of the user's rule that it matches. */
+  readonly login?: Login;
+  readonly ruleId?: number;
   /** Epoch of the access state from which the rights were read. */
   readonly epoch: number;
   readonly rights: Rights;
+}
+
+/** The verified content of a JWT. */
+export interface Login {
+  /** Name of the issuer in the settings. */
+  readonly issuer: string;
+  readonly subject: string | null;
+  /** The claims that rules can match, as text. A list is a set. */
+  readonly claims: ReadonlyMap<string, string | ReadonlySet<string>>;
+  readonly expiresAtMs: number;
+  /** The expiry plus the tolerance for clocks that differ. */
+  readonly validUntilMs: number;
+  /** Returns whether the issuer still publishes the key that has signed the JWT. */
+  readonly isSigned: () => boolean;
 }
 
 /** For each permission, the prefixes of all keys for which a client has it. */

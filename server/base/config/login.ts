@@ -99,7 +99,7 @@ function parseIssuers(written: string): Parsed<ReadonlyMap<string, string>> | nu
   const pairs = written === "" ? [] : written.split(",");
   const issuers = new Map<string, string>();
   for (const pair of pairs) {
-    const [, name = "", url = ""] = /^([\w.-]{1,64})=(.*)$/.exec(pair.trim()) ?? [];
+    const [, name = "", url = ""] = /^([A-Za-z0-9][\w.@-]{0,63})=(.*)$/.exec(pair.trim()) ?? [];
     if (name === kubernetesIssuer || !isHttpsUrl(url)) {
       return null;
     }

@@ -66,6 +66,13 @@ export class Gate {
     }
     const token = tokenOf(request);
     const principal = this.#access.principalOf(token);
+    const login =
+      principal === null && !this.#isNodeToken(request, token)
+        ? this.#access.logIn(token, request.exchange.client, this.#tokenWait)
+        : null;
+    if (login !== null) {
+      return login.then((result) => this.#checkLogin(request, rule, result));
+    }
     const isDecided =
       principal === null
         ? !this.#access.isUnsure && !this.#access.mayLearn(token)
@@ -73,9 +80,11 @@ export class Gate {
     if (isDecided) {
       return this.#check(request, rule, principal);
     }
-    const { path } = splitTarget(request.raw.url ?? "");
-    if (token !== null && this.#nodeToken?.allows(token, request.method, path) === true) {
+    if (this.#isNodeToken(request, token)) {
       return this.#check(request, rule, nodeTokenHolder);
+    }
+    if (principal?.login !== undefined) {
+      return this.#checkLogin(request, rule, principal);
     }
     return (principal === null ? this.#tokenWait : this.#rightsWait)
       .next()
@@ -133,6 +142,20 @@ export class Gate {
     return this.#openGrants.begin(request.exchange.principal, (principal) =>
       objection(rule, principal),
     );
+  }
+
+  #isNodeToken(request: FastifyRequest, token: string | null): boolean {
+    const { path } = splitTarget(request.raw.url ?? "");
+    return token !== null && this.#nodeToken?.allows(token, request.method, path) === true;
+  }
+
+  async #checkLogin(request: FastifyRequest, rule: RouteAccess, result: Principal | ServiceError) {
+    if (result instanceof ServiceError) {
+      this.#audit.denied({ ...entryOf(request, null), outcome: result.code });
+      return result;
+    }
+    const isCurrent = objection(rule, result) === null || (await this.#rightsWait.next());
+    return this.#check(request, rule, this.#access.renewed(result), isCurrent);
   }
 
   #check(

@@ -1,0 +1,74 @@
+import type { AccessState, LoginRule, User } from "../../../storage/access/access.ts";
+import { ServiceError } from "../api/errors.ts";
+import type { Login } from "../api/principal.ts";
+
+/** The reason why a JWT is not accepted. It is for the log, and never contains the JWT. */
+export interface LoginRefusal {
+  readonly cause:
+    | "malformed"
+    | "algorithm"
+    | "issuer"
+    | "key"
+    | "signature"
+    | "audience"
+    | "time"
+    | "no_rule"
+    | "two_users"
+    | "no_keys"
+    | "busy";
+  readonly detail: string;
+  readonly issuer?: string;
+  /** Given only if the signature is valid. */
+  readonly subject?: string | null;
+}
+
+/** Verifies JWTs. Only a node with an issuer loads the implementation, in server/base/login. */
+export interface LoginVerifier {
+  /** The names of the issuers. */
+  readonly names: readonly string[];
+  /** Returns the login of a JWT that was accepted before. It may no longer be valid. */
+  known(token: string): Login | undefined;
+  /** Checks everything but the rules. `client` is the name of the sender, see `clientOf`. */
+  verify(token: string, client: string): Promise<Login | LoginRefusal>;
+  /** Remembers a JWT that has led to a user. */
+  accept(token: string, login: Login): void;
+  /** Counts and logs a refusal. */
+  refuse(refusal: LoginRefusal, client: string): void;
+}
+
+/** Returns all users with a rule that matches a login, each with the first such rule. */
+export function matchesOf(
+  { users }: AccessState,
+  login: Login,
+): readonly { readonly user: User; readonly rule: LoginRule }[] {
+  const has = ({ name, value }: LoginRule["claims"][number]): boolean => {
+    const claim = login.claims.get(name);
+    return typeof claim === "object" ? claim.has(value) : claim === value;
+  };
+  return [...users.values()].flatMap((user) => {
+    const rule = user.logins?.find((it) => it.issuer === login.issuer && it.claims.every(has));
+    return rule === undefined ? [] : [{ user, rule }];
+  });
+}
+
+/** Returns why a verified login gives no rights. */
+export function refusalOfLogin(state: AccessState, login: Login): LoginRefusal {
+  const { issuer, subject } = login;
+  const names = matchesOf(state, login).map(({ user }) => user.name);
+  const [cause, detail]: [LoginRefusal["cause"], string] =
+    names.length === 0
+      ? ["no_rule", "no login rule matches its claims"]
+      : names.length > 1
+        ? ["two_users", `it matches rules of the users ${names[0]} and ${names[1]}`]
+        : ["time", "it has ceased to be valid during its check"];
+  return { cause, issuer, subject, detail };
+}
+
+/** Returns the error for the client. Only the log has the cause of a final refusal. */
+export function errorOfRefusal({ cause }: LoginRefusal): ServiceError {
+  if (cause !== "no_keys" && cause !== "busy") {
+    return new ServiceError("unauthenticated", "the JWT is refused; the node's log has the cause");
+  }
+  const detail = cause === "busy" ? "has too many JWTs to check" : "lacks the key of the JWT";
+  return new ServiceError("login_unavailable", `this node ${detail}`, { retryAfterMs: 1000 });
+}
