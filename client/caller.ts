@@ -33,7 +33,7 @@ export interface FlotillaOptions {
   readonly endpoints: string | readonly string[];
   /**
    * Token that proves who the client is, if the cluster demands one. A function is called for every
-   * request, so it can return a new token before the old one expires.
+   * request, so it can return a new token before the old one expires. See `tokenFile`.
    */
   readonly token?: string | (() => string | Promise<string>) | undefined;
   /** Time limit of a call, including its retries. The default is 10 s. */
@@ -265,7 +265,8 @@ export class Caller {
       throwIfEnded();
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
-      const pauseMs = rounds.pauseAfter(place.endpoint, attempt++, outcome);
+      const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
+      attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
       const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
       if (!mayRetry || now() + pauseMs >= lastStartMs(0)) {
@@ -301,15 +302,36 @@ export class Caller {
     method: "GET" | "POST" = "GET",
   ): Promise<HttpAnswer> {
     const request = { method, url: `${endpoint.url}${path}`, body: null, isPatient: true };
-    const identity = await this.identity([signal]);
-    const answer = await this.transport.send(
-      { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
-      signal,
-    );
-    if (answer.status >= 300) {
-      throw new NotDoneError(failureOf(answer, await answer.bytes()).failure);
+    for (let isFirst = true; ; isFirst = false) {
+      const identity = await this.identity([signal]);
+      const answer = await this.transport.send(
+        { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
+        signal,
+      );
+      if (answer.status < 300) {
+        return answer;
+      }
+      const refusal = failureOf(answer, await answer.bytes());
+      const { failure, isRetryable } = await this.reconsider(refusal, identity, [signal]);
+      if (!(isFirst && isRetryable && failure.code === "unauthenticated")) {
+        throw new NotDoneError(failure);
+      }
     }
-    return answer;
+  }
+
+  /** Makes the refusal of a token retryable if the client has another one by now. */
+  async reconsider(
+    miss: Miss,
+    sent: Readonly<Record<string, string>>,
+    signals: readonly AbortSignal[],
+    deadlineMs = Infinity,
+  ): Promise<Miss> {
+    if (miss.failure.code !== "unauthenticated") {
+      return miss;
+    }
+    const current = await this.identity(signals, deadlineMs).catch(() => sent);
+    const name = headerNames.authorization;
+    return { ...miss, isRetryable: current[name] !== sent[name] };
   }
 
   /** Returns whether a node answers soon, and does not say that it cannot serve requests. */
@@ -356,7 +378,8 @@ export class Caller {
     }
     try {
       const { signal, closing } = how;
-      const identity = await this.identity(signal ? [signal, closing] : [closing], how.deadlineMs);
+      const signals = signal ? [signal, closing] : [closing];
+      const identity = await this.identity(signals, how.deadlineMs);
       const deadlineMs = Math.min(how.deadlineMs, now() + limitMsOf(request, how.attempt));
       const isPatient = (request.waitMs ?? 0) > 0;
       const attempt = { url, identity, gate, deadlineMs, signal, isPatient };
@@ -369,9 +392,11 @@ export class Caller {
         return null;
       }
       this.note(endpoint, request, answer);
-      return answer.status < 300
-        ? { url, body: answer.body, header: (name) => answer.header(name) }
-        : this.#refused(endpoint, failureOf(answer, answer.body));
+      if (answer.status < 300) {
+        return { url, body: answer.body, header: (name) => answer.header(name) };
+      }
+      const miss = this.#refused(endpoint, failureOf(answer, answer.body));
+      return await this.reconsider(miss, identity, signals, how.deadlineMs);
     } catch (error) {
       // The reason of `closing` ends requests that were sent.
       if (error instanceof NotDoneError && error !== how.closing.reason) {

@@ -3,6 +3,7 @@ import { lockKey } from "./calls/key-names.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { pause } from "./calls/ending.ts";
+import { limitedPauseMs } from "./calls/rounds.ts";
 import { afterChange, FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import { signalsOf } from "./large/attempts.ts";
 import type { Fence } from "./operations.ts";
@@ -63,6 +64,7 @@ const temporaryCodes = [
   "starting",
   "shutting_down",
   "overloaded",
+  "rate_limited",
 ] as const;
 
 /** Returns the time to live of a claim. */
@@ -187,7 +189,10 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
-      await pause(isTemporary || isEarly ? pauseMsMin : 0, [signal, caller.closing]);
+      const pauseMs = hasCode(error, "rate_limited")
+        ? Math.min(endMs - now(), limitedPauseMs(error.problem["retry_after_ms"], Infinity))
+        : Number(isTemporary || isEarly) * pauseMsMin;
+      await pause(Math.max(0, pauseMs), [signal, caller.closing]);
     }
   }
 }

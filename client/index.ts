@@ -9,6 +9,7 @@ import { NodeTransport } from "./node-transport.ts";
 import type { TlsOptions } from "./transport.ts";
 
 export * from "./exports.ts";
+export { tokenFile } from "./token-file.ts";
 
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {

@@ -2,8 +2,9 @@ import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { stoppable } from "./calls/ending.ts";
+import { limitedPauseMs } from "./calls/rounds.ts";
 import type { Endpoint } from "./endpoints.ts";
-import { FlotillaError, moreInformative, NotDoneError, type Failure } from "./errors.ts";
+import { FlotillaError, hasCode, moreInformative, NotDoneError, type Failure } from "./errors.ts";
 import { signalsOf } from "./large/attempts.ts";
 import { loadPatiently } from "./large/load.ts";
 import { parseEvents } from "./server-sent-events.ts";
@@ -112,8 +113,7 @@ export function watch(
 
 async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent> {
   const { caller, options, signal, reporter } = watching;
-  const [first] = keysOf(options.key);
-  const key = first === undefined ? null : keyBytes(first);
+  const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
   let position = options.after;
@@ -157,6 +157,9 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (!isTemporary(error)) {
         throw error;
       }
+      if (await waitIfLimited(error, failures, signal)) {
+        continue;
+      }
       const message = `${endpoint.url}: ${error instanceof Error ? error.message : String(error)}`;
       // An error with a code of the API comes from a node, for example from one that is starting.
       watching.hasAnswered ||= error instanceof FlotillaError && error.code !== "bad_answer";
@@ -177,6 +180,15 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       await sleep(Math.min(pauseMsMax, pauseMsMin * 2 ** failures), signal);
     }
   }
+}
+
+/** Resolves to whether the error is the user's limit. The node works, so the watch stays there. */
+async function waitIfLimited(error: unknown, earlier: number, signal: AbortSignal) {
+  if (!hasCode(error, "rate_limited")) {
+    return false;
+  }
+  await sleep(limitedPauseMs(error.problem["retry_after_ms"], earlier), signal);
+  return true;
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */

@@ -8,6 +8,15 @@ const pauseMsMax = 500;
 /** The feature level rises within a second after the last upgrade. Any other wait is long. */
 const upgradeMs = 2000;
 
+/**
+ * Returns the pause after the error `rate_limited`. It grows with the number of `earlier` refusals,
+ * because many waiting calls are told the same time.
+ */
+export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
+  const growingMs = Math.min(pauseMsMax, pauseMsMin * 2 ** earlier) * (0.5 + Math.random() / 2);
+  return Math.max(growingMs, (Number(retryAfterMs) || 0) * (1 + Math.random() / 5));
+}
+
 /** The failed attempts of one call. Decides when the next one begins, and whether it can help. */
 export class Rounds {
   /** The nodes that have failed in this round. */
@@ -16,6 +25,8 @@ export class Rounds {
   /** The nodes to which the client cannot connect with its settings. */
   #misfits: Set<Endpoint> | null = null;
   #upgradeEndMs: number | null = null;
+  #limited = 0;
+  #unauthenticated = 0;
 
   constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
@@ -24,9 +35,16 @@ export class Rounds {
   /**
    * Records a failed attempt, and returns the pause before the next one, or Infinity if that would
    * be in vain. There is no pause while some nodes have not been asked. After all nodes have
-   * failed, the pause grows with each round.
+   * failed, the pause grows with each round. A node that refuses the user has not failed.
    */
   pauseAfter(endpoint: Endpoint, attempt: number, { failure, retryAfterMs }: Miss): number {
+    if (failure.code === "rate_limited") {
+      return limitedPauseMs(retryAfterMs, this.#limited++);
+    }
+    if (failure.code === "unauthenticated") {
+      // A function may return another token each time.
+      return this.#unauthenticated++ === 0 ? 0 : Infinity;
+    }
     const count = this.#endpoints.urls.length;
     if (
       failure.cause instanceof TlsError &&

@@ -38,6 +38,7 @@ const codesByError: Readonly<Record<string, number>> = {
   starting: exitCodes.unavailable,
   shutting_down: exitCodes.unavailable,
   overloaded: exitCodes.unavailable,
+  rate_limited: exitCodes.unavailable,
   disk_full: exitCodes.unavailable,
   outcome_unknown: exitCodes.unavailable,
   answer_lost: exitCodes.unavailable,
@@ -57,6 +58,7 @@ const adviceByError: Readonly<Record<string, string>> = {
     "The key is back when its move ends. Try again; if that lasts, `flotilla jobs` shows what the move waits for.",
   cross_shard:
     "Keys with the same {tag} share a shard, such as {user1}name and {user1}mail. Transactions over several shards need all nodes upgraded.",
+  rate_limited: "Give it more time with --timeout, or ask for a higher `flotilla user limit`.",
   unauthenticated:
     "Give a valid token with --token or FLOTILLA_TOKEN, or save it: `flotilla context`.",
 };

@@ -286,7 +286,8 @@ class Reader {
     const header = (name: string): string | null => answer.header(name);
     caller.note(attempt.endpoint, { key: keyBytes(this.#key), kind: "read" }, answer);
     if (answer.status >= 300) {
-      return failureOf(answer, await answer.bytes());
+      const miss = failureOf(answer, await answer.bytes());
+      return caller.reconsider(miss, identity, [attempt.signal]);
     }
     const extent = extentOf(header);
     if (extent === null) {

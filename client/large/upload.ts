@@ -60,7 +60,7 @@ export async function upload(
     longest = body.longestBeginning();
     // A node stores nothing before it has the last byte.
     isUnknown ||= outcome.applied === "unknown" && body.mayBeComplete;
-    if (body.hasBegun && ++sendings < sendingsMax) {
+    if (body.hasBegun && outcome.failure.code !== "rate_limited" && ++sendings < sendingsMax) {
       attempts.advanced();
     }
     const mayRepeat = source.canRepeat() && body.thrown === null && sendings < sendingsMax;
@@ -87,14 +87,15 @@ async function send(
   const { endpoint, signal } = attempt;
   const { url } = endpoint;
   try {
-    const headers = { ...own, ...(await caller.identity([signal])) };
+    const identity = await caller.identity([signal]);
+    const headers = { ...own, ...identity };
     const answer = await caller.transport.upload({ url: `${url}${path}`, headers }, body, signal);
     attempt.expect();
     const bytes = await answer.bytes();
     caller.note(endpoint, { key, kind: "write" }, answer);
     return answer.status < 300
       ? { url, body: bytes, header: (name) => answer.header(name) }
-      : failureOf(answer, bytes);
+      : await caller.reconsider(failureOf(answer, bytes), identity, [signal]);
   } catch (error) {
     return attempt.missOf(error);
   } finally {

@@ -1,6 +1,11 @@
 import assert from "node:assert/strict";
+import { renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
-import { Flotilla, hasCode, NotDoneError, type WatchEvent } from "../../client/index.ts";
+import { setImmediate } from "node:timers/promises";
+import { tokenOf } from "../../client/cli/documents/credentials.ts";
+import { Flotilla, hasCode, NotDoneError, tokenFile, type WatchEvent } from "../../client/index.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { answers, refuses, startScriptedNode, type Step } from "./scripted-node.ts";
 
 const stored = answers(200, { revision: "7", created: false, version: "2" });
@@ -72,6 +77,21 @@ describe("The token of the client", () => {
     });
   }
 
+  const uses = {
+    call: (client: Flotilla) => client.put("a", "1"),
+    upload: (client: Flotilla) => client.put("a", new Blob(["1"])),
+    download: (client: Flotilla) => client.download("a"),
+    watch: (client: Flotilla) => client.watch({ prefix: "a" }).next(),
+  };
+  for (const [name, use] of Object.entries(uses)) {
+    test(`is replaced once in a refused ${name}, if there is a newer one`, async (context) => {
+      const { url, tokens } = await startGuard(context, refuses(401, "unauthenticated"));
+      await using client = new Flotilla({ endpoints: url, token: () => `t${tokens.length}` });
+      await assert.rejects(use(client), { code: "unauthenticated" });
+      assert.deepEqual(tokens, ["Bearer t0", "Bearer t1"]);
+    });
+  }
+
   test("is renewed when a watch ends because the old one has expired", async (context) => {
     const expired = { code: "unauthenticated", status: 401, retryable: false, applied: "no" };
     const { url, tokens } = await startGuard(
@@ -80,8 +100,7 @@ describe("The token of the client", () => {
       streams(["delete", "p2", { key: "a", revision: "3" }], ["error", "", expired]),
       refuses(401, "unauthenticated"),
     );
-    const offered = ["old", "new", "new"];
-    const token = (): string => offered[tokens.length] ?? "";
+    const token = (): string => (tokens.length === 0 ? "old" : "new");
     await using client = new Flotilla({ endpoints: url, token });
     const events: WatchEvent["type"][] = [];
     const watching = async (): Promise<void> => {
@@ -94,3 +113,35 @@ describe("The token of the client", () => {
     assert.deepEqual(tokens, ["Bearer old", "Bearer new", "Bearer new"]);
   });
 });
+
+const readers = {
+  client: tokenFile,
+  command: (path: string) => tokenOf(`@${path}`) as () => string,
+};
+for (const [name, open] of Object.entries(readers)) {
+  test(`The ${name} follows a token file, and bridges a moment without a token`, async (context) => {
+    const folder = await temporaryDirectory(context);
+    const path = join(folder, "token");
+    let count = 0;
+    const swap = (content: string, encoding: BufferEncoding = "utf8"): void => {
+      writeFileSync(join(folder, `${++count}`), content, encoding);
+      symlinkSync(`${count}`, `${path}.new`);
+      renameSync(`${path}.new`, path);
+    };
+    swap("first\n");
+    const token = open(path);
+    const next = () => setImmediate().then(token);
+    assert.equal(await next(), "first");
+    swap("\ufeffsecond\r\n");
+    assert.equal(await next(), "second");
+    swap("");
+    assert.equal(await next(), "second");
+    rmSync(path);
+    assert.equal(await next(), "second");
+    assert.throws(() => open(path), /token/);
+    swap("\ufeffthird\r", "utf16le");
+    assert.equal(await next(), "third");
+    swap("two words");
+    await assert.rejects(next(), /one token and nothing else/);
+  });
+}

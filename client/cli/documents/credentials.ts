@@ -1,10 +1,11 @@
 /** Reads the files with tokens, passwords, certificates and private keys. */
 import { readFileSync, statSync } from "node:fs";
+import { currentToken } from "../../token-file.ts";
 import { reasonOf, UsageError } from "../input.ts";
 import { note } from "../output.ts";
 import { decodeText, FileError } from "../text-file.ts";
 
-/** Returns a token, or a function that reads `@file` again for each request. */
+/** Returns a token, or a function that returns the current one of `@file`. */
 export function tokenOf(token: string | undefined): string | (() => string) | undefined {
   if (token?.startsWith("@") !== true) {
     if (token !== undefined && !isToken(token.trim())) {
@@ -18,7 +19,7 @@ export function tokenOf(token: string | undefined): string | (() => string) | un
     note(`flotilla: the token file ${path} is empty`);
   }
   // A pipe can be read only once.
-  return statSync(path).isFile() ? () => readToken(path) : first;
+  return statSync(path).isFile() ? currentToken(first, () => readToken(path)) : first;
 }
 
 function readToken(path: string): string {

@@ -193,3 +193,27 @@ def test_calls_on_a_prefix_are_applied_once_for_a_key(client, key):
     client.put(other, "new")
     client.delete_prefix(queue, idempotency_key="clear")
     assert [entry.key for entry in client.list(queue)] == [other]
+
+
+def limited(ms: int) -> Miss:
+    document = {"code": "rate_limited", "applied": "no", "retryable": True, "retry_after_ms": ms}
+    return Miss.of_problem(document)
+
+
+def test_a_limited_call_waits_on_its_node_and_ends_as_not_done():
+    cluster = calls.Cluster(["http://a", "http://b"], 60)
+    plan = calls.call(cluster, calls.Request("PUT", "/v1/kv/a").once(None))
+    url, current = next(plan).url, cluster.current
+    assert 3 <= plan.send(limited(3000)).seconds <= 3.6
+    assert (next(plan).url, cluster.current) == (url, current)
+    with pytest.raises(flotilla.NotDoneError) as raised:
+        plan.send(limited(61_000))
+    assert (raised.value.code, raised.value.retryable) == ("rate_limited", True)
+
+
+@pytest.mark.parametrize(("tokens", "expected"), [("aaaaa", "a"), ("abbbb", "ab"), ("abcde", "ac")])
+def test_a_refused_token_is_followed_by_one_newer_token(connect, proxy, key, tokens, expected):
+    proxy.change = lambda _: problem(401, "unauthenticated", "no", "false")
+    with pytest.raises(flotilla.NotDoneError, match="unauthenticated"):
+        connect(proxy.url, token=iter(tokens).__next__).put(key, "x")
+    assert b"".join(re.findall(rb"Bearer (.)", b"".join(proxy.requests))).decode() == expected

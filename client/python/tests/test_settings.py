@@ -16,6 +16,7 @@ from support import PATIENCE, urls
 
 import flotilla
 from flotilla._core.steps import Send
+from flotilla._io import settings
 from flotilla._io.http import miss_of
 from flotilla._io.settings import resolve
 
@@ -109,8 +110,21 @@ def test_a_token_file_is_read_for_each_request(connect, secure, tmp_path, key):
     assert client.increment(key) == 1
     file.write_text("two\nlines")
     assert code_of(client) == "no_token"
+
+
+def test_a_token_file_may_be_missing_or_empty_for_a_moment(tmp_path, monkeypatch):
+    file = tmp_path / "token"
+    file.write_text("old\n")
+    token = settings.resolve("node:1", {"token": f"@{file}"}).token
+    file.write_text("")
+    assert token() == "old"
+    file.write_text("\ufeffnew\r\n")
+    assert token() == "new"
     file.unlink()
-    assert code_of(client) == "no_token"
+    assert token() == "new"
+    monkeypatch.setattr(settings, "monotonic", lambda: float("inf"))
+    with pytest.raises(FileNotFoundError):
+        token()
 
 
 def test_an_unknown_authority_fails_without_retries(connect, secure):

@@ -104,7 +104,8 @@ class Attempts:
         self.deadline = monotonic() + wait + timeout
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
-        self._failures = self._misfits = self._unanswered = 0
+        self._failures = self._misfits = self._unanswered = self._limited = 0
+        self._has_renewed = False
         self._upgrade_end: float | None = None
         self._best: Miss | None = None
 
@@ -127,11 +128,18 @@ class Attempts:
     def failed(self, miss: Miss) -> Plan[Miss | None]:
         """Turns to the next node. Returns the failure to report if the call must end instead."""
         count, now = len(self._cluster.urls), monotonic()
+        if miss.has_new_token and not self._has_renewed and now < self._last_start:
+            self._has_renewed = True
+            return None
         if not miss.retryable:
             return miss
         # The explanation of a node tells more than a refused connection.
         if self._best is None or miss.problem or not self._best.problem:
             self._best = miss
+        if miss.code == "rate_limited":
+            # The node works, so the call stays there.
+            self._limited += 1
+            return (yield from self._pause(_pause_after(miss, self._limited - 1)))
         following = (self._at + 1) % count
         if self._cluster.current == self._at and miss.code not in _SHARD_CODES:
             self._cluster.current = following
@@ -143,16 +151,21 @@ class Attempts:
             self._upgrade_end = self._upgrade_end or now + _UPGRADE_SECONDS
         if self._misfits >= count or now >= (self._upgrade_end or float("inf")):
             return replace(miss, retryable=False)
-        pause = 0.0
-        if self._failures % count == 0:
-            growing = min(0.02 * 2 ** min(self._failures // count, 8), _PAUSE_MAX)
-            pause = max(growing * chance.uniform(0.5, 1), miss.retry_after * chance.uniform(1, 1.2))
-        if now + pause >= self._last_start:
+        rounds, rest = divmod(self._failures, count)
+        return (yield from self._pause(0 if rest else _pause_after(miss, rounds)))
+
+    def _pause(self, pause: float) -> Plan[Miss | None]:
+        if monotonic() + pause >= self._last_start:
             return self._best
         if pause > 0:
             yield Sleep(pause, self._parting)
         # In a busy program, the pause can last much longer.
         return self._best if monotonic() >= self._last_start else None
+
+
+def _pause_after(miss: Miss, rounds: int) -> float:
+    growing = min(0.02 * (1 << min(rounds, 8)), _PAUSE_MAX)
+    return max(growing * chance.uniform(0.5, 1), miss.retry_after * chance.uniform(1, 1.2))
 
 
 def call(cluster: Cluster, request: Request, timeout: Duration | None = None) -> Plan[Answer]:
@@ -197,7 +210,7 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
             return answer
         # A node stores nothing before it has the last byte.
         unknown |= request.changes and miss.unknown and (upload is None or upload.is_complete)
-        if upload is not None and upload.has_begun:
+        if upload is not None and upload.has_begun and miss.code != "rate_limited":
             sendings += 1
             attempts.restart(limit)
         last = yield from attempts.failed(miss)
@@ -227,7 +240,7 @@ def miss_of(outcome: Answer | Miss) -> Miss | None:
         return None
     problem = _document(outcome) or {}
     if isinstance(problem.get("code"), str) and "applied" in problem:
-        return Miss.of_problem(problem)
+        return replace(Miss.of_problem(problem), has_new_token=outcome.has_new_token)
     # A proxy has answered. Its 502 or 503 does not show whether a node has got the request.
     unknown = status >= 500 and status not in (501, 505)
     after = outcome.headers.get("retry-after", "")

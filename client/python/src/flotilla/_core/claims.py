@@ -285,8 +285,11 @@ def _obtain(
             doubt.may_hold |= isinstance(error, OutcomeUnknownError)
             doubt.may_hold &= error.code != "locked"
             is_busy = error.code in ("locked", "queue_empty", "lock_lost") and not is_replayed
-            if is_last or not (is_busy or (has_answered and error.retryable)):
+            is_limited = error.code == "rate_limited"
+            if is_last or not (is_busy or is_limited or (has_answered and error.retryable)):
                 raise
+            if is_limited:
+                yield Sleep(min(error.problem.get("retry_after_ms", 0) / 1000, end - monotonic()))
             has_answered = True
         if monotonic() - sent < step / 2:
             yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.

@@ -70,6 +70,8 @@ class Miss:
     retry_after: float = 0
     problem: Mapping[str, Any] = field(default_factory=dict)
     cause: BaseException | None = None
+    #: Whether the node has refused a token that has been replaced since.
+    has_new_token: bool = False
 
     @classmethod
     def of_problem(cls, problem: Mapping[str, Any]) -> "Miss":

@@ -108,7 +108,7 @@ class Worker:
         if failed is None:
             if not isinstance(error, FlotillaError):
                 return False
-            self.has_contact |= error.code == "queue_empty"
+            self.has_contact |= error.code in ("queue_empty", "rate_limited")
             is_outage = error.retryable and self.has_contact
             return is_outage or error.code in ("queue_empty", "lock_lost", "interrupted")
         if self._retries:

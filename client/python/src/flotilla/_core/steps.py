@@ -81,6 +81,8 @@ class Answer:
     body: bytes
     #: Whether an earlier attempt of the call may have been applied.
     follows_loss: bool = False
+    #: Whether the status is 401, and the client has another token by now.
+    has_new_token: bool = False
 
     def json(self) -> Document:
         document = json.loads(self.body)

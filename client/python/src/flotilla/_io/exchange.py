@@ -121,6 +121,7 @@ class Exchange:
                 if miss := http.excess(answer, received):
                     return miss
             answer.body = b"".join(pieces)
+            answer.has_new_token = answer.status == 401 and http.is_stale(head, self._pool.settings)
             is_done = connection.http.our_state is connection.http.their_state is h11.DONE
             is_cut = step.waits and self._is_parting
             if is_done and not (is_cut or connection.http.trailing_data[0]):

@@ -50,6 +50,16 @@ def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | M
     return h11.Request(method=step.method, target=target, headers=list(headers.items()))
 
 
+def is_stale(head: h11.Request, settings: Settings) -> bool:
+    """Returns whether the client has another token than the one of this request."""
+    sent = dict(head.headers).get(b"authorization", b"").decode().removeprefix("Bearer ")
+    try:
+        return settings.token().strip() != sent
+    except Exception as error:
+        pass_signal(error)
+        return False
+
+
 def answer_of(response: h11.Response) -> Answer:
     """Returns the answer without its body."""
     headers = {name.decode(): _text(value) for name, value in response.headers}

@@ -15,6 +15,7 @@ from typing import TypeAlias, TypedDict
 
 import httpx
 
+from .._core.surroundings import monotonic
 from .._core.values import Duration
 
 _MEMBERS = ("endpoints", "token", "ca", "cert", "key")
@@ -23,6 +24,8 @@ _BLANKS = " \t\n\v\f\r\xa0\ufeff"
 #: The TypeScript client has the same pattern. The group is the port.
 _URL = re.compile(r"""https?://(?:\[[^\]]+\]|[^\s"'/:@\[\]]+)(?::([0-9]+))?(?:/.*)?""", re.I)
 _PORT_MAX = 65_535
+#: Seconds for which a token file may be missing or empty while a program replaces it.
+_GAP_MAX = 10.0
 _PEM_BLOCK = re.compile(rb"^-----BEGIN .*?^-----END [^\n]*", re.M | re.S)
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 Endpoints: TypeAlias = str | Iterable[str] | None
@@ -274,7 +277,30 @@ def _token(token: str | Callable[[], str]) -> Callable[[], str]:
     path = str(Path(token[1:]).absolute())
     first = _read(path).strip(_BLANKS)
     # A pipe can be read only once.
-    return (lambda: _read(path).strip(_BLANKS)) if os.path.isfile(path) else (lambda: first)
+    return _TokenFile(path, first).read if os.path.isfile(path) else (lambda: first)
+
+
+class _TokenFile:
+    """Keeps the last token while the file is missing or empty for a moment."""
+
+    def __init__(self, path: str, token: str):
+        self._path, self._token = path, token
+        self._gap_end: float | None = None
+
+    def read(self) -> str:
+        try:
+            found = _read(self._path).strip(_BLANKS)
+        except FileNotFoundError:
+            if not self._is_short_gap():
+                raise
+            return self._token
+        if found or not self._is_short_gap():
+            self._token, self._gap_end = found, None
+        return self._token
+
+    def _is_short_gap(self) -> bool:
+        end = self._gap_end = self._gap_end or monotonic() + _GAP_MAX
+        return bool(self._token) and monotonic() < end
 
 
 def _read(path: str, errors: str = "strict") -> str:
