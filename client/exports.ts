@@ -30,6 +30,7 @@ export type {
   ClusterAdmin,
   StopVerdict,
   WaitForJobOptions,
+  ClusterUsage,
 } from "./calls/cluster-admin.ts";
 export type { NamespaceAdmin, NamespaceInfo, NamespaceOptions } from "./calls/namespaces.ts";
 export type {

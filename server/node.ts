@@ -404,6 +404,7 @@ export class Node {
         incompleteShards: this.#observation.incompleteShards(),
         splitFrom: member.split.otherSide,
         newProcesses: newProcesses(),
+        limitedUsers: this.#cluster.usage.limitedUsers(),
       }),
       absentFounders: () => member.absentFounders,
       backups: () => this.#backups.status(),

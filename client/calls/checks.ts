@@ -130,6 +130,7 @@ const optionsByMethod = {
   setLeaderZones: call,
   leaderZones: call,
   health: call,
+  usage: call,
   canStop: { ...call, nodes: "list", machine: "string" },
   jobs: call,
   waitForJob: { ...call, onProgress: "function" },

@@ -1,5 +1,5 @@
 import { canStopSchema } from "../../cluster/documents/operations.ts";
-import { resultOf } from "../../cluster/documents/schema.ts";
+import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import {
   type ApiRequest,
   type Caller,
@@ -7,6 +7,7 @@ import {
   type CallOptions,
   type WriteOptions,
 } from "../caller.ts";
+import { usageSchema } from "../../cluster/documents/usage.ts";
 import { checkOptions } from "./checks.ts";
 import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
 import { askCluster } from "./cluster-view.ts";
@@ -15,6 +16,9 @@ import { pause } from "./ending.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../errors.ts";
 import { signalsOf } from "../large/attempts.ts";
 import * as wire from "../wire.ts";
+
+/** The operations and bytes of each user; see `ClusterAdmin.usage`. */
+export type ClusterUsage = CamelCased<typeof usageSchema>;
 
 /** Options of the calls that start a job. */
 export interface ChangeOptions extends CallOptions {
@@ -112,6 +116,16 @@ export class ClusterAdmin {
       return healthOf(await this.#send("GET", healthPath, options));
     } catch (cause) {
       throw hasCode(cause, "no_such_route") ? tooOld("judge the cluster") : cause;
+    }
+  }
+
+  /** Returns the operations and bytes of each user, added up over all nodes that answer. */
+  async usage(options: CallOptions = {}): Promise<ClusterUsage> {
+    checkOptions("usage", options);
+    try {
+      return resultOf(usageSchema, await this.#send("GET", "/v1/usage", options));
+    } catch (cause) {
+      throw hasCode(cause, "no_such_route") ? tooOld("count the usage by user") : cause;
     }
   }
 

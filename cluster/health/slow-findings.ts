@@ -8,6 +8,7 @@ import { shardNames, sizeText } from "./text.ts";
 const lagMax = 1000;
 /** The same in bytes, for all replicas of a node together. */
 const lagBytesMax = 64 * 2 ** 20;
+const namedUsersMax = 5;
 
 /** The rows of the table of findings about parts that work, but do not keep up. */
 export const slowRules = {
@@ -38,6 +39,18 @@ export const slowRules = {
       situation.state.nodes.flatMap(({ id, isUp, role }) =>
         isUp ? lagWords(id, role === "reader", situation) : [],
       ),
+  },
+  user_limited: {
+    level: "risk",
+    meaning: "A user has exceeded its rate limit during the last minute",
+    find: ({ facts }) => {
+      const users = [...new Set([...facts.values()].flatMap((it) => it.limitedUsers ?? []))].sort();
+      const more = users.length > namedUsersMax ? ` and ${users.length - namedUsersMax} more` : "";
+      return when(users.length > 0, [
+        `Requests of ${users.slice(0, namedUsersMax).join(", ")}${more} have exceeded a rate limit.`,
+        "`flotilla usage` shows the rates, and `flotilla user limit` changes a limit.",
+      ]);
+    },
   },
 } as const satisfies Readonly<Record<string, Rule>>;
 

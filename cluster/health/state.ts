@@ -126,6 +126,8 @@ export interface NodeFacts {
   readonly lostAuditLines?: number;
   /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */
   readonly slowSyncMs?: number;
+  /** Users that it has limited during the last minute. Earlier releases omit it. */
+  readonly limitedUsers?: readonly string[];
   /** Shards of which it should have a replica, and has no complete one. */
   readonly incompleteShards: readonly number[];
   /** Ids of the processes of its `--processes` that have yet to join. Earlier releases omit it. */

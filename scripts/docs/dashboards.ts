@@ -424,6 +424,12 @@ export const node: Dashboard = {
       ]),
     ),
     row(
+      "Users",
+      series("Operations by user", "", "ops", [byUser("operations")]),
+      series("Bytes by user", "Bodies of requests and answers.", "Bps", [byUser("bytes")]),
+      series("Limited by user", "Requests refused or delayed.", "reqps", [byUser("limited")]),
+    ),
+    row(
       "Turned away",
       series("Requests refused", "Requests refused before processing, by error code.", "reqps", [
         {
@@ -437,3 +443,9 @@ export const node: Dashboard = {
     ),
   ],
 };
+
+/** Returns the query for the ten users with the highest rate. */
+function byUser(counter: string) {
+  const rates = `sum by (user) (rate(flotilla_user_${counter}_total{$}[$__rate_interval]))`;
+  return { ...byNode(`topk(10, ${rates})`), legend: "{{user}}" };
+}

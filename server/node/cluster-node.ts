@@ -113,7 +113,7 @@ export function clusterServiceOf(node: Parts, cluster: ClusterService["cluster"]
       return node.meta.newestMap;
     },
     ring: () => node.router.table.ring,
-    loads: () => node.loads.all(),
+    loads: (addition) => node.loads.all(addition),
     sizes: () => node.loads.sizes(),
     cluster,
   };

@@ -4,6 +4,7 @@ import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { AccessControl } from "../base/access/access-control.ts";
 import { Budget } from "../base/budget/budget.ts";
+import { Usage } from "../base/budget/usage.ts";
 import { Ticker } from "../base/runtime/ticker.ts";
 import { EntryTracing } from "../base/tracing/entry-tracing.ts";
 import { namespaceCheckOf } from "../data/namespaces/forwarded-rights.ts";
@@ -121,11 +122,12 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const meta: MetaShard = new MetaShard({ ...env, ...base, replicas, reconciler, router });
   const levelOf = (id: NodeId): FeatureLevel | null =>
     id === env.nodeId ? config.featureLevel : (transport.status().get(id)?.featureLevel ?? null);
-  const loads = loadsOf(options, { env, replicas, meta, peers, levelOf });
+  const usage = new Usage({ ...env, access });
+  const loads = loadsOf(options, { env, replicas, meta, peers, levelOf, usage });
   const recentLoads: RecentLoads = new RecentLoads(env.nodeId, loads, clock);
   const leaderOf = (shard: ShardId): NodeId | null => sureLeader(env, multiRaft, leaders, shard);
   const offered = { env, replicas, meta, router, peers, loads, access, budget, leaderOf, levelOf };
-  return { ...base, ...offered, hub, namespaceReplicas, addresses, reconciler, ticker };
+  return { ...base, ...offered, usage, hub, namespaceReplicas, addresses, reconciler, ticker };
 }
 
 function envOf(options: ClusterNodeOptions): NodeEnv {
@@ -221,7 +223,8 @@ function loadsOf(
     meta,
     peers,
     levelOf,
-  }: Pick<NodeCore, "env" | "replicas" | "meta" | "peers" | "levelOf">,
+    usage,
+  }: Pick<NodeCore, "env" | "replicas" | "meta" | "peers" | "levelOf" | "usage">,
 ): NodeLoads {
   const sizes = new KeyCounter({
     ...env,
@@ -235,6 +238,7 @@ function loadsOf(
     ...env,
     peers,
     sizes: () => sizes.own(),
+    usage: () => usage.list(),
     own: (withReport) => {
       const led = [...replicas.multiRaft.replicas()].filter(({ raft }) => raft.isLeader);
       return { ...load(withReport), ...replicas.multiRaft.distances(), leaderships: led.length };

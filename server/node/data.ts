@@ -49,6 +49,7 @@ export function buildData(
   const { env, meta, router, multiRaft, majorities, leaders, loads } = core;
   const watches = watchesOf(core);
   const finisher = finisherOf(core);
+  core.signals.on("tick", () => core.usage.tick());
   const collector = collectorOf(
     core,
     options.largeLimits ?? largeLimits,
@@ -74,6 +75,7 @@ export function buildData(
     takes: new TakeRequests({ ...env, node: { router, watches } }),
     access: core.access,
     budget: core.budget,
+    usage: core.usage,
     restore: () => meta.restore,
     mayLackGates: () =>
       isClosedForWrites(meta.closure) && meta.closure.number <= (meta.recovery?.term ?? 0),

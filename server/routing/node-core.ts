@@ -13,6 +13,7 @@ import type { AuditLog } from "../base/access/audit-log.ts";
 import type { ClusterEvent } from "../base/api/events.ts";
 import type { WorkObserver } from "../base/api/work-observer.ts";
 import type { Budget } from "../base/budget/budget.ts";
+import type { Usage } from "../base/budget/usage.ts";
 import type { Config } from "../base/config/config.ts";
 import type { Log } from "../base/runtime/log.ts";
 import type { Timers } from "../base/runtime/timers.ts";
@@ -35,6 +36,8 @@ export interface NodeCore {
   readonly majorities: Majorities;
   readonly localReads: LocalReads;
   readonly loads: NodeLoads;
+  /** Counts and limits the work of each user. */
+  readonly usage: Usage;
   /** Checks the tokens and the rights of clients. */
   readonly access: AccessControl;
   /** Limits the memory that clients and other nodes can make this node hold. */

@@ -1,6 +1,12 @@
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { type NodeId } from "../../cluster/types.ts";
-import { decodeLoad, encodeLoad, type NodeLoad, type ShardSize } from "../base/api/node-load.ts";
+import {
+  decodeLoad,
+  encodeLoad,
+  type NodeLoad,
+  type ShardSize,
+  type UserUsage,
+} from "../base/api/node-load.ts";
 import type { PeerCall, PeerCalls } from "./peer-calls.ts";
 
 /** The dependencies of `NodeLoads`. */
@@ -11,6 +17,7 @@ export interface NodeLoadsOptions {
   readonly own: (withReport: boolean) => NodeLoad;
   /** Returns the sizes of the replicas of this node, as far as they are counted. */
   readonly sizes?: () => readonly ShardSize[];
+  readonly usage?: () => readonly UserUsage[];
   /** Returns all nodes of the cluster map, also this one. */
   readonly members: () => readonly NodeId[];
   /** Returns the feature level of a connected node, otherwise null. */
@@ -25,16 +32,21 @@ const sharedForMs = 250;
 /** The first feature level at which nodes answer requests for their load. */
 const levelWithLoads = 2;
 
-/** The addition to a load that a caller wants: none, the report (true), or the sizes. */
-type Addition = boolean | "sizes";
+/** The addition to a load that a caller wants: none, the report (true), sizes or usage. */
+type Addition = boolean | "sizes" | "usage";
+
+/** The additions that a request names by one byte, which is their position plus 1. */
+const namedAdditions = ["sizes", "usage"] as const;
 
 /** Asks a node for its load. Earlier releases answer any payload with their report. */
 const loadCall: PeerCall<Addition, NodeLoad> = {
   kind: "load",
   request: {
     encode: (addition) =>
-      addition === "sizes" ? Uint8Array.of(1) : new Uint8Array(Number(addition)),
-    decode: (it) => (it[0] === 1 ? "sizes" : it.length > 0),
+      typeof addition === "string"
+        ? Uint8Array.of(namedAdditions.indexOf(addition) + 1)
+        : new Uint8Array(Number(addition)),
+    decode: (it) => namedAdditions[(it[0] ?? 0) - 1] ?? it.length > 0,
   },
   answer: { encode: encodeLoad, decode: decodeLoad },
 };
@@ -55,7 +67,10 @@ export class NodeLoads {
 
   /** Measures the load of this node. */
   own(addition: Addition = false): NodeLoad {
-    const { own, sizes } = this.#options;
+    const { own, sizes, usage } = this.#options;
+    if (addition === "usage") {
+      return { ...own(false), usage: usage?.() ?? [] };
+    }
     return addition === "sizes" ? { ...own(false), sizes: sizes?.() ?? [] } : own(addition);
   }
 
@@ -87,7 +102,7 @@ export class NodeLoads {
   async of(node: NodeId, addition: Addition = false): Promise<NodeLoad | null> {
     const { nodeId, peers, featureLevelOf } = this.#options;
     if (node === nodeId) {
-      return this.own(addition === "sizes" && addition);
+      return this.own(addition !== true && addition);
     }
     if ((featureLevelOf(node) ?? 0) < levelWithLoads) {
       return null;

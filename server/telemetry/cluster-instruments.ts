@@ -13,6 +13,7 @@ import { hasKeys, isDataShard, isUnfilled } from "../../cluster/sharding/shard-c
 import type { NodeId } from "../../cluster/types.ts";
 import type { BackupStatus } from "../base/api/backups.ts";
 import { requestSeconds } from "./buckets.ts";
+import type { Usage } from "../base/budget/usage.ts";
 import type { Declarations } from "./declarations.ts";
 import type { NamespaceSnapshot, NodeSnapshot, PeerSnapshot } from "./observation.ts";
 
@@ -267,4 +268,32 @@ function ownership({ map, leaderOf }: NodeSnapshot): ReadonlyMap<NodeId, number>
 /** Returns the backup to show for each kind. Of two scheduled ones, that is the verified one. */
 function newestBackups({ last, verified }: BackupStatus) {
   return new Map([last, verified].filter((each) => each !== null).map((each) => [each.kind, each]));
+}
+
+/** Declares the metrics by user. A cluster has at most 1,000 users, and deleted ones disappear. */
+export function declareUsage(declare: Declarations<{ readonly parts: { readonly usage: Usage } }>) {
+  return {
+    userOperations: declare.computed(
+      "user_operations_total",
+      "Operations that each user has asked this node for. See docs/usage.md.",
+      ["user"],
+      ({ parts }) => parts.usage.list().map(({ user, total }) => [user, total.operations]),
+    ),
+    userBytes: declare.computed(
+      "user_bytes_total",
+      "Bytes of each user by direction: in (bodies of requests), out (bodies of answers).",
+      ["user", "direction"],
+      ({ parts }) =>
+        parts.usage.list().flatMap(({ user, total }) => [
+          [user, "in", total.inBytes],
+          [user, "out", total.outBytes],
+        ]),
+    ),
+    userLimited: declare.computed(
+      "user_limited_total",
+      "Requests of each user that its limit has refused or delayed, and pauses of its streams.",
+      ["user"],
+      ({ parts }) => parts.usage.list().map(({ user, total }) => [user, total.limited]),
+    ),
+  };
 }

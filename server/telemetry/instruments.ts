@@ -6,6 +6,7 @@ import type { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { BackupStatus } from "../base/api/backups.ts";
 import type { Budget } from "../base/budget/budget.ts";
+import type { Usage } from "../base/budget/usage.ts";
 import type { WatchService } from "../data/watch/service.ts";
 import type { MetaShard } from "../routing/meta-shard.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
@@ -14,6 +15,7 @@ import {
   declareJobs,
   declareNamespaces,
   declareRing,
+  declareUsage,
 } from "./cluster-instruments.ts";
 import type { Declarations, Value } from "./declarations.ts";
 import {
@@ -33,6 +35,7 @@ export interface Scraped extends NodeSnapshot {
     readonly meta: MetaShard;
     readonly multiRaft: MultiRaft;
     readonly replicas: { readonly store: DatabaseLogStore };
+    readonly usage: Usage;
     readonly watches: WatchService;
   };
   readonly observer: ShardObserver;
@@ -50,6 +53,7 @@ export function declareAll(declare: Declarations<Scraped>) {
   return {
     ...declareProcess(declare),
     ...declareHttp(declare),
+    ...declareUsage(declare),
     ...declareKeyValue(declare),
     ...declareTransactions(declare),
     ...declareLargeValues(declare),

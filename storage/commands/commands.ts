@@ -63,6 +63,7 @@ interface KeyResultTypes {
   transaction: "transaction" | UpdateRefusal | WriteRefusal;
   batch: "batch";
   group_keep: "group_kept" | "no_group";
+  group_renew: "group_kept" | "no_group";
   group_end: "delete";
   acknowledge: "done";
   keep_choice: "choice";

@@ -195,6 +195,11 @@ export interface GroupKeepCommand {
   readonly ttlMs: number;
 }
 
+/** Like `GroupKeepCommand`, but returns `no_group` instead of creating the group. */
+export interface GroupRenewCommand extends Omit<GroupKeepCommand, "type"> {
+  readonly type: "group_renew";
+}
+
 /** Ends a TTL group now. Returns `delete`, with `deleted: false` if there was no such group. */
 export interface GroupEndCommand {
   readonly type: "group_end";
@@ -219,7 +224,12 @@ export type SingleCommand =
   | AcknowledgeCommand;
 
 /** The commands on keys and their TTL groups. */
-export type KeyCommand = SingleCommand | TransactionCommand | GroupKeepCommand | GroupEndCommand;
+export type KeyCommand =
+  | SingleCommand
+  | TransactionCommand
+  | GroupKeepCommand
+  | GroupRenewCommand
+  | GroupEndCommand;
 
 /**
  * Special time to live of a key that expires with a TTL group. It is longer than every time to live

@@ -393,6 +393,16 @@ export const keyDescriptions: Descriptions<KeyCommand> = {
     deadline: ({ group }, shard) => (shard.hasDeadline("group", group) ? null : "group"),
     reads: ({ group }, sizes) => sizes.ofGroup(group),
   },
+  group_renew: {
+    ...onGroup,
+    code: 91,
+    feature: () => "user_terms",
+    uses: none,
+    fields: { group: bytes, ttlMs: uint },
+    grows: never,
+    deadline: nothing,
+    reads: ({ group }, sizes) => sizes.ofGroup(group),
+  },
   group_end: {
     ...onGroup,
     code: 17,

@@ -73,6 +73,7 @@ export function handlersOf(tables: Tables): Handlers {
     take: (command) => queues.take(command),
     fail: (command) => queues.fail(command),
     group_keep: (command) => groups.keep(command),
+    group_renew: (command) => groups.renew(command),
     group_end: (command) => groups.end(command),
     write_gate: done((command) => restore.gate.set(command)),
     restore_stage: (command) => stage(command, tables),

@@ -98,6 +98,10 @@ export class TtlGroups {
     return { type: "group_kept", created: group === null, ttlMs };
   }
 
+  renew(command: Omit<GroupKeepCommand, "type">): ResultOf<"group_renew"> {
+    return this.has(command.group) ? this.keep({ ...command, type: "group_keep" }) : { type: "no_group" };
+  }
+
   /** Returns whether a group exists, for a command of the current log entry. */
   has(name: Uint8Array): boolean {
     return this.#find(name).group !== null;

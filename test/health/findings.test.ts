@@ -425,6 +425,7 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     /n2 expires in 2 h/,
   ],
   "an expired certificate": [{ facts: { certificateMs: -1 } }, "warning certificate_expired"],
+  "a limited user": [{ facts: { limitedUsers: ["shop"] } }, "healthy user_limited", /of shop have/],
   "lost audit lines": [{ facts: { lostAuditLines: 3 } }, "healthy audit_lines_lost", /n2 .*\(3\)/],
   damage: [
     {

@@ -325,8 +325,10 @@ export class MemoryService implements ClusterService {
     };
   }
 
-  loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>> {
-    return Promise.resolve(new Map([[nodeId, idleLoad]]));
+  loads(addition?: "usage"): Promise<ReadonlyMap<NodeId, NodeLoad | null>> {
+    const counts = { operations: 1, inBytes: 2, outBytes: 3, limited: 0 };
+    const usage = [{ user: "checkout", total: counts, perSecond: counts }];
+    return Promise.resolve(new Map([[nodeId, addition ? { ...idleLoad, usage } : idleLoad]]));
   }
 
   sizes(): Promise<ReadonlyMap<number, ShardSize>> {

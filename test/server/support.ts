@@ -2,6 +2,7 @@ import type { InjectOptions, LightMyRequestResponse } from "fastify";
 import { verdictOf } from "../../cluster/health/verdict.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
+import { Usage } from "../../server/base/budget/usage.ts";
 import { defaultConfig, type Config } from "../../server/base/config/config.ts";
 import { buildApp, type App, type AppOptions } from "../../server/protocols/http/app.ts";
 import { Keyspace, type KeyspaceOptions } from "../../server/data/keyspace/keyspace.ts";
@@ -39,6 +40,7 @@ export interface TestServer {
 type TestOptions = Partial<AppOptions> & {
   readonly service?: MemoryService;
   readonly known?: Promise<void>;
+  readonly usage?: Usage;
 };
 
 const noBackups = {
@@ -159,7 +161,8 @@ export async function startServer(
     known: Promise.resolve(known).then(() => (service.hasTable = true)),
   };
   const parts = partsOf(service, config, shared, options.observer);
-  const keyspace = new Keyspace({ ...parts, onEvent: (event) => events.add(event) });
+  const usage = options.usage ?? new Usage({ ...parts, access });
+  const keyspace = new Keyspace({ ...parts, usage, onEvent: (event) => events.add(event) });
   const app = await buildApp({
     keyspace,
     namespaces: emptyNamespaces,

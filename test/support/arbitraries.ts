@@ -347,6 +347,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     token: fc.option(revision),
   }),
   fc.record({ type: fc.constant("group_keep" as const), group: bytes, ttlMs: counted }),
+  fc.record({ type: fc.constant("group_renew" as const), group: bytes, ttlMs: counted }),
   fc.record({ type: fc.constant("group_end" as const), group: bytes }),
   fc.record({
     type: fc.constant("take" as const),

@@ -49,6 +49,20 @@ export interface NodeLoad {
   readonly version?: string;
   /** The replicas whose keys are counted, if they were asked for. Earlier releases send none. */
   readonly sizes?: readonly ShardSize[];
+  /** The usage by user, if it was asked for. Earlier releases send none. */
+  readonly usage?: readonly UserUsage[];
+}
+
+const usageCounts = ["operations", "inBytes", "outBytes", "limited"] as const;
+
+/** The work of a user. `limited` counts the requests that its limit has refused or delayed. */
+export type UsageCounts = Readonly<Record<(typeof usageCounts)[number], number>>;
+
+/** The work of a user on one node: since the start of the node, and during the last seconds. */
+export interface UserUsage {
+  readonly user: string;
+  readonly total: UsageCounts;
+  readonly perSecond: UsageCounts;
 }
 
 /** The keys of a replica, and the size of their rows. */
@@ -107,9 +121,11 @@ function isLoad(value: unknown): value is NodeLoad {
   ) {
     return false;
   }
-  const { version = "", sizes = [] } = value;
+  const { version = "", sizes = [], usage = [] } = value;
   if (
     typeof version !== "string" ||
+    !Array.isArray(usage) ||
+    !usage.every(isUsage) ||
     !Array.isArray(sizes) ||
     !sizes.every((each) => hasNumbers(each, ["shard", "keys", "bytes"]))
   ) {
@@ -126,6 +142,14 @@ function isLoad(value: unknown): value is NodeLoad {
   const limit = value["processorLimit"] ?? 1;
   const isLimit = isNumber(limit) && limit > 0;
   return isDisk && isLimit && hasNumbers(value, numbers) && isWork(reads) && isWork(writes);
+}
+
+function isUsage(value: unknown): boolean {
+  return (
+    isRecord(value) &&
+    typeof value["user"] === "string" &&
+    [value["total"], value["perSecond"]].every((each) => hasNumbers(each, usageCounts))
+  );
 }
 
 /** Returns whether a value from another node is a `WorkCount`. */

@@ -44,7 +44,7 @@ export interface ClusterService {
   /** Returns the state of the cluster as this node knows it, for GET /v1/cluster. */
   cluster(): ClusterView;
   /** Returns the load of each node of the cluster, or null for a node that does not answer. */
-  loads(): Promise<ReadonlyMap<NodeId, NodeLoad | null>>;
+  loads(addition?: "usage"): Promise<ReadonlyMap<NodeId, NodeLoad | null>>;
   /** Returns the sizes of the shards whose keys are counted, and has the others counted. */
   sizes(): Promise<ReadonlyMap<number, ShardSize>>;
 }

@@ -5,13 +5,15 @@ import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts
 import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
 import type { Line } from "../../base/budget/line.ts";
+import { lookAgainMs, type UserMeter, type Usage } from "../../base/budget/usage.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
-import { systemTimers, type Timers } from "../../base/runtime/timers.ts";
+import { pause, systemTimers, type Timers } from "../../base/runtime/timers.ts";
 import { type CallLimits, requestBytes } from "./call-limits.ts";
 
 /** The parts of a listener that all its calls use. */
 export interface CallOptions {
   readonly callLimits: CallLimits;
+  readonly usage?: Usage | undefined;
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /** Ends the waits of calls. The default is the timers of the event loop. */
@@ -80,6 +82,9 @@ export class Call {
   #waits: Set<() => void> | null = null;
   #deadlineMs: number | null = null;
   #phase: HeldPart | null = null;
+  /** Set when the call is charged to its user. */
+  #meter: UserMeter | null = null;
+  #isFree = false;
   #restingBytes = 0;
   #isAdmitted = false;
   #isWatching = false;
@@ -122,6 +127,81 @@ export class Call {
       this.waitIn(account.arrivals, takePlace, waitMs)?.then(() => memory() ?? undefined) ??
       memory()
     );
+  }
+
+  /**
+   * Undoes the admission while the call waits for its user's limit, so that it takes no room from
+   * other calls. `admit` or `enter` must follow.
+   */
+  stepAside(): void {
+    this.#holding.release();
+    this.#leaveWork();
+  }
+
+  /** The meter of the call's user. Null if the client is not a user. */
+  get userMeter(): UserMeter | null {
+    const { user } = this.principal;
+    return user === null ? null : (this.#options.usage?.meterOf(user) ?? null);
+  }
+
+  /**
+   * Charges the first operation to `userMeter`, which then counts the rest of the call, too. Call
+   * it once. Returns false if the call exceeds the limit: it must fail, or wait in the meter's
+   * line. A free call is counted, but uses nothing of the limit.
+   */
+  charge(meter: UserMeter, isFree: boolean): boolean {
+    this.#meter = meter;
+    this.#isFree = isFree;
+    if (isFree) {
+      this.countOperations(1);
+    } else if (meter.line.length > 0 || !meter.take()) {
+      meter.countLimited();
+      return false;
+    }
+    return true;
+  }
+
+  /** Charges further operations of the call. */
+  countOperations(count: number): void {
+    this.#meter?.add(count, 0, 0, this.#isFree);
+  }
+
+  /** Charges a transaction, which costs as many operations as its longest list has members. */
+  countTransaction(
+    lists: Readonly<Record<"compares" | "success" | "failure", readonly unknown[]>>,
+  ): void {
+    const { compares, success, failure } = lists;
+    this.countOperations(Math.max(1, compares.length, success.length, failure.length) - 1);
+  }
+
+  /** Charges bytes that the client has sent. */
+  countIn(bytes: number): void {
+    this.#meter?.add(0, bytes, 0, this.#isFree);
+  }
+
+  /** Charges bytes that the client gets. */
+  countOut(bytes: number): void {
+    this.#meter?.add(0, 0, bytes, this.#isFree);
+  }
+
+  /**
+   * Slows a stream down to its user's limit. Must be awaited before its next bytes, or before more
+   * `operations`. Returns null if they may follow at once. Ends early with the call, or `signal`.
+   */
+  pace(operations = 0, signal?: AbortSignal): Promise<void> | null {
+    const meter = this.#isFree ? null : this.#meter;
+    const pauseMs = meter?.pauseMs(operations) ?? 0;
+    const isOver = (): boolean => this.#isGone || this.closing.aborted || signal?.aborted === true;
+    if (meter === null || pauseMs === 0 || isOver()) {
+      return null;
+    }
+    meter.countPause();
+    const { timers = systemTimers } = this.#options;
+    return (async () => {
+      for (let ms = pauseMs; ms > 0 && !isOver(); ms = meter.pauseMs(operations)) {
+        await pause(timers, Math.min(lookAgainMs, Math.ceil(ms)));
+      }
+    })();
   }
 
   /**

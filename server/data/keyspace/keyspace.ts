@@ -16,6 +16,7 @@ import type {
   WatchStream,
 } from "../../base/api/service.ts";
 import type { Budget } from "../../base/budget/budget.ts";
+import type { Usage } from "../../base/budget/usage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import { combine } from "../watch/filter.ts";
 import { clusterTagLength, type IdIssuer } from "../watch/positions.ts";
@@ -57,6 +58,7 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
   readonly router: GuardOptions["router"] & MomentRouter;
   readonly limits: Limits & AdmissionLimits;
   readonly budget: Budget;
+  readonly usage?: Usage;
   /** Builds the part that transfers large values. */
   readonly large: (guard: Guard) => LargeValues;
   /** Returns the HTTP address of the leader of a shard, or null if it is not known. */
@@ -102,6 +104,7 @@ export class Keyspace {
   readonly checks: Pick<Guard, "run" | "admit" | "confirm">;
   /** Recognises the watch ids of states that an old copy has undone. */
   readonly ids: IdIssuer;
+  readonly #usage: Usage | undefined;
   readonly #guard: Guard;
   readonly #moments: Moments;
   readonly #work: KeyspaceOptions["work"];
@@ -114,6 +117,7 @@ export class Keyspace {
   constructor(options: KeyspaceOptions) {
     this.limits = options.limits;
     this.ids = options.ids;
+    this.#usage = options.usage;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.openGrants = new OpenGrants(options.access, options.timers);
     this.#guard = new Guard({ ...options, openGrants: this.openGrants });
@@ -150,7 +154,8 @@ export class Keyspace {
   /** Returns the options for the calls of one listener; see `CallOptions`. */
   listener(timeoutMs: number, closing: AbortSignal): CallOptions {
     const { callLimits } = this;
-    return { callLimits, clock: this.#clock, timers: this.#timers, timeoutMs, closing };
+    const usage = this.#usage;
+    return { callLimits, usage, clock: this.#clock, timers: this.#timers, timeoutMs, closing };
   }
 
   /** Returns the HTTP address of the node that leads the shard of a key, or null if unknown. */
@@ -168,6 +173,9 @@ export class Keyspace {
     idempotency: IdempotencyKey | null = null,
   ): Promise<Executed<Request["type"]>> {
     checkSizes(request, this.limits);
+    if (request.type === "transaction") {
+      call.countTransaction(request);
+    }
     const command = commandOf(request, this.limits.valueBytesMax);
     const served = await this.#guard.execute(command, call.context(), idempotency);
     return successOf<Request["type"]>(request.type, call.saw(served));
@@ -254,6 +262,7 @@ export class Keyspace {
     if (deletion !== undefined) {
       checkDeletion(operations, deletion);
     }
+    call.countOperations(Math.max(0, operations.length - 1));
     const answer = await new Batch(this.#guard, this.limits, request, call).run();
     if (deletion !== undefined) {
       this.deletions.addBatch(call, deletion, answer);
@@ -266,8 +275,10 @@ export class Keyspace {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const { prefix } = request;
     // Count each step, because a later step may fail after keys are gone.
-    const onDeleted = (count: number, isExact: boolean): void =>
+    const onDeleted = (count: number, isExact: boolean): void => {
+      call.countOperations(count);
       this.deletions.add(call, { prefix, hasMore: true }, count, isExact);
+    };
     const deleted = await deletePrefix(
       this.#guard,
       this.limits,

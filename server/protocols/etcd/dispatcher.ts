@@ -48,6 +48,11 @@ const leaderWaitMs = 2000;
 /** Number of seconds without a leader after which a stream that requires one fails. */
 const leaderlessLooksMax = 3;
 
+/** The methods that only describe the cluster. */
+const uncounted = new Set(["Status", "Alarm", "MemberList", "AuthStatus"]);
+/** The methods that renew or end something that a user holds. */
+const free = new Set(["LeaseKeepAlive", "LeaseRevoke", "Unlock", "Resign"]);
+
 function credentialsOf({ headers, connection }: RequestHead): Credentials {
   return { token: tokenOf(headers), certified: connection.certificate?.name ?? null };
 }
@@ -257,6 +262,10 @@ export class Dispatcher {
         throw this.#identities.refuse(principal, method.name, call, errorFor(credentials));
       }
       call.principal = principal;
+      const turn = uncounted.has(method.name) ? null : rpc.charge(free.has(method.name));
+      if (turn !== null) {
+        await turn;
+      }
     }
     const message = method.isStream ? null : await rpc.receiveOnly(method.requestType);
     if (!method.isStream && rpc.deadlineMs !== Infinity) {

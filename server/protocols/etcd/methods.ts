@@ -69,6 +69,9 @@ function onKeys<Message>(requestOf: (message: Message) => KeyRequest) {
     message: Message,
   ): Promise<object | null> => {
     const request = requestOf(message);
+    if (request.type === "txn") {
+      rpc.call.countTransaction(request);
+    }
     const answer = await namespace.run(request, rpc.call, rpc.lists);
     const reply = answerMessage(answer, header(answer.revision));
     if (!isLong(answer)) {

@@ -74,11 +74,32 @@ export class Rpc {
     return admitted && this.#inbox.queue(admitted);
   }
 
+  /**
+   * Charges an admitted call to its user. A call over the limit waits for its turn within its
+   * deadline, because clients of etcd take a refusal as final. Returns null if it need not wait.
+   */
+  charge(isFree: boolean): Promise<void> | null {
+    const { call } = this;
+    const meter = call.userMeter;
+    if (meter === null || call.charge(meter, isFree)) {
+      return null;
+    }
+    if (!meter.hasRoom) {
+      throw noRoom;
+    }
+    const turn = call.waitIn(meter.line, meter.takeInLine, this.#waitMs);
+    if (turn !== null) {
+      call.stepAside();
+    }
+    return turn && this.#inbox.queue(turn).then(() => this.enter() ?? undefined);
+  }
+
   /** Resolves to the only message of a call that is not a stream. */
   async receiveOnly(type: protobuf.Type): Promise<object> {
     this.#inbox.dueMs = performance.now() + this.#patienceMs;
     const bytes = await this.#inbox.next();
     if (bytes !== null) {
+      this.call.countIn(bytes.length);
       return decodeRequest(type, bytes, this.#requestBytesMax);
     }
     if (this.outcome !== null || this.#wire.absentMessage === null) {
@@ -90,6 +111,7 @@ export class Rpc {
   /** Resolves to the next message, or to null when the client sends no more or the call is over. */
   async receive(type: protobuf.Type): Promise<object | null> {
     const bytes = await this.#inbox.next();
+    this.call.countIn(bytes?.length ?? 0);
     return bytes && decodeRequest(type, bytes, this.#requestBytesMax);
   }
 
@@ -99,9 +121,9 @@ export class Rpc {
     return { arrivedBytes, receivedBytes: arrivedBytes - this.#wire.reader.bufferedBytes };
   }
 
-  /** Resolves when the client has room for more messages. Null if it has room now. */
+  /** Resolves when the client and its limit have room for more messages. Null if they have now. */
   get room(): Promise<void> | null {
-    return this.#drained?.promise ?? null;
+    return this.#drained?.promise ?? this.call.pace();
   }
 
   /** Sends a message of a stream. The caller counts a large one until the stream has room. */
@@ -110,6 +132,7 @@ export class Rpc {
       return;
     }
     const bytes = this.#wire.encode(type, message);
+    this.call.countOut(bytes.length);
     const earlierBytes = this.#wire.output.writableLength === 0 ? 0 : this.#unsentBytes;
     this.#unsentBytes = earlierBytes + messageBytes + bytes.length;
     if (this.#drained === null) {
@@ -129,6 +152,10 @@ export class Rpc {
   async sendPieces(encode: (wire: Wire) => AsyncIterable<Uint8Array>): Promise<void> {
     const { output } = this.#wire;
     for await (const piece of encode(this.#wire)) {
+      if (this.call.isLasting) {
+        await this.call.pace();
+      }
+      this.call.countOut(piece.length);
       if (this.outcome === null && piece.length > 0 && !this.#wire.write(piece)) {
         this.#drained = Promise.withResolvers();
         const waitMs = this.#patienceMs + output.writableLength / slowestBytesPerMs;
@@ -160,6 +187,7 @@ export class Rpc {
     if (refusal !== null) {
       throw refusal.code === "body_too_large" ? refusal : noRoomForAnswer;
     }
+    this.call.countOut(bytes.length);
     this.#wire.end(bytes);
     this.#isAnswered = true;
     this.#finish("OK", this.#patienceMs + bytes.length / slowestBytesPerMs);

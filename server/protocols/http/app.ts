@@ -15,6 +15,7 @@ import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
+import { charge } from "./kit/charges.ts";
 import { Gate } from "./kit/gate.ts";
 import { BrowserGuard } from "../shared/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
@@ -32,6 +33,7 @@ import { loadHistoryRoutes } from "./node/load-history-route.ts";
 import { eventRoutes } from "./node/event-routes.ts";
 import { healthRoutes } from "./node/health-route.ts";
 import { jobRoutes } from "./node/job-routes.ts";
+import { usageRoutes } from "./node/usage-route.ts";
 import { recoveryRoutes } from "./node/recovery-routes.ts";
 import { StreamHeartbeats } from "./kit/heartbeats.ts";
 import { codingRefusal } from "./forms/body-coding.ts";
@@ -163,7 +165,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
   const local = [eventRoutes(insight), loadHistoryRoutes(insight), compactionRoutes(compactor)];
   const namespaces = namespaceRoutes(options.namespaces);
-  const work = [...keyRoutes, clusterRoutes, ...nodes, namespaces, ...local];
+  const work = [...keyRoutes, clusterRoutes, usageRoutes, ...nodes, namespaces, ...local];
   const pages = [
     probeRoutes(insight),
     healthRoutes(insight),
@@ -353,7 +355,16 @@ async function addRoutes(
       const announcedBytes = Math.min(length, config.heldBodyBytesMax ?? length);
       const full = admittance === "always" ? null : exchange.admit(announcedBytes);
       const refusal = full ?? gate.refusal(request, config.access);
-      const proceed = (final: ServiceError | null): void => next(final ?? undefined);
+      const finish = (final: ServiceError | null): void => next(final ?? undefined);
+      const proceed = (denial: ServiceError | null): void => {
+        const isCharged = denial === null && config.access === "user";
+        const final = isCharged ? charge(exchange, request.raw, route, announcedBytes) : denial;
+        if (final instanceof Promise) {
+          final.then(finish, next);
+        } else {
+          finish(final);
+        }
+      };
       if (refusal instanceof Promise) {
         refusal.then(proceed, next);
       } else {

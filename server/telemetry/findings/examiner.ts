@@ -26,7 +26,10 @@ export interface ExaminerOptions {
   readonly service: Pick<ClusterService, "cluster" | "restores" | "operations">;
   /** Returns the loads of all nodes, with their reports. */
   readonly ask: () => Promise<LoadByNode>;
-  readonly facts: () => Pick<NodeFacts, "incompleteShards" | "splitFrom" | "newProcesses">;
+  readonly facts: () => Pick<
+    NodeFacts,
+    "incompleteShards" | "splitFrom" | "newProcesses" | "limitedUsers"
+  >;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
   readonly instruments: Instruments;
@@ -144,6 +147,7 @@ export function isReport(value: unknown): value is Report {
     typeof (rest["slowSyncMs"] ?? 0) === "number" &&
     isListOf("number", incompleteShards) &&
     isListOf("string", rest["newProcesses"] ?? []) &&
+    isListOf("string", rest["limitedUsers"] ?? []) &&
     isListOf("string", splitFrom)
   );
 }

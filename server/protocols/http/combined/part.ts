@@ -5,6 +5,7 @@ import type { Gathering } from "../../../data/keyspace/gathering.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { problemOf } from "../forms/problem.ts";
 import { sessionHeader } from "../forms/session-token.ts";
+import { chargePart } from "../kit/charges.ts";
 import { discardedAnswer, type Exchange } from "../kit/exchange.ts";
 import { asServiceError } from "../kit/problems.ts";
 import type { HeaderList } from "../kit/responses.ts";
@@ -52,11 +53,13 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
 
   /** Admits the part and calls its handler. An error becomes the answer to this part alone. */
   run(handle: KeyHandler): void {
-    const refusal = this.exchange.admit(this.body?.length ?? 0);
+    const bytes = this.body?.length ?? 0;
+    const refusal = this.exchange.admit(bytes) ?? chargePart(this.exchange, this.raw);
     if (refusal !== null) {
       this.#fail(refusal);
       return;
     }
+    this.exchange.countIn(bytes);
     try {
       handle(this, this).catch((error: unknown) => this.#fail(error));
     } catch (error) {
@@ -76,6 +79,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
     if (refusal !== null) {
       throw discardedAnswer(this.method, refusal);
     }
+    this.exchange.countOut(body?.length ?? 0);
     this.#answer(status, headers, body ?? "");
   }
 

@@ -82,6 +82,8 @@ async function decode(
       throw new ServiceError("bad_request", "the client has disconnected");
     }
   }
+  // The compressed bytes have been charged already.
+  exchange.countIn(Math.max(0, length - body.length));
   return Buffer.concat(parts, length);
 }
 
@@ -111,7 +113,9 @@ function receive(
   // Node ends a request that announces no body at once, and emits no events for it.
   if ((isFree && raw.complete) || raw.readableEnded) {
     // The request can still be refused until the next tick; see `BrokenRequests`.
-    process.nextTick(done, null, raw.read() ?? Buffer.alloc(0));
+    const body: Buffer = raw.read() ?? Buffer.alloc(0);
+    exchange.countIn(body.length);
+    process.nextTick(done, null, body);
     return;
   }
   const parts: Buffer[] = [];
@@ -134,6 +138,7 @@ function receive(
       return;
     }
     length += part.length;
+    exchange.countIn(part.length);
     const error =
       length > bytesMax ? refusal() : isFree ? null : memory.hold(formsOfBody * part.length);
     if (error !== null) {

@@ -99,6 +99,8 @@ export class BodyStream {
         sliceEnd = length + aheadBytes;
         await this.#request.exchange.nextSlice();
       }
+      await this.#request.exchange.pace();
+      this.#request.exchange.countIn(part.length);
       this.#throwIfFailed();
       yield part;
     }

@@ -4,6 +4,8 @@ import type { Log } from "../../../base/runtime/log.ts";
 import { addOldHeaders } from "../deprecated/answers.ts";
 import type { HeaderList } from "./responses.ts";
 
+const pacedBytes = 64 * 1024;
+
 /** An answer whose body is too large for memory. Its headers have the `Content-Length`. */
 export interface StreamedAnswer {
   readonly status: number;
@@ -32,7 +34,14 @@ export async function sendStream(
         reply.hijack();
         response.writeHead(status, headers);
       }
-      await write(response, piece);
+      // A user with a limit gets small writes, so that its pauses are short.
+      const step = request.exchange.userMeter?.hasLimit === true ? pacedBytes : piece.length;
+      for (let at = 0; at < piece.length && request.exchange.isOpen; at += step) {
+        const bytes = piece.subarray(at, at + step);
+        await request.exchange.pace();
+        request.exchange.countOut(bytes.length);
+        await write(response, bytes);
+      }
     }
     response.end();
   } catch (error) {

@@ -32,6 +32,7 @@ export function eventData(document: object): EventData {
  */
 export class EventStream {
   readonly #response: ServerResponse;
+  readonly #exchange: Exchange;
   readonly #held: HeldPart;
   /** Continues `send` when the client has read enough, or has disconnected. */
   #resume = (): void => {};
@@ -41,6 +42,7 @@ export class EventStream {
   /** Sends the status and the headers. `more` has additional headers. */
   constructor(reply: FastifyReply, exchange: Exchange, more: HeaderList = []) {
     this.#response = reply.raw;
+    this.#exchange = exchange;
     this.#held = exchange.part();
     const headers = commonHeaders(exchange);
     // `X-Accel-Buffering: no` makes proxies forward each event at once.
@@ -59,6 +61,7 @@ export class EventStream {
   async send(event: string, id: string, data: EventData): Promise<void> {
     this.#isIdle = false;
     const head = `event: ${event}\nid: ${id}\ndata: `;
+    this.#exchange.countOut(head.length + data.length);
     if (this.#response.writableLength + head.length + data.length <= aheadBytesMax) {
       this.#response.write(`${head}${data.toString()}\n\n`);
       return;

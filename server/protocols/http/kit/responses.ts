@@ -45,6 +45,7 @@ export function sendRaw(
   body: Uint8Array | string | null,
 ): void {
   reply.request.exchange.holdAnswer(body?.length ?? 0);
+  reply.request.exchange.countOut(body?.length ?? 0);
   addOldHeaders(reply.request, headers);
   reply.hijack();
   reply.raw.writeHead(status, headers);
@@ -74,10 +75,13 @@ export function sendJson(
 }
 
 /** Counts the large answers that Fastify sends, as `sendRaw` does for the others. */
-export const holdPayload: onSendHookHandler = (request, _reply, payload, next) => {
+export const holdPayload: onSendHookHandler = (request, reply, payload, next) => {
   const bytes = typeof payload === "string" || payload instanceof Buffer ? payload.length : 0;
   if (bytes > oneWriteBytesMax) {
     request.exchange.holdAnswer(bytes);
+  }
+  if (reply.statusCode < 400) {
+    request.exchange.countOut(bytes);
   }
   next();
 };

@@ -277,6 +277,8 @@ async function* lines(
       exchange.holdAnswer(bytes);
       const line = await runWork(bytes, () => lineOf(listed, withValues));
       exchange.holdAnswer(bufferedLines * line.length);
+      await exchange.pace();
+      exchange.countOut(line.length);
       yield line;
     }
   } catch (error) {

@@ -2,6 +2,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "../../../../cluster/documents/schema.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { durationMaxMs } from "../../../base/runtime/duration.ts";
+import type { Call } from "../../../data/keyspace/call.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";
@@ -69,10 +70,27 @@ async function onKeep(
     throw new ServiceError("bad_request", "a TTL group needs ?ttl=, a duration such as 30s");
   }
   const call = callOf(request, query.timeout);
-  const { value } = await kit.keyspace.execute({ type: "group_keep", group, ttlMs }, call);
-  const { created } = value.result;
+  const { created } = (await keep(kit, { group, ttlMs }, call)).value.result;
+  if (created) {
+    call.userMeter?.spend();
+  }
   const body = { ...jsonKey(group), created, ttl_ms: ttlMs };
   sendJson(reply, request.exchange, created ? 201 : 200, body);
+}
+
+/** Creates or renews a group. Only the renewal is free, so a user over its limit creates none. */
+function keep({ keyspace }: RouteKit, wanted: { group: Uint8Array; ttlMs: number }, call: Call) {
+  const meter = call.userMeter;
+  if (meter === null || meter.isWithinLimit) {
+    return keyspace.execute({ type: "group_keep", ...wanted }, call);
+  }
+  return keyspace.execute({ type: "group_renew", ...wanted }, call).catch((error: unknown) => {
+    if (error instanceof ServiceError && error.code === "no_ttl_group") {
+      meter.countLimited();
+      throw meter.refusal();
+    }
+    throw error;
+  });
 }
 
 async function onEnd(

@@ -5,6 +5,7 @@
  * @import * as operations from "../../../../../cluster/documents/operations.ts"
  * @import * as backups from "../../../../../cluster/documents/backups.ts"
  * @import * as cluster from "../../../../../cluster/documents/cluster.ts"
+ * @import { usageSchema } from "../../../../../cluster/documents/usage.ts"
  * @import { Static } from "../../../../../cluster/documents/schema.ts"
  *
  * @typedef {Access["grants"][number]["permissions"][number]} Permission
@@ -31,6 +32,7 @@
  * @typedef {Inventory["backups"][number]} Stored
  * @typedef {Static<typeof cluster.sizesSchema>["shards"][number]} ShardSize
  * @typedef {Static<typeof operations.healthSchema>} Health
+ * @typedef {Static<typeof usageSchema>} Usage
  * @typedef {{ code: string, detail: string, title: string }} Problem
  */
 

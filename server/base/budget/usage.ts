@@ -1,0 +1,258 @@
+import type { AccessState, UserLimit } from "../../../storage/access/access.ts";
+import { ServiceError } from "../api/errors.ts";
+import type { UsageCounts, UserUsage } from "../api/node-load.ts";
+import type { Timers } from "../runtime/timers.ts";
+import { Line } from "./line.ts";
+
+/** The dependencies of `Usage`. */
+export interface UsageOptions {
+  readonly access: { readonly state: AccessState };
+  /** Returns monotonic milliseconds. */
+  readonly clock: () => number;
+  readonly timers: Timers;
+}
+
+/** Interval of the samples. A rate covers the time since the last sample but one. */
+const sampleMs = 5000;
+/** Time for which a user counts as limited after its last limited request. */
+const limitedForMs = 60_000;
+/** Number of refusals per second that one user gets without delay. */
+const quickRefusals = 100;
+/** Maximum number of calls of one user that wait for their turn. */
+const waitersMax = 1000;
+/** Longest time after which a waiter looks again, because its limit may have changed. */
+export const lookAgainMs = 250;
+
+/** A token bucket that holds one second of its rate. Its level is negative while it has debt. */
+class Bucket {
+  level = Infinity;
+  #perMs = Infinity;
+
+  /** Adds the tokens of `elapsedMs`. Without a rate, the bucket never runs out. */
+  fill(rate: number | null, elapsedMs: number): void {
+    this.#perMs = (rate ?? Infinity) / 1000;
+    this.level = rate === null ? Infinity : Math.min(rate, this.level + this.#perMs * elapsedMs);
+  }
+
+  /** Returns the time until the bucket has `level` tokens. */
+  msUntil(level: number): number {
+    return this.level >= level ? 0 : (level - this.level) / this.#perMs;
+  }
+}
+
+/** Counts what one user does on this node, and keeps it within the user's limit. */
+export class UserMeter {
+  readonly counts = { operations: 0, inBytes: 0, outBytes: 0, limited: 0 };
+  /** The calls that wait until `take` succeeds. */
+  readonly line = new Line();
+  readonly #user: string;
+  readonly #options: UsageOptions;
+  readonly #operations = new Bucket();
+  readonly #bytes = new Bucket();
+  readonly #refusals = new Bucket();
+  #limit: UserLimit | undefined;
+  #filledMs = 0;
+  #limitedMs = -Infinity;
+  #isWaking = false;
+
+  constructor(user: string, options: UsageOptions) {
+    this.#user = user;
+    this.#options = options;
+  }
+
+  get hasLimit(): boolean {
+    return this.#fill();
+  }
+
+  /** Whether a request was limited during the last minute, and the user still has a limit. */
+  get wasLimited(): boolean {
+    return this.#fill() && this.#filledMs - this.#limitedMs < limitedForMs;
+  }
+
+  /** Whether the user has had so many refusals that further ones should be delayed. */
+  get isFlooding(): boolean {
+    return this.#fill() && this.#refusals.level < 1;
+  }
+
+  /** Whether another call may join the line. */
+  get hasRoom(): boolean {
+    return this.line.length < waitersMax;
+  }
+
+  /** Whether the limit allows one more operation now. */
+  get isWithinLimit(): boolean {
+    return !this.#fill() || (this.#operations.level >= 1 && this.#bytes.level >= 0);
+  }
+
+  /** Charges one operation if the limit allows it. */
+  take(): boolean {
+    const isAllowed = this.isWithinLimit;
+    if (isAllowed) {
+      this.counts.operations += 1;
+      this.#operations.level -= 1;
+    }
+    return isAllowed;
+  }
+
+  /** Takes the token for an operation that was counted as free, but has turned out not to be. */
+  spend(): void {
+    this.#fill();
+    this.#operations.level -= 1;
+  }
+
+  /** Like `take`, for the first call in the line. After false, the line advances by itself. */
+  readonly takeInLine = (): boolean => {
+    const isTaken = this.take();
+    if (!isTaken) {
+      this.#advanceLater();
+    }
+    return isTaken;
+  };
+
+  #advanceLater(): void {
+    if (!this.#isWaking) {
+      this.#isWaking = true;
+      this.#options.timers.after(Math.min(lookAgainMs, Math.ceil(this.#waitMs(1))), () => {
+        this.#isWaking = false;
+        this.line.advance();
+      });
+    }
+  }
+
+  /** Counts work that has been allowed. Unless it is free, it may leave debt. */
+  add(operations: number, inBytes: number, outBytes: number, isFree: boolean): void {
+    this.counts.operations += operations;
+    this.counts.inBytes += inBytes;
+    this.counts.outBytes += outBytes;
+    if (!isFree && this.#fill()) {
+      this.#operations.level -= operations;
+      this.#bytes.level -= inBytes + outBytes;
+    }
+  }
+
+  /**
+   * Returns the time for which a stream must pause before its next bytes, and `operations`. Streams
+   * leave half a second of bytes to the user's other requests.
+   */
+  pauseMs(operations: number): number {
+    if (!this.#fill()) {
+      return 0;
+    }
+    const forBytes = this.#bytes.msUntil((this.#limit?.bytes ?? 0) / 2);
+    return Math.max(forBytes, operations > 0 ? this.#operations.msUntil(operations) : 0);
+  }
+
+  /** Counts a pause of a stream. */
+  countPause(): void {
+    this.counts.limited += 1;
+    this.#limitedMs = this.#options.clock();
+  }
+
+  /** Counts a request that is refused or has to wait. */
+  countLimited(): void {
+    this.countPause();
+    this.#refusals.level = Math.max(0, this.#refusals.level - 1);
+  }
+
+  /** Returns the error for a request that exceeds the limit. */
+  refusal(): ServiceError {
+    const { operations, bytes } = this.#limit ?? {};
+    const rate = this.#bytes.level < 0 ? `${bytes} bytes` : `${operations} operations`;
+    const retryAfterMs = Math.max(1, this.#waitMs(1 + this.line.length));
+    const detail = `the user ${this.#user} may use ${rate} per second on each node`;
+    // A stack would cost more than all the rest of a refusal.
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = 0;
+    const error = new ServiceError("rate_limited", detail, { retryAfterMs });
+    Error.stackTraceLimit = stackTraceLimit;
+    return error;
+  }
+
+  #waitMs(operations: number): number {
+    return Math.max(this.#operations.msUntil(operations), this.#bytes.msUntil(0));
+  }
+
+  /** Brings the buckets up to date. Returns whether the user has a limit. */
+  #fill(): boolean {
+    const limit = this.#options.access.state.users.get(this.#user)?.limit;
+    if (limit === undefined && this.#limit === undefined) {
+      return false;
+    }
+    const nowMs = this.#options.clock();
+    const elapsedMs = nowMs - this.#filledMs;
+    this.#operations.fill(limit?.operations ?? null, elapsedMs);
+    this.#bytes.fill(limit?.bytes ?? null, elapsedMs);
+    this.#refusals.fill(quickRefusals, elapsedMs);
+    this.#filledMs = nowMs;
+    this.#limit = limit;
+    return limit !== undefined;
+  }
+}
+
+interface Sample {
+  readonly atMs: number;
+  readonly counts: ReadonlyMap<UserMeter, UsageCounts>;
+}
+
+/** The meters of all users that have called this node since its start, and still exist. */
+export class Usage {
+  readonly #options: UsageOptions;
+  readonly #meters = new Map<string, UserMeter>();
+  #older: Sample;
+  #newer: Sample;
+
+  constructor(options: UsageOptions) {
+    this.#options = options;
+    this.#older = this.#newer = { atMs: options.clock(), counts: new Map() };
+  }
+
+  meterOf(user: string): UserMeter {
+    let meter = this.#meters.get(user);
+    if (meter === undefined) {
+      meter = new UserMeter(user, this.#options);
+      this.#meters.set(user, meter);
+    }
+    return meter;
+  }
+
+  /** Takes a sample for the rates when one is due. */
+  tick(): void {
+    const atMs = this.#options.clock();
+    if (atMs - this.#newer.atMs >= sampleMs) {
+      const counts = this.#present().map(([, meter]) => [meter, { ...meter.counts }] as const);
+      this.#older = this.#newer;
+      this.#newer = { atMs, counts: new Map(counts) };
+    }
+  }
+
+  list(): readonly UserUsage[] {
+    const seconds = Math.max(1, (this.#options.clock() - this.#older.atMs) / 1000);
+    return this.#present().map(([user, meter]) => {
+      const before = this.#older.counts.get(meter);
+      const rate = (name: keyof UsageCounts): number =>
+        (meter.counts[name] - (before?.[name] ?? 0)) / seconds;
+      const perSecond = {
+        operations: rate("operations"),
+        inBytes: rate("inBytes"),
+        outBytes: rate("outBytes"),
+        limited: rate("limited"),
+      };
+      return { user, total: { ...meter.counts }, perSecond };
+    });
+  }
+
+  /** Returns the users that have met their limit during the last minute. */
+  limitedUsers(): readonly string[] {
+    return this.#present().flatMap(([user, meter]) => (meter.wasLimited ? [user] : []));
+  }
+
+  /** Forgets deleted users, and returns the others. */
+  #present(): readonly (readonly [string, UserMeter])[] {
+    for (const user of this.#meters.keys()) {
+      if (!this.#options.access.state.users.has(user)) {
+        this.#meters.delete(user);
+      }
+    }
+    return [...this.#meters];
+  }
+}

@@ -1,0 +1,74 @@
+import type { IncomingMessage } from "node:http";
+import { ServiceError } from "../../../base/api/errors.ts";
+import { Line } from "../../../base/budget/line.ts";
+import type { Call } from "../../../data/keyspace/call.ts";
+import { splitTarget } from "../forms/percent.ts";
+import { parameterOf } from "../forms/query.ts";
+
+/** Longest delay of a flooding user's request. Clients begin a last attempt with 500 ms left. */
+const floodWaitMs = 250;
+
+/** The routes of users that only describe the cluster, or the client's own rights. */
+const uncounted = /^\/v1\/(cluster|access)/;
+/** The routes that renew or end something that a user holds, by their methods. */
+const free: Readonly<Record<string, RegExp>> = {
+  PUT: /^\/v1\/(locks|ttl-groups)/,
+  DELETE: /^\/v1\/(locks|ttl-groups|queues)/,
+  PATCH: /^\/v1\/queues/,
+  UNLOCK: /^/,
+};
+
+type Head = Pick<IncomingMessage, "method" | "url">;
+
+function isFree({ method = "", url = "" }: Head, route: string): boolean {
+  return method === "POST"
+    ? route.startsWith("/v1/kv") && parameterOf(splitTarget(url).query, "op") === "acknowledge"
+    : free[method]?.test(route) === true;
+}
+
+/**
+ * Charges a request to a route with the rule `user`, before its body is read. Returns an error if
+ * it exceeds the limit of its user.
+ *
+ * A client that ignores refusals would keep the node busy with them. So after many, a request first
+ * waits a moment for its turn. That also spreads the user's work evenly over time.
+ */
+export function charge(
+  call: Call,
+  head: Head,
+  route: string,
+  announcedBytes: number,
+): ServiceError | null | Promise<ServiceError | null> {
+  const meter = call.userMeter;
+  if (meter === null || uncounted.test(route)) {
+    return null;
+  }
+  const after = (wait: Promise<void> | null, ifOver: () => ServiceError | null) => {
+    call.stepAside();
+    call.isLasting = true;
+    const admit = () => (call.isOpen ? call.admit(announcedBytes) : disconnected());
+    return Promise.resolve(wait).then(admit, () => ifOver() ?? admit());
+  };
+  if (route === "/v1/combined") {
+    // Its parts are charged one by one, and cannot wait. So the whole request does.
+    const delay = meter.isFlooding ? call.waitIn(new Line(), () => false, floodWaitMs) : null;
+    return delay && after(delay, () => null);
+  }
+  const mayWait = meter.isFlooding && meter.hasRoom;
+  if (call.charge(meter, isFree(head, route))) {
+    return null;
+  }
+  return mayWait
+    ? after(call.waitIn(meter.line, meter.takeInLine, floodWaitMs), () => meter.refusal())
+    : meter.refusal();
+}
+
+/** Like `charge`, for a part of a combined request. It never waits. */
+export function chargePart(call: Call, head: Head): ServiceError | null {
+  const meter = call.userMeter;
+  return meter === null || call.charge(meter, isFree(head, "/v1/kv")) ? null : meter.refusal();
+}
+
+function disconnected(): ServiceError {
+  return new ServiceError("bad_request", "the client has disconnected");
+}

@@ -1,0 +1,214 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { gzipSync } from "node:zlib";
+import { NodeId } from "../../cluster/types.ts";
+import { Usage } from "../../server/base/budget/usage.ts";
+import { systemTimers } from "../../server/base/runtime/timers.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+import { idleLoad } from "../support/loads.ts";
+import { MemoryAccess } from "./memory-access.ts";
+import { startServer } from "./support.ts";
+
+/** A server with the users `shop` and `other`. The clock of its limits moves only by `pass`. */
+async function scene(context: TestContext, operations: number | null, bytes: number | null = null) {
+  const access = new MemoryAccess();
+  access.administrator("root");
+  for (const user of ["shop", "other"]) {
+    access.grant(user, [["", "read", "write", "lock", "watch"]]);
+  }
+  const limit = (operations: number | null, bytes: number | null = null) =>
+    access.change({ type: "set_limit", user: "shop", operations, bytes });
+  limit(operations, bytes);
+  let nowMs = 0;
+  const usage = new Usage({ access: access.control, clock: () => nowMs, timers: systemTimers });
+  const server = await startServer({}, { access: access.control, usage });
+  context.after(() => server.close());
+  const as =
+    (user: string) =>
+    (method: string, url: string, payload?: object | string, headers: object = {}) =>
+      server.request({
+        method: method as "GET",
+        url: `/v1/${url}`,
+        headers: { authorization: `Bearer ${access.tokenOf(user)}`, ...headers },
+        ...(payload === undefined ? {} : { payload }),
+      });
+  const pass = (ms: number) => (nowMs += ms);
+  const meter = usage.meterOf("shop");
+  return { server, access, usage, meter, limit, pass, shop: as("shop"), other: as("other"), as };
+}
+
+const puts = (count: number) =>
+  Array.from({ length: count }, (_, at) => ({ op: "put", key: `{t}${at}`, value: "v" }));
+const parts = (count: number) => '{"method":"GET","path":"/v1/kv/none"}\n'.repeat(count);
+const asText = { "content-type": "text/plain" };
+
+test("single requests, batches, transactions and combined parts meet one limit", async (context) => {
+  const { shop, other, meter } = await scene(context, 10);
+  assert.equal((await shop("PUT", "kv/a", "1")).statusCode, 201);
+  assert.equal((await shop("POST", "batch", { operations: puts(4) })).statusCode, 200);
+  assert.equal((await shop("POST", "txn", { success: puts(3) })).statusCode, 200);
+  const { body } = await shop("POST", "combined", parts(5), asText);
+  const statuses = [...body.matchAll(/"part":\d,"status":(\d+)/g)].map(([, status]) => status);
+  assert.deepEqual(statuses.sort(), ["404", "404", "429", "429", "429"]);
+  assert.match(body, /"code":"rate_limited".*"retry_after_ms":100/);
+  assert.deepEqual([meter.counts.operations, meter.counts.limited], [10, 3]);
+  assert.equal((await shop("GET", "kv/a")).statusCode, 429);
+  assert.equal((await other("GET", "kv/a")).statusCode, 200);
+});
+
+test("a limited write has changed nothing, and its idempotency key is unused", async (context) => {
+  const { shop, other, pass } = await scene(context, 1);
+  await shop("GET", "kv/a");
+  const headers = { "idempotency-key": "once" };
+  const refused = await shop("PUT", "kv/a", "first", headers);
+  assert.equal(refused.headers["retry-after"], "1");
+  assert.partialDeepStrictEqual(refused.json(), {
+    status: 429,
+    code: "rate_limited",
+    applied: "no",
+    retry_after_ms: 1000,
+  });
+  assert.equal((await other("GET", "kv/a")).statusCode, 404);
+  pass(1000);
+  assert.equal((await shop("PUT", "kv/a", "second", headers)).statusCode, 201);
+});
+
+test("debt lasts as long as its work, and a pause saves up only one second", async (context) => {
+  const { shop, pass, limit } = await scene(context, 2);
+  pass(60_000);
+  await shop("POST", "batch", { operations: puts(10) });
+  assert.equal((await shop("GET", "kv/a")).json().retry_after_ms, 4500);
+  pass(4499);
+  assert.equal((await shop("GET", "kv/a")).statusCode, 429);
+  pass(2);
+  assert.equal((await shop("POST", "batch", { operations: puts(10) })).statusCode, 200);
+  limit(null);
+  assert.equal((await shop("GET", "kv/a")).statusCode, 404);
+});
+
+test("the bytes of requests and answers count, also compressed ones", async (context) => {
+  const { shop, pass, meter } = await scene(context, null, 1000);
+  await shop("PUT", "kv/a", gzipSync("x".repeat(3000)), { "content-encoding": "gzip" });
+  assert.equal(meter.counts.inBytes, 3000);
+  assert.match((await shop("GET", "kv/a")).json().detail, /1000 bytes per second/);
+  pass(4000);
+  const before = meter.counts.outBytes;
+  assert.equal((await shop("GET", "kv/a")).statusCode, 200);
+  assert.equal((await shop("GET", "kv/a")).json().retry_after_ms, 2000);
+  assert.equal(meter.counts.outBytes - before, 3000);
+});
+
+test("a user over its limit keeps and ends what it holds, and gets no more", async (context) => {
+  const { shop, other, pass } = await scene(context, 4);
+  const holder = { owner: "me", ttl: "1m" };
+  await Promise.all([other("PUT", "kv/jobs/1", "a"), other("PUT", "kv/jobs/2", "b")]);
+  await shop("POST", "locks/l", holder);
+  await shop("PUT", "ttl-groups/g?ttl=1m");
+  const first = (await shop("POST", "queues/jobs/")).json();
+  const second = (await shop("POST", "queues/jobs/")).json();
+  const expected = [
+    [429, "POST", "locks/m", holder],
+    [412, "PUT", "locks/m", holder],
+    [429, "PUT", "ttl-groups/h?ttl=1m"],
+    [429, "POST", "queues/jobs/"],
+    [429, "GET", "watch"],
+    [200, "PUT", "locks/l", holder],
+    [200, "DELETE", "locks/l?owner=me"],
+    [200, "PUT", "ttl-groups/g?ttl=1m"],
+    [200, "DELETE", "ttl-groups/g"],
+    [200, "DELETE", `queues/${first.key}?token=${first.token}`],
+    [200, "PATCH", `queues/${second.key}?token=${second.token}`, {}],
+    [200, "POST", "kv/a?op=acknowledge", undefined, { "idempotency-key": "k" }],
+    [200, "GET", "cluster"],
+    [200, "GET", "access"],
+  ] as const;
+  for (const [status, method, url, body, headers] of expected) {
+    assert.equal((await shop(method, url, body, headers)).statusCode, status, `${method} ${url}`);
+  }
+  assert.equal((await other("DELETE", "ttl-groups/h")).json().deleted, false);
+  pass(250);
+  assert.equal((await shop("GET", "kv/a")).statusCode, 404, "free requests leave no debt");
+});
+
+test("a limited administrator can still administer", async (context) => {
+  const { as, access } = await scene(context, null);
+  access.change({ type: "set_limit", user: "root", operations: 1, bytes: null });
+  const statuses = [];
+  for (const url of ["kv/a", "kv/a", "users", "usage"]) {
+    statuses.push((await as("root")("GET", url)).statusCode);
+  }
+  assert.deepEqual(statuses, [404, 429, 200, 200]);
+});
+
+test("after many refusals, requests wait for their turn and take no room", async (context) => {
+  const { shop, server, meter, pass } = await scene(context, 1);
+  await shop("POST", "combined", parts(101), asText);
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const waiting = [shop("PUT", "kv/a", "1"), shop("PUT", "kv/b", "2")];
+  while (meter.counts.limited < 102) {
+    await setImmediate();
+  }
+  assert.equal(server.keyspace.callLimits.load.requests, 0);
+  pass(1000);
+  meter.line.advance();
+  context.mock.timers.tick(250);
+  context.mock.timers.reset();
+  const statuses = (await Promise.all(waiting)).map(({ statusCode }) => statusCode);
+  assert.deepEqual(statuses, [201, 429]);
+  const isIdle = async () => server.keyspace.callLimits.load.heldBytes === 0 || null;
+  await eventually("the release of all memory", limits.stepMs, isIdle);
+});
+
+test("a watch pauses at the limit of bytes, and loses nothing", async (context) => {
+  const { server, other, access, meter, limit } = await scene(context, null, 1000);
+  const { url } = await server.listen();
+  const headers = { authorization: `Bearer ${access.tokenOf("shop")}` };
+  const watch = await fetch(`${url}/v1/watch`, { headers });
+  for (const key of ["a", "b", "c"]) {
+    await other("PUT", `kv/${key}`, "x".repeat(2000));
+  }
+  await eventually("a pause", limits.stepMs, async () => meter.counts.limited > 0 || null);
+  assert.ok(meter.counts.outBytes < 4000);
+  limit(null);
+  let text = "";
+  for await (const part of watch.body!.pipeThrough(new TextDecoderStream())) {
+    if ((text += part).includes('"key":"c"')) {
+      break;
+    }
+  }
+  assert.deepEqual(text.match(/(?<="key":")\w/g), ["a", "b", "c"]);
+});
+
+test("rates cover the last seconds, and deleted users disappear", async (context) => {
+  const { shop, usage, pass, access } = await scene(context, 10);
+  const rates = [];
+  await shop("POST", "batch", { operations: puts(20) });
+  await shop("GET", "kv/a");
+  for (let sample = 0; sample < 2; sample++) {
+    pass(5000);
+    usage.tick();
+    rates.push(usage.list()[0]?.perSecond.operations);
+  }
+  assert.deepEqual(rates, [4, 0]);
+  assert.deepEqual(usage.limitedUsers(), ["shop"]);
+  pass(50_000);
+  assert.deepEqual(usage.limitedUsers(), []);
+  access.change({ type: "delete_user", name: "shop" });
+  assert.deepEqual(usage.list(), []);
+});
+
+test("GET /v1/usage adds up the nodes, and names those without figures", async (context) => {
+  const { server, as, shop } = await scene(context, null);
+  const counts = { operations: 1, inBytes: 2, outBytes: 3, limited: 4 };
+  const load = { ...idleLoad, usage: [{ user: "shop", total: counts, perSecond: counts }] };
+  const loads = Object.entries({ n1: load, n2: load, earlier: idleLoad, silent: null });
+  server.service.loads = () => Promise.resolve(new Map(loads.map(([id, it]) => [NodeId(id), it])));
+  const sum = { operations: 2, in_bytes: 4, out_bytes: 6, limited: 8 };
+  assert.deepEqual((await as("root")("GET", "usage")).json(), {
+    users: [{ name: "shop", per_second: sum, total: sum }],
+    unreported: ["earlier", "silent"],
+  });
+  assert.equal((await shop("GET", "usage")).statusCode, 403);
+});
