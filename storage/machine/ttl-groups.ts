@@ -99,7 +99,9 @@ export class TtlGroups {
   }
 
   renew(command: Omit<GroupKeepCommand, "type">): ResultOf<"group_renew"> {
-    return this.has(command.group) ? this.keep({ ...command, type: "group_keep" }) : { type: "no_group" };
+    return this.has(command.group)
+      ? this.keep({ ...command, type: "group_keep" })
+      : { type: "no_group" };
   }
 
   /** Returns whether a group exists, for a command of the current log entry. */
