@@ -5,6 +5,11 @@ storage: { size: 20Gi, className: fast }
 memory: 2Gi
 tls: { extraNames: [store.example.com] }
 token: { adminSecret: administrator }
+login:
+  audience: store
+  kubernetes: true
+  issuers: { corp: "https://id.example.com", ci: "https://ci.example.com/oidc" }
+  caConfigMap: company
 backups:
   target: /var/backups/flotilla/scheduled
   interval: 6h

@@ -11,6 +11,7 @@ import { Scene } from "./scene.ts";
 import { lostOf } from "./writer.ts";
 
 const firstStep = "the chart and the image of 0.4.0 are upgraded, and rolled back";
+const audience = "flotilla-test";
 const target = "s3://backups/scheduled";
 
 /** The life of a release of the chart. Each step leaves three pods of the current image. */
@@ -34,6 +35,7 @@ export async function chartScenario(
   const scene = new Scene(t, release, await release.client("flotilla-ca"), steps);
   await upgrades(scene);
   await scene.step("a client in another namespace reaches each node", () => visit(scene));
+  await scene.step("a pod logs in with its projected token", () => logIn(scene));
   await repairs(scene);
   await scene.step("a reader joins and leaves", () => addReader(scene));
   await scene.step("a backup in S3 is restored into a second release", () => restore(scene));
@@ -66,6 +68,7 @@ async function upgrades(scene: Scene): Promise<void> {
     async () => {
       release.values.delete("settings.FLOTILLA_FEATURE_LEVEL");
       release.values.set("backups.target", target);
+      release.values.set("login.kubernetes", true).set("login.audience", audience);
       release.values.set("etcd.ports", [{ namespace: "default", port: 2379 }]);
       await fail();
       await release.upgrade({});
@@ -131,6 +134,37 @@ async function visit(scene: Scene): Promise<void> {
     assert.equal((await scene.api("GET", "/v1/kv/visit")).body, own);
   }
   await kubectl("delete", "pod", pod, "--now");
+}
+
+async function logIn({ release }: Scene): Promise<void> {
+  if (!release.values.has("login.kubernetes")) {
+    await release.upgrade({ "login.kubernetes": true, "login.audience": audience });
+  }
+  const kubectl = (...args: string[]): Promise<string> =>
+    release.run("kubectl", "--namespace=default", ...args);
+  const name = `login-of-${release.namespace}`;
+  const token = { serviceAccountToken: { path: "token", audience, expirationSeconds: 600 } };
+  const spec = {
+    containers: [{ name, volumeMounts: [{ name: "login", mountPath: "/run/login" }] }],
+    volumes: [{ name: "login", projected: { sources: [token] } }],
+  };
+  await kubectl(
+    ...["run", name, `--image=flotilla:${tags.current}`, "--image-pull-policy=Never"],
+    ...["--override-type=strategic", `--overrides=${JSON.stringify({ spec })}`],
+    `--env=FLOTILLA_ENDPOINTS=https://flotilla.${release.namespace}.svc:8080`,
+    `--env=AUTHORITY=${btoa(await release.secret("flotilla-ca", "ca\\.crt"))}`,
+    ...["--env=FLOTILLA_TOKEN=@/run/login/token", "--env=FLOTILLA_CA=/tmp/ca.crt"],
+    ...["--command", "--", "sleep", "infinity"],
+  );
+  await kubectl("wait", `pod/${name}`, "--for=condition=Ready", `--timeout=${limits.jobMs}ms`);
+  const script = 'echo "$AUTHORITY" | base64 -d >/tmp/ca.crt; flotilla whoami';
+  const whoami = (): Promise<string> => kubectl("exec", name, "--", "sh", "-c", script);
+  await assert.rejects(whoami(), /Give a valid token/);
+  await release.flotilla("user", "put", "visitor");
+  const subject = "sub=system:serviceaccount:default:default";
+  await release.flotilla("login", "add", "visitor", "kubernetes", subject);
+  assert.match(await whoami(), /visitor/);
+  await kubectl("delete", "pod", name, "--now");
 }
 
 async function addReader(scene: Scene): Promise<void> {

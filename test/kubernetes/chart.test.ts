@@ -73,7 +73,8 @@ test("each section of the values is refused by its name if it is empty", { skip 
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8")) as object;
   const sections = Object.entries(values).filter(([, value]) => typeof value === "object");
   // The values of earlier releases lack these sections, so their absence means their defaults.
-  for (const [name] of sections.filter(([each]) => !["serviceAccount", "standby"].includes(each))) {
+  const optional = ["serviceAccount", "standby", "login"];
+  for (const [name] of sections.filter(([each]) => !optional.includes(each))) {
     await assert.rejects(render("", `--set=${name}=null`), new RegExp(`\`${name}:\` is empty`));
   }
 });
@@ -84,6 +85,7 @@ test("values that 0.3.0 lacks may be absent, as with --reuse-values", { skip }, 
   const values = parse(await readFile(join(chart, "values.yaml"), "utf8"));
   ["serviceAccount", "fixedUser", "allowUnknownSettings"].forEach((name) => delete values[name]);
   delete values.standby;
+  delete values.login;
   delete values.rollout.waitSeconds;
   delete values.tls.hasLongNames;
   await writeFile(join(copy, "values.yaml"), JSON.stringify(values));
@@ -113,6 +115,18 @@ test("the ids and the account of the pods can be left to others", { skip }, asyn
   });
 });
 
+test("without the guard, only the Kubernetes login gives pods a token", { skip }, async () => {
+  for (const kubernetes of [false, true]) {
+    const login = { audience: "a", kubernetes, issuers: { a: "https://a.test" } };
+    const objects = await objectsOf({ login, "rollout.enabled": false });
+    assert.partialDeepStrictEqual(objects["StatefulSet/N"]?.spec.template.spec, {
+      automountServiceAccountToken: kubernetes,
+    });
+    // The nodes must reach the API server and the issuers.
+    assert.doesNotMatch(JSON.stringify(objects["NetworkPolicy/N"]), /egress/i);
+  }
+});
+
 test("values that cannot work are refused", { skip }, async () => {
   const cases = [
     ["nodes=2", /nodes/],
@@ -126,6 +140,13 @@ test("values that cannot work are refused", { skip }, async () => {
     ["tls.existingSecret=own", /needs tls.source=secret/],
     ["tls.issuerRef.name=own", /needs tls.source=cert-manager/],
     ["backups.keySecret=own", /need backups.target/],
+    ["login.kubernetes=true", /need login.audience/],
+    ["login.audience=a", /needs login.kubernetes or/],
+    ["login.caConfigMap=a", /needs login.issuers/],
+    ["login.audience=a,login.issuers.a=http://a.test", /login.issuers.a/],
+    ["login.audience=a,login.issuers.kubernetes=https://a.test", /another name/],
+    ["login.audience=a,login.issuers.a=https://a.test,login.issuers.b=https://a.test", /twice/],
+    ["settings.FLOTILLA_LOGIN_KUBERNETES=true", /chart decides/],
     ["memory=256Mi,requests.memory=128Mi", /at least 512Mi/],
     ["settings.FLOTILLA_HTTP_HOST=127.0.0.1", /Nothing outside/],
     ["settings.FLOTILLA_PEER_HOST=::1", /Nothing outside/],
@@ -210,6 +231,13 @@ test("voters and readers get the values as their settings", { skip }, async () =
       backupKeyFile: "/run/flotilla/backup/backup-key",
       backupContinuous: true,
       backupContinuousDays: 30,
+      loginAudience: "store",
+      loginKubernetes: true,
+      loginIssuer: new Map([
+        ["ci", "https://ci.example.com/oidc"],
+        ["corp", "https://id.example.com"],
+      ]),
+      loginCaFile: "/run/flotilla/login/ca.crt",
     });
     assert.equal(environment["FLOTILLA_ETCD_LISTEN"], "default=2379,other=2479");
     assert.match(environment["FLOTILLA_HTTP_ALLOWED_HOSTS"] ?? "", /,store\.example\.com$/);

@@ -46,6 +46,18 @@ token:
   # the first token, which is valid only until another administrator has one.
   adminSecret: ""
 
+# Lets clients log in with a JWT instead of a stored token; see docs/login.md.
+login:
+  # The audience that every JWT must have. Give each cluster its own.
+  audience: ""
+  # Accepts tokens of service accounts. The nodes then get the token of their own account, with
+  # which they read the public keys of the API server.
+  kubernetes: false
+  # OIDC issuers by their names in login rules, such as { corp: "https://id.example.com" }.
+  issuers: {}
+  # A ConfigMap whose entry `ca.crt` has the authorities of `issuers`. Default: the public ones.
+  caConfigMap: ""
+
 backups:
   # Turns scheduled backups on: s3://bucket/path, or a folder below /var/backups/flotilla.
   target: ""

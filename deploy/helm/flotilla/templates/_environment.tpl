@@ -68,6 +68,28 @@
 - name: FLOTILLA_ETCD_LISTEN
   value: "{{ range $at, $each := . }}{{ if $at }},{{ end }}{{ $each.namespace }}={{ $each.port }}{{ end }}"
 {{- end }}
+{{- with $values.login }}
+{{- if .audience }}
+- name: FLOTILLA_LOGIN_AUDIENCE
+  value: {{ .audience | quote }}
+{{- end }}
+{{- if .kubernetes }}
+- name: FLOTILLA_LOGIN_KUBERNETES
+  value: "true"
+{{- end }}
+{{- $pairs := list }}
+{{- range $issuer, $url := .issuers }}
+{{- $pairs = append $pairs (printf "%s=%s" $issuer $url) }}
+{{- end }}
+{{- if $pairs }}
+- name: FLOTILLA_LOGIN_ISSUER
+  value: {{ join "," $pairs | quote }}
+{{- end }}
+{{- if .caConfigMap }}
+- name: FLOTILLA_LOGIN_CA_FILE
+  value: /run/flotilla/login/ca.crt
+{{- end }}
+{{- end }}
 {{- with $values.backups }}
 {{- if .target }}
 - name: FLOTILLA_BACKUP_TARGET

@@ -48,7 +48,7 @@ spec:
       serviceAccountName: {{ include "flotilla.account" $ | quote }}
       # Kubernetes fills in this older field, too. A rollback removes it only if it stands here.
       serviceAccount: {{ include "flotilla.account" $ | quote }}
-      automountServiceAccountToken: {{ $isGuarded }}
+      automountServiceAccountToken: {{ or $isGuarded ($values.login).kubernetes | default false }}
       # Otherwise, Kubernetes sets variables for each service. For a service called `flotilla-http`,
       # these include FLOTILLA_HTTP_PORT, which nodes read as a setting.
       enableServiceLinks: false
@@ -161,6 +161,9 @@ spec:
             - { name: admin, mountPath: /run/flotilla/admin, readOnly: true }
             {{- end }}
             {{- end }}
+            {{- if ($values.login).caConfigMap }}
+            - { name: login, mountPath: /run/flotilla/login, readOnly: true }
+            {{- end }}
             {{- if $values.backups.existingClaim }}
             - { name: backups, mountPath: /var/backups/flotilla }
             {{- end }}
@@ -191,6 +194,10 @@ spec:
         - name: admin
           secret: { secretName: {{ . | quote }}, defaultMode: 0440, optional: true }
         {{- end }}
+        {{- end }}
+        {{- with ($values.login).caConfigMap }}
+        - name: login
+          configMap: { name: {{ . | quote }} }
         {{- end }}
         {{- with $values.backups.existingClaim }}
         - name: backups

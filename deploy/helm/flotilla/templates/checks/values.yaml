@@ -41,7 +41,7 @@ deepest folder first, and its files from z to a, so no other template fails befo
 {{- fail "A pod runs one node, so settings cannot have FLOTILLA_PROCESSES: raise nodes instead" }}
 {{- end }}
 {{- $voter := include "flotilla.environment" (dict "root" . "set" (first (include "flotilla.sets" . | fromJson).sets)) }}
-{{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" "FLOTILLA_ETCD_LISTEN" "FLOTILLA_BACKUP_TARGET" }}
+{{- $fixed := list "FLOTILLA_HTTP_PORT" "FLOTILLA_PEER_PORT" "FLOTILLA_DATA" "FLOTILLA_ROLE" "FLOTILLA_JOIN" "FLOTILLA_ETCD_LISTEN" "FLOTILLA_BACKUP_TARGET" "FLOTILLA_LOGIN_KUBERNETES" "FLOTILLA_LOGIN_ISSUER" }}
 {{- $known := .Files.Lines "variables.txt" }}
 {{- range keys .Values.settings }}
 {{- if and (hasPrefix "FLOTILLA_" .) (not (has . $known)) (not $.Values.allowUnknownSettings) }}
@@ -75,6 +75,20 @@ deepest folder first, and its files from z to a, so no other template fails befo
 {{- end }}
 {{- if and (hasPrefix "/" .target) (not .existingClaim) }}
 {{- fail "A folder as backups.target needs backups.existingClaim" }}
+{{- end }}
+{{- end }}
+{{- with .Values.login }}
+{{- $issuers := .issuers | default dict }}
+{{- if and (or .kubernetes $issuers) (not .audience) }}
+{{- fail "login.kubernetes and login.issuers need login.audience" }}
+{{- else if and .audience (not (or .kubernetes $issuers)) }}
+{{- fail "login.audience needs login.kubernetes or login.issuers" }}
+{{- else if and .caConfigMap (not $issuers) }}
+{{- fail "login.caConfigMap needs login.issuers" }}
+{{- else if hasKey $issuers "kubernetes" }}
+{{- fail "The issuer `kubernetes` is that of login.kubernetes: use another name in login.issuers" }}
+{{- else if ne (len $issuers) (len (uniq (values $issuers))) }}
+{{- fail "login.issuers has a URL twice" }}
 {{- end }}
 {{- end }}
 {{- with .Values.standby }}
