@@ -1,8 +1,14 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { Job } from "../../cluster/sharding/jobs.ts";
 import { metaShard } from "../../cluster/types.ts";
-import type { AccessCommand, AccessOutcome, AccessState } from "../../storage/access/access.ts";
+import {
+  type AccessCommand,
+  type AccessOutcome,
+  type AccessState,
+  featureOfChange,
+} from "../../storage/access/access.ts";
 import { decodeAccessOutcome } from "../../storage/access/access-codec.ts";
 import { type BackupLedger, emptyLedger } from "../../storage/commands/backup-ledger.ts";
 import {
@@ -115,6 +121,13 @@ export class MetaShard {
 
   /** Like `propose`, for a change of users or roles. */
   async changeAccess(command: AccessCommand): Promise<AccessOutcome> {
+    // A replica of release 0.4.0 cannot decode these changes, so they must not reach the log.
+    const isNew = featureOfChange(command.change) === "user_terms";
+    if (isNew && !hasFeature(this.#options.router.featureLevel, "user_terms")) {
+      const reason =
+        "login rules and limits work only when every node of the cluster runs the new release; see docs/upgrade.md";
+      return { type: "refused", epoch: 0, code: "upgrade_pending", reason };
+    }
     return decodeAccessOutcome(await this.#execute(command));
   }
 

@@ -14,10 +14,13 @@ import {
   type AccessOutcome,
   accessRefusals,
   type Grant,
+  type LoginRule,
   permissions,
   type AccessRole,
   type Token,
   type User,
+  type UserLimit,
+  type UserTerms,
 } from "./access.ts";
 
 /* Encoding of users and roles, in commands and in the state of the meta shard. */
@@ -61,6 +64,29 @@ export const userField: Field<User> = field.struct({
   roles: list(text),
   tokens: list(token),
 });
+
+const storedTerms = field.struct({
+  logins: list(field.struct<LoginRule>({ id: uint, issuer: text, claims })),
+  limit: field.optional(field.struct<UserLimit>({ operations: nullable, bytes: nullable })),
+});
+
+/** The login rules and the limit of a user. */
+export const termsField: Field<UserTerms> = new Field<UserTerms>(
+  (writer, { logins = [], limit = null }) => storedTerms.write(writer, { logins, limit }),
+  (reader) => {
+    const { logins, limit } = storedTerms.read(reader);
+    return { ...(logins.length > 0 && { logins }), ...(limit !== null && { limit }) };
+  },
+);
+
+/** A user with its login rules and its limit. Needs the feature `user_terms`. */
+export const wholeUserField: Field<User> = new Field<User>(
+  (writer, user) => {
+    userField.write(writer, user);
+    termsField.write(writer, user);
+  },
+  (reader) => ({ ...userField.read(reader), ...termsField.read(reader) }),
+);
 
 /** A role. */
 export const roleField: Field<AccessRole> = field.struct({ name: text, grants });

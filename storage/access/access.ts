@@ -46,7 +46,7 @@ export interface LoginRule {
   readonly id: number;
   /** Name of the issuer in the settings of the nodes. */
   readonly issuer: string;
-  /** At least one, sorted. A name may occur twice: a claim that is a list then needs both values. */
+  /** At least one, sorted. If a name occurs twice, the claim must be a list with both values. */
   readonly claims: readonly { readonly name: string; readonly value: string }[];
 }
 
@@ -70,6 +70,11 @@ export interface User extends UserTerms {
   readonly roles: readonly string[];
   /** The user's tokens, oldest first. Some may have expired. */
   readonly tokens: readonly Token[];
+}
+
+/** Returns whether a user has login rules or a limit, and so needs the feature `user_terms`. */
+export function hasTerms({ logins, limit }: UserTerms): boolean {
+  return logins !== undefined || limit !== undefined;
 }
 
 /** The users and roles of the cluster. The meta shard stores them. */
@@ -115,6 +120,11 @@ export type AccessChange =
   | { readonly type: "delete_login"; readonly user: string; readonly id: number }
   /** Replaces the limit of a user. If both rates are null, the user has no limit. */
   | ({ readonly type: "set_limit"; readonly user: string } & UserLimit);
+
+/** Returns the feature that a change needs. */
+export function featureOfChange({ type }: AccessChange): "access" | "user_terms" {
+  return ["add_login", "delete_login", "set_limit"].includes(type) ? "user_terms" : "access";
+}
 
 /**
  * The client that asks for a change of users or roles. Its right is checked when the change is

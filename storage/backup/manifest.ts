@@ -43,8 +43,8 @@ export interface Manifest {
   readonly shards: number;
   /** Those of the `end` record, which release 0.4.0 compares. Show `contentsOf` to users. */
   readonly counts: RecordCounts;
-  /** Number of the `answers` in `counts` that are states of jobs. Absent if there are none. */
-  readonly job_states?: number;
+  /** Number of the `answers` in `counts` that are a part of a job or of a user. Absent if 0. */
+  readonly attachments?: number;
   /** Size of the records before compression. */
   readonly record_bytes: number;
   readonly encryption: {
@@ -58,8 +58,8 @@ export interface Manifest {
 }
 
 /** Returns the counts of a backup, with only the kept answers in `answers`. */
-export function contentsOf({ counts, job_states: jobStates = 0 }: Manifest): RecordCounts {
-  return { ...counts, answers: counts.answers - jobStates };
+export function contentsOf({ counts, attachments = 0 }: Manifest): RecordCounts {
+  return { ...counts, answers: counts.answers - attachments };
 }
 
 /** Returns the size of all data files. */
@@ -246,7 +246,7 @@ const checks: Readonly<Record<keyof Manifest, Check>> = {
     namespaces: isCountOrAbsent,
     namespace_keys: isCountOrAbsent,
   }),
-  job_states: isCountOrAbsent,
+  attachments: isCountOrAbsent,
   record_bytes: isCount,
   encryption: (value) => value === null || isEncryption(value),
   files: (value) => Array.isArray(value) && value.length > 0 && value.every(isFile),

@@ -2,8 +2,14 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
-import { roleField, userField } from "../access/access-codec.ts";
-import type { AccessRole, User } from "../access/access.ts";
+import { roleField, userField, wholeUserField } from "../access/access-codec.ts";
+import {
+  type AccessRole,
+  type AccessState,
+  hasTerms,
+  type User,
+  type UserTerms,
+} from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import {
   manifestField,
@@ -23,11 +29,13 @@ import {
   type NamespaceItem,
 } from "./namespace-records.ts";
 import {
+  answerOfTerms,
   type ChangeRecord,
   type DropRecord,
   jobOfAnswer,
   segmentForms,
   type SegmentRecord,
+  termsOfAnswer,
 } from "./segment-records.ts";
 import {
   type MaybeJob,
@@ -196,7 +204,12 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   },
   access: { code: 2, fields: { isOn: bool, epoch: uint } },
   role: { code: 3, fields: { role: roleField } },
-  user: { code: 4, fields: { user: userField } },
+  user: {
+    code: 4,
+    fields: { user: userField },
+    // Only for requests and temporary folds, too; see `recordsOfAccess`.
+    later: { code: 18, isNeeded: ({ user }) => hasTerms(user), fields: { user: wholeUserField } },
+  },
   group: { code: 5, fields: { name: bytes, ttlMs: uint, remainingMs: uint } },
   key: {
     code: 6,
@@ -214,6 +227,19 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
   ...namespaceForms,
   ...segmentForms,
 });
+
+/** Returns the records with the users and roles, in a form that release 0.4.0 can read. */
+export function recordsOfAccess({ isOn, epoch, roles, users }: AccessState): BackupRecord[] {
+  return [
+    { type: "access", isOn, epoch },
+    ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
+    ...[...users.values()].flatMap((whole): BackupRecord[] => {
+      const { logins: _logins, limit: _limit, ...user } = whole;
+      const terms = hasTerms(whole) ? [{ type: "answer", ...answerOfTerms(whole) } as const] : [];
+      return [...terms, { type: "user", user }];
+    }),
+  ];
+}
 
 /** Maximum size of an encoded record. It is far above the largest value. */
 export const recordBytesMax = 64 * 1024 * 1024;
@@ -285,7 +311,8 @@ export function isFailure(block: Uint8Array): boolean {
 /**
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
  * `begin` first and `end` last, with true counts, whole large values and whole namespaces. Bytes in
- * records are views of the chunks. The record of `answerOfJob` becomes a part of its key.
+ * records are views of the chunks. The record of `answerOfJob` becomes a part of its key, and that
+ * of `answerOfTerms` a part of its user.
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
@@ -298,6 +325,8 @@ export class RecordReader {
   #neededBytes = lengthBytes;
   /** The state of a job whose key has not followed yet. */
   #announced: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
+  /** The login rules and the limit of the user that follows. */
+  #terms: UserTerms | undefined;
 
   /** Returns the records that end in this chunk. */
   push(chunk: Uint8Array): BackupRecord[] {
@@ -314,12 +343,16 @@ export class RecordReader {
     let at = 0;
     while (at + (this.#neededBytes = frameBytesAt(input, at)) <= input.length) {
       const record = this.#decode(input.subarray(at + lengthBytes, at + this.#neededBytes));
-      const job = record.type === "answer" && jobOfAnswer(record);
+      const terms = record.type === "answer" ? termsOfAnswer(record) : undefined;
+      const job = record.type === "answer" && terms === undefined && jobOfAnswer(record);
       if (job) {
         this.#announced = { key: record.resource, job };
-      } else {
+      } else if (record.type === "user") {
+        records.push({ type: "user", user: { ...record.user, ...this.#terms } });
+      } else if (terms === undefined) {
         records.push(this.#withAnnounced(record));
       }
+      this.#terms = terms;
       at += this.#neededBytes;
     }
     this.#restBytes = input.length - at;

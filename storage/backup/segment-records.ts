@@ -1,3 +1,5 @@
+import { termsField } from "../access/access-codec.ts";
+import type { User, UserTerms } from "../access/access.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { RestoredAnswer } from "../commands/restore-commands.ts";
@@ -90,6 +92,22 @@ export function answerOfJob(key: Uint8Array, job: QueueJobState): RestoredAnswer
 /** Reverses `answerOfJob`, or returns undefined for a kept answer. Throws like `changeOfAnswer`. */
 export function jobOfAnswer({ name, outcome }: RestoredAnswer): QueueJobState | undefined {
   return name.length === 0 ? decodeWith(jobStateField.read, outcome) : undefined;
+}
+
+/** Tells the record of `answerOfTerms` from that of `answerOfJob`. */
+const termsClient = "user";
+
+/** Returns the fields of the `answer` record that precedes a user with login rules or a limit. */
+export function answerOfTerms(user: User): RestoredAnswer {
+  const [resource, outcome] = [Buffer.from(user.name), encodeWith(termsField.write, user)];
+  return { name: new Uint8Array(0), resource, client: termsClient, fingerprint: "", outcome };
+}
+
+/** Reverses `answerOfTerms`, or returns undefined for another answer. Throws like `jobOfAnswer`. */
+export function termsOfAnswer({ name, client, outcome }: RestoredAnswer): UserTerms | undefined {
+  return name.length === 0 && client === termsClient
+    ? decodeWith(termsField.read, outcome)
+    : undefined;
 }
 
 const namespace = struct<SegmentNamespace>({

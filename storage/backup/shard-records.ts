@@ -21,7 +21,13 @@ import { stateTable } from "../state/state-tables.ts";
 import { type CommitOf, DecidedWrites } from "./decided-writes.ts";
 import { countRecord, noRecords, type RecordCounts } from "./counts.ts";
 import type { NamedSettings } from "./namespace-records.ts";
-import { type BackupRecord, blockBytes, encodeFailure, RecordWriter } from "./records.ts";
+import {
+  type BackupRecord,
+  blockBytes,
+  encodeFailure,
+  recordsOfAccess,
+  RecordWriter,
+} from "./records.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { UploadRecord } from "./large-records.ts";
 import { answerOfJob } from "./segment-records.ts";
@@ -48,13 +54,8 @@ export interface ShardRecords {
 }
 
 /** Returns the records of the meta shard. */
-export function accessRecords({ isOn, epoch, roles, users }: AccessState): ShardRecords {
-  const records: BackupRecord[] = [
-    { type: "access", isOn, epoch },
-    ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
-    ...[...users.values()].map((user) => ({ type: "user", user }) as const),
-  ];
-  return { ...inBlocks([records], () => Promise.resolve()), ...noChunks };
+export function accessRecords(access: AccessState): ShardRecords {
+  return { ...inBlocks([recordsOfAccess(access)], () => Promise.resolve()), ...noChunks };
 }
 
 /**

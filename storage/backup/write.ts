@@ -222,7 +222,7 @@ class BackupWriter {
     assert(begin !== null && end !== null, "a complete stream has `begin` and `end`");
     return {
       ...summaryOfStream(begin, this.#segment, end),
-      ...(end.answers > this.#keptAnswers && { job_states: end.answers - this.#keptAnswers }),
+      ...(end.answers > this.#keptAnswers && { attachments: end.answers - this.#keptAnswers }),
       record_bytes: this.#recordBytes,
       encryption: cipher && { cipher: cipherName, salt: cipher.salt, key_check: cipher.keyCheck },
       files,

@@ -1,8 +1,8 @@
 import { hash } from "node:crypto";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { roleField, userField } from "../access/access-codec.ts";
-import type { AccessRole, User } from "../access/access.ts";
+import { roleField, userField, wholeUserField } from "../access/access-codec.ts";
+import { type AccessRole, hasTerms, type User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { always, changed, type Descriptions, empty, ofNodes } from "./description.ts";
 import {
@@ -527,14 +527,29 @@ const markCommand = {
   access: optional(struct({ isOn: bool, roles: list(roleField), users: list(userField) })),
 };
 
+/** The form of a command that adds users with login rules or limits. */
+const termsMarkForm = {
+  code: 72,
+  isNeeded: ({ access }: RestoreMarkCommand) => access?.users.some(hasTerms) === true,
+  fields: {
+    mark: markField,
+    access: optional(struct({ isOn: bool, roles: list(roleField), users: list(wholeUserField) })),
+    users: new field.Field<Uint8Array | undefined>(
+      (writer, users) => optionalBytes.write(writer, users ?? null),
+      (reader) => optionalBytes.read(reader) ?? undefined,
+    ),
+  },
+};
+
 /** The binary form of `RestoreMarkCommand`. */
 export const markCommandForm: field.Form<RestoreMarkCommand> = {
   code: 8,
   fields: markCommand as field.Fields<Omit<RestoreMarkCommand, "type">>,
   later: {
     code: 20,
-    isNeeded: ({ users }) => users !== undefined,
+    isNeeded: (command) => command.users !== undefined || termsMarkForm.isNeeded(command),
     fields: { ...markCommand, users: bytes as field.Field<Uint8Array | undefined> },
+    later: termsMarkForm,
   },
 };
 

@@ -18,7 +18,12 @@ import {
 } from "../../cluster/types.ts";
 import { metaShard } from "../../cluster/types.ts";
 import type { Database } from "../disk/database.ts";
-import type { AccessCommand, AccessOutcome, AccessState } from "../access/access.ts";
+import {
+  type AccessCommand,
+  type AccessOutcome,
+  type AccessState,
+  featureOfChange,
+} from "../access/access.ts";
 import { encodeAccessOutcome } from "../access/access-codec.ts";
 import {
   type BackupCommand,
@@ -238,7 +243,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
   #changeAccess(command: AccessCommand): AccessOutcome {
     const { epoch } = this.#access.state;
-    if (!hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, "access")) {
+    if (
+      !hasFeature(this.#map?.featureLevel ?? firstFeatureLevel, featureOfChange(command.change))
+    ) {
       return { type: "refused", epoch, code: "upgrade_pending", reason: upgradeFirst };
     }
     if (this.#isClosed) {

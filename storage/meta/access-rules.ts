@@ -64,9 +64,9 @@ export function changeAccess(
 export function withRestored(state: AccessState, restored: RestoredAccess): AccessState {
   const named = <T extends User | AccessRole>(all: readonly T[], present: ReadonlyMap<string, T>) =>
     new Map([...all.map((each) => [each.name, each] as const), ...present]);
-  // New tokens take their ids from the epoch.
+  // New tokens and login rules take their ids from the epoch.
   const epoch = restored.users
-    .flatMap(({ tokens }) => tokens)
+    .flatMap(({ tokens, logins = [] }) => [...tokens, ...logins])
     .reduce((highest, { id }) => Math.max(highest, id), state.epoch);
   return {
     epoch: epoch + 1,
@@ -165,7 +165,7 @@ function makeChange(state: AccessState, change: AccessChange, atMs: number): Cha
 
 /** Returns why users and roles from a backup break the rules for new ones, or null. */
 export function objectionToRestored({ users, roles }: RestoredAccess): string | null {
-  const { rolesOfUser, tokensOfUser, nameLength } = accessLimits;
+  const { rolesOfUser, tokensOfUser, loginsOfUser, nameLength } = accessLimits;
   const quoted = (name: string) => JSON.stringify(name.slice(0, nameLength));
   for (const role of roles) {
     const objection = objectionToRole(role);
@@ -174,7 +174,7 @@ export function objectionToRestored({ users, roles }: RestoredAccess): string | 
     }
   }
   const known = new Set([adminRole, ...roles.map(({ name }) => name)]);
-  for (const { name, roles: own, tokens } of users) {
+  for (const { name, roles: own, tokens, logins = [], limit } of users) {
     const missing = own.find((role) => !known.has(role));
     if (!isName(name)) {
       return `user ${quoted(name)}: ${nameRule}`;
@@ -184,6 +184,15 @@ export function objectionToRestored({ users, roles }: RestoredAccess): string | 
     }
     if (own.length > rolesOfUser || tokens.length > tokensOfUser) {
       return `user ${name}: a user has at most ${rolesOfUser} roles and ${tokensOfUser} tokens`;
+    }
+    if (logins.length > loginsOfUser) {
+      return `user ${name}: a user has at most ${loginsOfUser} login rules`;
+    }
+    const objection = [...logins.map(objectionToLogin), limit && objectionToLimit(limit)].find(
+      Boolean,
+    );
+    if (objection) {
+      return `user ${name}: ${objection}`;
     }
   }
   return null;

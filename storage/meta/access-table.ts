@@ -2,6 +2,7 @@ import {
   type AccessCommand,
   type AccessOutcome,
   type AccessState,
+  hasTerms,
   openAccess,
   type AccessRole,
   type User,
@@ -10,12 +11,14 @@ import {
   readAccessOutcome,
   roleField,
   userField,
+  wholeUserField,
   writeAccessOutcome,
 } from "../access/access-codec.ts";
 import { changeAccess, withoutUsers, withRestored } from "./access-rules.ts";
 import type { RestoredAccess } from "../commands/restore-commands.ts";
 import {
   ByteReader,
+  CodecError,
   expectVersion,
   readList,
   writeList,
@@ -25,6 +28,8 @@ import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 
 const version = 1;
+/** Version of the row of a user with login rules or a limit. */
+const termsVersion = 2;
 /** Number of changes whose answers are kept. A node repeats a command for a few seconds at most. */
 const answersMax = 32;
 
@@ -52,15 +57,15 @@ export class AccessTable {
 
   /** Reads all rows again. Call it when a snapshot has replaced the state. */
   reload(): void {
-    const head = this.#read(stateTable.access, soleRow, readHead);
+    const head = this.#read(stateTable.access, soleRow, readVersioned(readHead));
     this.#state =
       head === null
         ? openAccess
         : {
             epoch: head.epoch,
             isOn: head.isOn,
-            users: this.#named(stateTable.users, head.users, userField.read),
-            roles: this.#named(stateTable.roles, head.roles, roleField.read),
+            users: this.#named(stateTable.users, head.users, readUser),
+            roles: this.#named(stateTable.roles, head.roles, readVersioned(roleField.read)),
           };
     this.#answers = head?.answers ?? new Map();
   }
@@ -102,8 +107,8 @@ export class AccessTable {
   #replace(state: AccessState): void {
     const before = this.#state;
     this.#state = state;
-    this.#write(stateTable.users, before.users, state.users, userField.write);
-    this.#write(stateTable.roles, before.roles, state.roles, roleField.write);
+    this.#write(stateTable.users, before.users, state.users, writeUser);
+    this.#write(stateTable.roles, before.roles, state.roles, writeVersioned(roleField.write));
     const head = { ...state, answers: this.#answers };
     this.#rows.put(this.#rows.find(stateTable.access, soleRow), writeHead, head);
   }
@@ -120,7 +125,7 @@ export class AccessTable {
     }
     for (const [name, value] of next) {
       if (before.get(name) !== value) {
-        this.#rows.put(this.#rows.find(table, keyOf(name)), writeVersioned(write), value);
+        this.#rows.put(this.#rows.find(table, keyOf(name)), write, value);
       }
     }
     for (const name of before.keys()) {
@@ -145,12 +150,7 @@ export class AccessTable {
 
   #read<T>(table: number, key: Uint8Array, read: (reader: ByteReader) => T): T | null {
     const body = this.#rows.get(table, key);
-    if (body === null) {
-      return null;
-    }
-    const reader = new ByteReader(body);
-    expectVersion(reader, version, "a row of users or roles");
-    return read(reader);
+    return body === null ? null : read(new ByteReader(body));
   }
 }
 
@@ -163,6 +163,26 @@ function writeVersioned<T>(write: (writer: ByteWriter, value: T) => void) {
     writer.u8(version);
     write(writer, value);
   };
+}
+
+function readVersioned<T>(read: (reader: ByteReader) => T) {
+  return (reader: ByteReader): T => {
+    expectVersion(reader, version, "a row of users or roles");
+    return read(reader);
+  };
+}
+
+function writeUser(writer: ByteWriter, user: User): void {
+  writer.u8(hasTerms(user) ? termsVersion : version);
+  (hasTerms(user) ? wholeUserField : userField).write(writer, user);
+}
+
+function readUser(reader: ByteReader): User {
+  const found = reader.u8();
+  if (found !== version && found !== termsVersion) {
+    throw new CodecError("unsupported_version", `the row of a user has the version ${found}`);
+  }
+  return (found === termsVersion ? wholeUserField : userField).read(reader);
 }
 
 function writeHead(

@@ -166,7 +166,23 @@ const anyAccessChange: fc.Arbitrary<AccessChange> = fc.oneof(
     hash: fc.uint8Array({ minLength: 32, maxLength: 32 }),
     expiresAtMs: anyNullableCount,
   }),
-  fc.record({ type: fc.constant("delete_token" as const), user: anyText, id: anyCount }),
+  fc.record({
+    type: fc.constantFrom("delete_token" as const, "delete_login" as const),
+    user: anyText,
+    id: anyCount,
+  }),
+  fc.record({
+    type: fc.constant("add_login" as const),
+    user: anyText,
+    issuer: anyText,
+    claims: fc.array(fc.record({ name: anyText, value: anyText }), { maxLength: 3 }),
+  }),
+  fc.record({
+    type: fc.constant("set_limit" as const),
+    user: anyText,
+    operations: anyNullableCount,
+    bytes: anyNullableCount,
+  }),
   fc.record({
     type: fc.constant("put_role" as const),
     name: anyText,

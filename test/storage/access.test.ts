@@ -29,6 +29,17 @@ function user(name: string, ...roles: readonly string[]): AccessChange {
   return { type: "put_user", name, roles };
 }
 
+function login(user: string, ...claims: readonly string[]): AccessChange {
+  const pairs = claims
+    .map((it) => it.split("="))
+    .map(([name = "", value = ""]) => ({ name, value }));
+  return { type: "add_login", user, issuer: "corp", claims: pairs };
+}
+
+function limit(user: string, operations: number | null, bytes: number | null = null): AccessChange {
+  return { type: "set_limit", user, operations, bytes };
+}
+
 const node = { kind: "node" } as const;
 
 /** Returns the state after changes that the node itself makes at time 0. All must succeed. */
@@ -246,6 +257,63 @@ it("after any changes, access stays on, roles exist, and only time removes the l
   );
 });
 
+describe("login rules and limits", () => {
+  const made = [user("ann"), user("bob"), login("ann", "b=2", "a=1"), limit("ann", 5)];
+  const state = after(...made);
+
+  it("stay through other changes of their user, and end with it", () => {
+    const { logins, limit: kept } =
+      after(...made, user("ann", "admin"), token("ann", 1)).users.get("ann") ?? {};
+    assert.deepEqual([logins?.map(({ id }) => id), kept], [[3], { operations: 5, bytes: null }]);
+    const plain = { name: "ann", roles: [], tokens: [] };
+    for (const changes of [
+      [{ type: "delete_user", name: "ann" }, user("ann")],
+      [{ type: "delete_login", user: "ann", id: 3 }, limit("ann", null)],
+    ] as const) {
+      assert.deepEqual(after(...made, ...changes).users.get("ann"), plain);
+    }
+  });
+
+  it("count the same rule once, in any order of its claims", () => {
+    const again = changeAccess(state, {
+      change: login("ann", "a=1", "b=2", "a=1"),
+      by: node,
+      atMs: 0,
+    });
+    assert.deepEqual(again, { type: "changed", state, created: false, tokenId: 3 });
+    assert.equal(refusalOf(state, login("bob", "a=1", "b=2")), "login_in_use");
+    assert.equal(refusalOf(state, login("bob", "a=1")), null);
+  });
+
+  it("are refused if they are empty, too large or too many", () => {
+    const many = (count: number) => Array.from({ length: count }, (_, at) => `a=${at}`);
+    for (const change of [
+      login("ann"),
+      login("ann", "a="),
+      login("ann", ...many(accessLimits.claimsOfLogin + 1)),
+      login("ann", `a=${"é".repeat(accessLimits.loginBytes / 2)}`),
+      limit("ann", 0),
+    ]) {
+      assert.equal(refusalOf(state, change), "invalid", JSON.stringify(change));
+    }
+    assert.equal(refusalOf(state, limit("eve", 1)), "no_such_user");
+    assert.equal(refusalOf(state, { type: "delete_login", user: "bob", id: 3 }), "no_such_login");
+    const full = after(
+      user("ann"),
+      ...many(accessLimits.loginsOfUser).map((it) => login("ann", it)),
+    );
+    assert.equal(refusalOf(full, login("ann", "b=1")), "limit");
+  });
+
+  it("make no administrator: only a stored token does", () => {
+    const ruled = after(user("ann", "admin"), token("ann", 1), login("ann", "a=1"));
+    assert.equal(
+      refusalOf(ruled, { type: "delete_token", user: "ann", id: 2 }),
+      "last_administrator",
+    );
+  });
+});
+
 describe("users and roles in the meta shard", () => {
   async function founded(): Promise<MetaHarness> {
     const harness = await MetaHarness.create();
@@ -261,6 +329,9 @@ describe("users and roles in the meta shard", () => {
     user("eve"),
     token("ann", 1),
     token("bob", 2, 1000),
+    login("bob", "sub=bob"),
+    limit("bob", 10, 2 ** 40),
+    limit("eve", null, 1),
     { type: "delete_role", name: "old" },
     { type: "delete_user", name: "eve" },
   ];

@@ -13,7 +13,7 @@ export function printSummary(
   manifest: Manifest,
   more: object = {},
 ): void {
-  const { version, encryption, files, counts: _counts, job_states: _jobs, ...facts } = manifest;
+  const { version, encryption, files, counts: _counts, attachments: _parts, ...facts } = manifest;
   const counts = contentsOf(manifest);
   const bytes = storedBytesOf({ files });
   if (formatOf(input) === "json") {

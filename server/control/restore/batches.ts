@@ -153,7 +153,7 @@ export class RestoreBatches {
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
     if (name.length === 0) {
-      // The command of release 0.4.0 passes on the record of `answerOfJob`, apart from its key.
+      // The command of release 0.4.0 passes on the records of `answerOfJob` and `answerOfTerms`.
       return;
     }
     const mayDelete = this.#attempt !== null && hasFeature(this.#table.featureLevel, "fed_answers");

@@ -14,12 +14,14 @@ import {
   accessLimits,
   type AccessState,
   adminRole,
+  hasTerms,
   type User,
 } from "../../../storage/access/access.ts";
 import type { RestoredAccess } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import { restoreNames, type RestoreRequest } from "../../base/api/restores.ts";
+import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 
 /**
@@ -91,8 +93,9 @@ export function accessOf(
   const users = outline
     .flatMap((each) => (each.type === "user" ? [each.user] : []))
     .map((user): User => (keepsTokens ? user : { ...user, tokens: [] }));
-  if (users.some(({ tokens }) => tokens.some(({ id }) => id > revisionMax))) {
-    throw new ServiceError("bad_request", "the id of a token is too high");
+  const numbered = users.flatMap(({ tokens, logins = [] }) => [...tokens, ...logins]);
+  if (numbered.some(({ id }) => id > revisionMax)) {
+    throw new ServiceError("bad_request", "the id of a token or of a login rule is too high");
   }
   let isOn = outline.some((each) => each.type === "access" && each.isOn);
   const objection = objectionToRestored({ isOn, roles, users });
@@ -109,6 +112,10 @@ export function accessOf(
     const limit = `${accessLimits.users} users or ${accessLimits.roles} roles`;
     throw new ServiceError("cluster_refuses", `the cluster would have more than ${limit}`);
   }
+  if ([...after.users.values()].flatMap(({ logins = [] }) => logins).length > accessLimits.logins) {
+    const limit = `${accessLimits.logins} login rules`;
+    throw new ServiceError("cluster_refuses", `the cluster would have more than ${limit}`);
+  }
   // The token of the first administrator works as long as no other administrator has a token.
   if (after.isOn && !hasAdministrator(after, atMs) && by.kind !== "bootstrap") {
     const old = keepsTokens ? "" : ", or --keep-tokens to make the tokens in the backup valid";
@@ -118,6 +125,16 @@ export function accessOf(
     );
   }
   return { isOn, roles, users };
+}
+
+/** Throws if users have login rules or limits that some nodes of the cluster could not read. */
+export function requireTerms(
+  map: { featureLevel: FeatureLevel },
+  outline: RestoreRequest["outline"],
+): void {
+  if (outline.some((each) => each.type === "user" && hasTerms(each.user))) {
+    requireFeature(map, "user_terms", "a user with login rules or a limit");
+  }
 }
 
 function freeName(users: readonly User[], present: AccessState): string {

@@ -39,7 +39,7 @@ import { eventOf, lineageOf, Marks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
-import { accessOf, levelOfJump, summaryOf } from "./outline.ts";
+import { accessOf, levelOfJump, requireTerms, summaryOf } from "./outline.ts";
 import { PrefixRestore, type PrefixRestoreOptions } from "./prefix-restore.ts";
 import { checkRoom } from "./room.ts";
 import { mustSettle, Settlement, type SettlementOptions } from "./settlement.ts";
@@ -174,6 +174,7 @@ export class Restorer implements Restores<RequestContext> {
   async #begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
     const { router, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
+    requireTerms(router, request.outline);
     const found = await this.#settledMark(context);
     const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
     const summary = summaryOf(request, wallClock(), this.#options.jumpLevel(), used);
@@ -437,6 +438,7 @@ export class Restorer implements Restores<RequestContext> {
     const { wallClock } = this.#options;
     const mark = this.#settled(await this.#marks.read());
     const terms = finishTerms(mark, request, () => this.#steps.users, wallClock());
+    requireTerms(this.#options.router, terms.users);
     const users = { ...request, outline: terms.users };
     if (request.isDryRun) {
       return void accessOf(users, this.#keptAccess(), context.principal, wallClock());

@@ -15,6 +15,7 @@ import type { Marks } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { noRun, standbyMark } from "./next-mark.ts";
+import { requireTerms } from "./outline.ts";
 import { ShardWork } from "./shard-work.ts";
 
 /** The dependencies of `StandbySteps`. */
@@ -55,6 +56,7 @@ export class StandbySteps {
     const { router, read, change, era, wallClock, checkRoom } = this.#options;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
+    requireTerms(router, outline);
     if (asked.hasDiverged || asked.place?.stamp !== undefined) {
       requireFeature(router, "standby_descent", "the stamp or the divergence of a standby");
     }

@@ -2,7 +2,7 @@ import { Revision, type ShardId } from "../../../../cluster/types.ts";
 import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
 import { noRecords } from "../../../../storage/backup/counts.ts";
 import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
-import { blockBytes, RecordWriter } from "../../../../storage/backup/records.ts";
+import { blockBytes, recordsOfAccess, RecordWriter } from "../../../../storage/backup/records.ts";
 import {
   answerOfChange,
   answerOfJob,
@@ -106,9 +106,10 @@ export class SegmentWriter {
       revision,
       shards: [],
     });
-    writer.add({ type: "access", isOn: access.isOn, epoch: access.epoch });
-    access.roles.forEach((role) => writer.add({ type: "role", role }));
-    access.users.forEach((user) => writer.add({ type: "user", user }));
+    for (const record of recordsOfAccess(access)) {
+      writer.add(record);
+      this.#answers += Number(record.type === "answer");
+    }
     if (last !== null) {
       for (const { id } of survey.shards) {
         yield* this.#copy(id, 0, [last.manifest.revision, revision]);
