@@ -131,7 +131,10 @@ export function machinePath(name: string, action: "" | "/drain" | "/undrain" = "
 }
 
 /** Returns the path of a user, or of its tokens. */
-export function userPath(name: string, part: "" | `/tokens${string}` = ""): string {
+export function userPath(
+  name: string,
+  part: "" | "/limit" | `/${"tokens" | "logins"}${string}` = "",
+): string {
   return `${paths.users}/${segmentOf(name)}${part}`;
 }
 

@@ -1,5 +1,6 @@
 import {
   accessSchema,
+  loginSchema,
   newTokenSchema,
   roleSchema,
   userSchema,
@@ -7,10 +8,13 @@ import {
 import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
 import { type Caller, callJson } from "../caller.ts";
 import { segmentOf } from "../calls/path-names.ts";
+import { FlotillaError, NotDoneError } from "../errors.ts";
 import { jsonBody, listOf, parseDocument, paths, rolePath, userPath } from "../wire.ts";
 import { UsageError, type Input } from "./input.ts";
-import { formatOf, note, print, printJson, printTable, report, write } from "./output.ts";
+import { formatOf, note, print, printJson, printTable, report, sizeText, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
+
+type User = CamelCased<typeof userSchema>;
 
 /** Shows the user and the permissions of this client. */
 export async function whoami(input: Input, { caller }: Connection): Promise<void> {
@@ -28,7 +32,7 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
   grants.forEach((grant) => print(grantText(grant)));
 }
 
-/** Lists all users with their roles and tokens. */
+/** Lists all users with their roles, tokens and limits. */
 export async function listUsers(input: Input, { caller }: Connection): Promise<void> {
   const users = listOf((await callJson(caller, "GET", paths.users))["users"]);
   if (formatOf(input) === "json") {
@@ -36,10 +40,16 @@ export async function listUsers(input: Input, { caller }: Connection): Promise<v
     return;
   }
   await printTable(
-    ["user", "roles", "tokens"],
+    ["user", "roles", "tokens", "logins", "limit"],
     users.map((user) => {
-      const { name, roles, tokens } = resultOf(userSchema, user);
-      return [name, roles.join(" "), String(tokens.length)];
+      const { name, roles, tokens, logins = [], limit } = resultOf(userSchema, user);
+      return [
+        name,
+        roles.join(" "),
+        String(tokens.length),
+        String(logins.length),
+        limitText(limit),
+      ];
     }),
   );
 }
@@ -51,12 +61,19 @@ export async function showUser(input: Input, { caller }: Connection): Promise<vo
     printJson(user);
     return;
   }
-  const { name, roles, tokens } = resultOf(userSchema, user);
+  const shown = resultOf(userSchema, user);
+  const { name, roles, tokens, logins = [], limit } = shown;
   print(`${name}, with the roles: ${roles.join(" ") || "none"}`);
+  if (limit) {
+    print(`limit on each node: ${limitText(limit)}`);
+  }
   await printTable(
     ["token", "created", "expires"],
     tokens.map(({ id, createdAt, expiresAt }) => [id, createdAt, expiresAt ?? "never"]),
   );
+  if (logins.length > 0) {
+    await printLogins([shown]);
+  }
 }
 
 /** Creates a user, or replaces its roles. */
@@ -72,7 +89,100 @@ export async function putUser(input: Input, { caller }: Connection): Promise<voi
   report(input, user, `${name} has the roles: ${roles.join(" ") || "none"}`);
 }
 
-/** Deletes a user with its tokens. */
+/** Replaces or removes the limit of a user. */
+export async function limitUser(input: Input, { caller }: Connection): Promise<void> {
+  const operations =
+    input.text("operations") === undefined ? null : input.count("operations", 0, 1);
+  const bytes = input.size("bytes") ?? null;
+  if (input.has("remove")) {
+    input.refuse(["operations", "bytes"], "cannot be combined with --remove");
+  } else if (operations === null && bytes === null) {
+    throw new UsageError("give --operations, --bytes or both, or --remove");
+  }
+  const path = userPath(input.argument(0), "/limit");
+  const user = await callJson(caller, "PUT", path, {}, { operations, bytes }).catch(explainOldNode);
+  const { name, limit } = resultOf(userSchema, user);
+  const text = limit ? `this limit on each node: ${limitText(limit)}` : "no limit";
+  report(input, user, `${name} has ${text}`);
+}
+
+function limitText(limit: User["limit"]): string {
+  if (!limit) {
+    return "none";
+  }
+  const { operations, bytes } = limit;
+  const size = bytes === null ? "unlimited bytes" : `${sizeText(bytes)}/s`;
+  return `${operations === null ? "unlimited operations" : `${operations} operations/s`}, ${size}`;
+}
+
+/** Adds a login rule to a user. */
+export async function addLogin(input: Input, { caller }: Connection): Promise<void> {
+  const [user, issuer] = [input.argument(0), input.argument(1)];
+  const body = { issuer, claims: input.rest.map(claimOf) };
+  const rule = await callJson(caller, "POST", userPath(user, "/logins"), {}, body).catch(
+    explainOldNode,
+  );
+  const { id, claims } = resultOf(loginSchema, rule);
+  report(input, rule, `rule ${id}: a JWT of ${issuer} with ${claimsText(claims)} acts for ${user}`);
+}
+
+/** Lists the login rules of one user, or of all. */
+export async function listLogins(input: Input, { caller }: Connection): Promise<void> {
+  const [name] = input.args;
+  const documents =
+    name === undefined
+      ? listOf((await callJson(caller, "GET", paths.users))["users"])
+      : [await callJson(caller, "GET", userPath(name))];
+  if (formatOf(input) === "json") {
+    printJson(
+      documents.flatMap((it) =>
+        listOf(it["logins"] ?? []).map((rule) => ({ user: it["name"], ...rule })),
+      ),
+    );
+    return;
+  }
+  await printLogins(documents.map((user) => resultOf(userSchema, user)));
+}
+
+/** Deletes a login rule. */
+export async function deleteLogin(input: Input, { caller }: Connection): Promise<void> {
+  const path = userPath(input.argument(0), `/logins/${segmentOf(input.argument(1))}`);
+  await remove(input, caller, path).catch(explainOldNode);
+}
+
+function printLogins(users: readonly User[]): Promise<void> {
+  return printTable(
+    ["user", "rule", "issuer", "claims"],
+    users.flatMap(({ name, logins = [] }) =>
+      logins.map(({ id, issuer, claims }) => [name, id, issuer, claimsText(claims)]),
+    ),
+  );
+}
+
+/** Reads a claim such as `groups=platform`. The value may contain `=`. */
+function claimOf(written: string): object {
+  const at = written.indexOf("=");
+  if (at < 1 || at === written.length - 1) {
+    throw new UsageError(`${written} is no claim: write NAME=VALUE, such as groups=platform`);
+  }
+  return { name: written.slice(0, at), value: written.slice(at + 1) };
+}
+
+function claimsText(claims: CamelCased<typeof loginSchema>["claims"]): string {
+  return claims.map(({ name, value }) => `${name}=${value}`).join(" ");
+}
+
+/** Throws a clearer error if the node lacks the route. */
+function explainOldNode(cause: unknown): never {
+  const lacksRoute =
+    cause instanceof FlotillaError &&
+    cause.status === 404 &&
+    !["no_such_user", "bad_answer"].includes(cause.code);
+  const message = "the release of this node has no login rules and limits: upgrade all nodes";
+  throw lacksRoute ? new NotDoneError({ code: "upgrade_pending", message, cause }) : cause;
+}
+
+/** Deletes a user with its tokens, login rules and limit. */
 export async function deleteUser(input: Input, { caller }: Connection): Promise<void> {
   await remove(input, caller, userPath(input.argument(0)));
 }

@@ -474,11 +474,12 @@ const changeCommands: readonly CommandDescription[] = [
 
 /** Descriptions of the commands that have two words, by the first word. */
 export const families: Readonly<Record<string, string>> = {
+  login: "manage the rules by which JWTs act for users",
   namespace: "manage namespaces: independent stores for etcd clients",
   recover: "revive shards that have lost their majority for good",
   role: "manage roles: what users may do with which keys",
   terraform: "list and bring back the versions of Terraform states",
-  user: "manage users and their roles",
+  user: "manage users, their roles and their limits",
   token: "manage the tokens with which programs authenticate",
 };
 
@@ -509,6 +510,42 @@ const accessCommands: readonly CommandDescription[] = [
     load: async () => (await import("./access.ts")).putUser,
   },
   {
+    usage: "user limit <name>",
+    summary: "replace the limit of a user; a rate that you leave out becomes unlimited",
+    group: "Users",
+    options: {
+      "--operations <n>": "operations per second on each node",
+      "--bytes <size>": "bytes per second on each node, such as 20MiB",
+      "--remove": "remove the limit",
+    },
+    examples: [
+      "flotilla user limit shop --operations 2000 --bytes 20MiB",
+      "flotilla user limit shop --remove",
+    ],
+    load: async () => (await import("./access.ts")).limitUser,
+  },
+  {
+    usage: "login add <user> <issuer> <claims...>",
+    summary: "let JWTs of an issuer act for a user, if they have all claims: NAME=VALUE",
+    group: "Users",
+    examples: ["flotilla login add shop corp groups=platform"],
+    load: async () => (await import("./access.ts")).addLogin,
+  },
+  {
+    usage: "login ls [user]",
+    summary: "list the login rules of a user, or of all users",
+    group: "Users",
+    examples: ["flotilla login ls"],
+    load: async () => (await import("./access.ts")).listLogins,
+  },
+  {
+    usage: "login rm <user> <id>",
+    summary: "delete a login rule; its watches and waits end at once",
+    group: "Users",
+    examples: ["flotilla login rm shop 1"],
+    load: async () => (await import("./access.ts")).deleteLogin,
+  },
+  {
     usage: "user list",
     summary: "list all users",
     group: "Users",
@@ -525,7 +562,7 @@ const accessCommands: readonly CommandDescription[] = [
   },
   {
     usage: "user show <name>",
-    summary: "show a user with its roles and tokens",
+    summary: "show a user with its roles, tokens, login rules and limit",
     group: "Users",
     examples: ["flotilla user show shop"],
     load: async () => (await import("./access.ts")).showUser,
@@ -539,7 +576,7 @@ const accessCommands: readonly CommandDescription[] = [
   },
   {
     usage: "user delete <name>",
-    summary: "delete a user with its tokens",
+    summary: "delete a user with its tokens, login rules and limit",
     group: "Users",
     examples: ["flotilla user delete shop"],
     load: async () => (await import("./access.ts")).deleteUser,

@@ -4,6 +4,8 @@ import type { Readable } from "node:stream";
 import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../time.ts";
 
+const sizeUnits = ["B", "KiB", "MiB", "GiB", "TiB"];
+
 /** The arguments of a command are wrong. */
 export class UsageError extends Error {
   override readonly name = "UsageError";
@@ -70,6 +72,22 @@ export class Input {
       throw new UsageError(`${flagOf(name)} must be a whole number of at least ${min}`);
     }
     return value;
+  }
+
+  /** Returns an option that is a size, in bytes. */
+  size(name: string): number | undefined {
+    const text = this.text(name);
+    if (text === undefined) {
+      return undefined;
+    }
+    const [, count, unit = "B"] = /^(\d+(?:\.\d+)?) ?(B|[KMGT]iB)?$/.exec(text) ?? [];
+    const bytes = Math.floor(Number(count) * 1024 ** sizeUnits.indexOf(unit));
+    if (!Number.isSafeInteger(bytes) || bytes < 1) {
+      throw new UsageError(
+        `${flagOf(name)} must be a size above 0 in one of the units ${sizeUnits.join(", ")}, such as 500MiB, not ${text}`,
+      );
+    }
+    return bytes;
   }
 
   /** Returns an option that is a duration, in milliseconds. An empty variable counts as not set. */

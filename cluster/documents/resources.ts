@@ -60,7 +60,31 @@ export const grants = Type.Array(
   ),
 );
 
-/** A user with its tokens. */
+/** The properties of a login rule that its author chooses. */
+export const loginProperties = {
+  issuer: Type.String({ description: "Name of the issuer in the settings of the nodes." }),
+  claims: Type.Array(
+    Type.Object({ name: Type.String(), value: Type.String() }, { additionalProperties: false }),
+    { description: "A JWT must have all these values. A claim that is a list must contain them." },
+  ),
+};
+
+/** A login rule. */
+export const loginSchema = Type.Object(
+  { id: Type.Counter("Identifies the rule, for example to delete it."), ...loginProperties },
+  { title: "LoginRule" },
+);
+
+const rate = (what: string) =>
+  Type.Nullable(
+    Type.Integer({ minimum: 1, maximum: 2 ** 50 }),
+    `${what} per second on each node. Null for any number.`,
+  );
+
+/** The rates of a user's limit. */
+export const limitProperties = { operations: rate("Operations"), bytes: rate("Bytes") };
+
+/** A user with its tokens. Release 0.4.0 sends neither `logins` nor `limit`. */
 export const userSchema = Type.Object(
   {
     name: Type.String(),
@@ -72,6 +96,8 @@ export const userSchema = Type.Object(
         expires_at: nullableText,
       }),
     ),
+    logins: Type.Optional(Type.Array(loginSchema)),
+    limit: Type.Optional(Type.Nullable(Type.Object(limitProperties), "Null without a limit.")),
   },
   { title: "User" },
 );

@@ -52,6 +52,8 @@ test("The command", async (context) => {
     ["history <key>", /has no continuous backup/],
     // e2e/switchover.test.ts runs this one with two clusters.
     ["switchover [target]", /there is no context west/],
+    // e2e/access-terms.test.ts runs this one on a node with an issuer.
+    ["login add <user> <issuer> <claims...>", /knows no issuer "corp"/],
   ]);
   // Three seconds after `undrain`, replicas return to n2, so `can-stop` and `transfer` come first.
   const undrain = commands.filter(({ usage }) => usage === "undrain [node]");

@@ -72,7 +72,10 @@ describe("the access rule of every route", () => {
   let access: MemoryAccess;
   before(async () => {
     access = new MemoryAccess();
-    server = await startServer({}, { access: access.control });
+    server = await startServer(
+      { loginIssuer: new Map([["corp", "https://corp.invalid"]]) },
+      { access: access.control },
+    );
     access.grant("nobody", []);
     access.grant("operator", [["", "metrics"]]);
     access.grant("program", [["", "read", "write", "lock", "watch"]]);

@@ -114,6 +114,10 @@ describe("the API's description", () => {
         "GET /v1/namespaces/{name}/keys",
         "POST /v1/users/{name}/tokens",
         "DELETE /v1/users/{name}/tokens/{id}",
+        "POST /v1/users/{name}/logins",
+        "DELETE /v1/users/{name}/logins/{id}",
+        "PUT /v1/users/{name}/limit",
+        "DELETE /v1/users/{name}/limit",
         "GET /livez",
         "GET /readyz",
         "GET /metrics",
@@ -137,7 +141,7 @@ describe("the API's description", () => {
   });
 
   test("every operation succeeds with its documented example, in the order of the page", async () => {
-    const empty = await startServer();
+    const empty = await startServer({ loginIssuer: new Map([["corp", "https://corp.invalid"]]) });
     // The bodies of a restore are parts of a backup, which no example can show. Nor can an
     // example know the token of a claim.
     const all = operations().filter(

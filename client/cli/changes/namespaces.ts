@@ -6,13 +6,11 @@ import { durationOf, type Input, UsageError } from "../input.ts";
 import { formatOf, printJson, printTable, report, sizeText, timeText } from "../output.ts";
 import type { Connection } from "../settings.ts";
 
-const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-
 /** Creates a namespace, or changes its settings. */
 export async function create(input: Input, { client }: Connection): Promise<void> {
-  const [quota, history] = [input.text("quota"), input.text("history")];
+  const history = input.text("history");
   const made = await client.namespaces.create(input.argument(0), {
-    quotaBytes: quota === undefined ? undefined : quotaOf(quota),
+    quotaBytes: input.size("quota"),
     history: history === undefined ? undefined : historyOf(history),
   });
   report(
@@ -59,17 +57,6 @@ export async function remove(input: Input, { client }: Connection): Promise<void
     throw new Exit(exitCodes.notFound, `there is no namespace ${name}`);
   }
   report(input, { deleted: true }, `deleted the namespace ${name}`);
-}
-
-function quotaOf(text: string): number {
-  const [, count, unit = "B"] = /^(\d+(?:\.\d+)?) ?(B|[KMGT]iB)?$/.exec(text) ?? [];
-  const bytes = Math.floor(Number(count) * 1024 ** units.indexOf(unit));
-  if (!Number.isSafeInteger(bytes) || bytes < 1) {
-    throw new UsageError(
-      `--quota must be a size above 0 in one of the units ${units.join(", ")}, such as 500MiB, not ${text}`,
-    );
-  }
-  return bytes;
 }
 
 function historyOf(text: string): number {

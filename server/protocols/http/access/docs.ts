@@ -1,6 +1,9 @@
 import {
   accessSchema,
   grants,
+  limitProperties,
+  loginProperties,
+  loginSchema,
   newTokenSchema,
   roleNames,
   roleSchema,
@@ -28,11 +31,23 @@ export const tokenBody = Type.Object(
   strict,
 );
 
+/** Schema of the body of requests that add a login rule. */
+export const loginBody = Type.Object(loginProperties, strict);
+
+/** Schema of the body of requests that set the limit of a user. */
+export const limitBody = Type.Object(
+  {
+    operations: Type.Optional(limitProperties.operations),
+    bytes: Type.Optional(limitProperties.bytes),
+  },
+  strict,
+);
+
 /** Schema of the body of requests that create or change a role. */
 export const roleBody = Type.Object({ grants }, strict);
 
 const removed = json(
-  "The user, token or role does not exist any more. `deleted` is false if it did not exist before.",
+  "The user, token, login rule or role does not exist any more. `deleted` is false if it did not exist before.",
   Type.Object({ deleted: Type.Boolean() }),
 );
 
@@ -114,9 +129,47 @@ export const accessDocs = {
       description: "Watches and waits of its clients end within a second.",
     },
   ),
+  addLogin: route(
+    "addLogin",
+    "Let JWTs with certain claims act for a user",
+    {
+      200: json("The user has this rule already.", loginSchema),
+      201: json("The new rule.", loginSchema),
+    },
+    {
+      example: user,
+      body: { issuer: "corp", claims: [{ name: "groups", value: "platform" }] },
+      description: "The node must know the issuer. No other user may have the same rule.",
+    },
+  ),
+  deleteLogin: route(
+    "deleteLogin",
+    "Delete a login rule",
+    { 200: removed },
+    {
+      example: { ...user, id: 1 },
+      description: "Watches and waits of its clients end within a second.",
+    },
+  ),
+  putLimit: route(
+    "putLimit",
+    "Replace the limit of a user",
+    { 200: json("The user.", userSchema) },
+    {
+      example: user,
+      body: { operations: 2000, bytes: 20_971_520 },
+      description: "A rate that is left out has no limit afterwards.",
+    },
+  ),
+  deleteLimit: route(
+    "deleteLimit",
+    "Remove the limit of a user",
+    { 200: json("The user.", userSchema) },
+    { example: user },
+  ),
   deleteUser: route(
     "deleteUser",
-    "Delete a user and its tokens",
+    "Delete a user with its tokens, login rules and limit",
     { 200: removed },
     { example: { name: "bob" } },
   ),

@@ -1,11 +1,13 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import {
   type accessSchema,
+  type loginSchema,
   newTokenSchema,
   type roleSchema,
   type userSchema,
 } from "../../../../cluster/documents/resources.ts";
 import { jsonOf, type Static } from "../../../../cluster/documents/schema.ts";
+import { issuerNames } from "../../../base/config/login.ts";
 import { newToken } from "../../../base/access/access-control.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import { type ErrorCode, ServiceError } from "../../../base/api/errors.ts";
@@ -13,18 +15,20 @@ import {
   type AccessChange,
   type AccessOutcome,
   type AccessRefusal,
+  type LoginRule,
   permissions,
   type AccessRole,
   type User,
+  type UserLimit,
 } from "../../../../storage/access/access.ts";
 import { durationOf } from "../forms/json-input.ts";
 import { refuseQuery } from "../forms/query.ts";
 import { sendJson } from "../kit/responses.ts";
 import type { RouteDocs, RouteKit, Routes } from "../kit/route-kit.ts";
-import { accessDocs, roleBody, tokenBody, userBody } from "./docs.ts";
+import { accessDocs, limitBody, loginBody, roleBody, tokenBody, userBody } from "./docs.ts";
 
 type Named = { readonly Params: { readonly name: string } };
-type NamedToken = { readonly Params: { readonly name: string; readonly id: string } };
+type Numbered = { readonly Params: { readonly name: string; readonly id: string } };
 
 const admin = (docs: RouteDocs) => ({ access: "admin", docs }) as const;
 
@@ -42,6 +46,8 @@ export const accessRoutes: Routes = (app, kit) => {
   roleRoutes(app, kit);
   userRoutes(app, kit);
   tokenRoutes(app, kit);
+  loginRoutes(app, kit);
+  limitRoutes(app, kit);
 };
 
 const userRoutes: Routes = (app, kit) => {
@@ -92,18 +98,80 @@ const tokenRoutes: Routes = (app, kit) => {
       sendJson(reply, request.exchange, 201, jsonOf(newTokenSchema, made));
     },
   );
-  app.delete<NamedToken>(
+  app.delete<Numbered>(
     `${tokens}/:id`,
     { config: admin(accessDocs.deleteToken) },
     (request, reply) => {
       const { name: user, id } = request.params;
-      if (!/^\d{1,15}$/.test(id)) {
-        throw new ServiceError("bad_request", "the id of a token is a number");
-      }
-      return remove(kit, request, reply, { type: "delete_token", user, id: Number(id) });
+      return remove(kit, request, reply, { type: "delete_token", user, id: idOf(id, "token") });
     },
   );
 };
+
+const loginRoutes: Routes = (app, kit) => {
+  const logins = "/v1/users/:name/logins";
+  app.post<Named & { Body: Static<typeof loginBody> }>(
+    logins,
+    { schema: { body: loginBody }, config: admin(accessDocs.addLogin) },
+    async (request, reply) => {
+      const { issuer, claims } = request.body;
+      const known = issuerNames(kit.config);
+      if (!known.includes(issuer)) {
+        const others = known.length === 0 ? "" : `, only ${known.join(", ")}`;
+        const detail = `this node knows no issuer ${JSON.stringify(issuer)}${others}: first give it to all nodes with --login-issuer or --login-kubernetes`;
+        throw new ServiceError("bad_request", detail);
+      }
+      kit.gate.noteChange(request, { issuer, claims });
+      const user = request.params.name;
+      const made = await change(kit, request, { type: "add_login", user, issuer, claims });
+      const rule = jsonLogin({ id: made.tokenId ?? 0, issuer, claims });
+      kit.gate.noteChange(request, { login_id: rule.id });
+      sendJson(reply, request.exchange, made.created ? 201 : 200, rule);
+    },
+  );
+  app.delete<Numbered>(
+    `${logins}/:id`,
+    { config: admin(accessDocs.deleteLogin) },
+    (request, reply) => {
+      const { name: user, id } = request.params;
+      return remove(kit, request, reply, {
+        type: "delete_login",
+        user,
+        id: idOf(id, "login rule"),
+      });
+    },
+  );
+};
+
+const limitRoutes: Routes = (app, kit) => {
+  const url = "/v1/users/:name/limit";
+  const set = async (
+    request: FastifyRequest<Named>,
+    reply: FastifyReply,
+    asked: Partial<UserLimit>,
+  ) => {
+    const { operations = null, bytes = null } = asked;
+    const user = request.params.name;
+    kit.gate.noteChange(request, { operations, bytes });
+    await change(kit, request, { type: "set_limit", user, operations, bytes });
+    sendJson(reply, request.exchange, 200, jsonUser(userOf(kit, user)));
+  };
+  app.put<Named & { Body: Static<typeof limitBody> }>(
+    url,
+    { schema: { body: limitBody }, config: admin(accessDocs.putLimit) },
+    (request, reply) => set(request, reply, request.body),
+  );
+  app.delete<Named>(url, { config: admin(accessDocs.deleteLimit) }, (request, reply) =>
+    set(request, reply, {}),
+  );
+};
+
+function idOf(text: string, what: string): number {
+  if (!/^\d{1,15}$/.test(text)) {
+    throw new ServiceError("bad_request", `the id of a ${what} is a number`);
+  }
+  return Number(text);
+}
 
 const roleRoutes: Routes = (app, kit) => {
   const roles = "/v1/roles";
@@ -135,8 +203,8 @@ const roleRoutes: Routes = (app, kit) => {
 };
 
 /**
- * Deletes a user, a role or a token. Like the deletion of a key, this succeeds even if there was
- * nothing to delete.
+ * Deletes a user, a role, a token or a login rule. Like the deletion of a key, this succeeds even
+ * if there was nothing to delete.
  */
 async function remove(
   kit: RouteKit,
@@ -221,7 +289,7 @@ function jsonPrincipal(
   };
 }
 
-function jsonUser({ name, roles, tokens }: User): Static<typeof userSchema> {
+function jsonUser({ name, roles, tokens, logins = [], limit }: User): Static<typeof userSchema> {
   return {
     name,
     roles,
@@ -230,7 +298,13 @@ function jsonUser({ name, roles, tokens }: User): Static<typeof userSchema> {
       created_at: new Date(createdAtMs).toISOString(),
       expires_at: timeOf(expiresAtMs),
     })),
+    logins: logins.map(jsonLogin),
+    limit: limit ?? null,
   };
+}
+
+function jsonLogin({ id, issuer, claims }: LoginRule): Static<typeof loginSchema> {
+  return { id: String(id), issuer, claims };
 }
 
 function jsonRole({ name, grants }: AccessRole): Static<typeof roleSchema> {

@@ -1,6 +1,6 @@
 import { html, nothing } from "lit-html";
 import { getJson, may } from "./api.js";
-import { formatCount } from "./format.js";
+import { formatBytes, formatCount } from "./format.js";
 import { Reading } from "./reading.js";
 import { state } from "./state.js";
 import { nameView, recordTable, textField } from "./widgets.js";
@@ -17,6 +17,7 @@ const reading = new Reading(
   () => Promise.all([getJson("/v1/users"), getJson("/v1/roles")]),
   () => refreshMs,
 );
+const userHeads = ["user", "roles", "tokens", "login rules", "limit per node"];
 let filter = "";
 
 /**
@@ -39,7 +40,8 @@ export function accessView(redraw) {
         <div>
           <h2 id="users-title">Users</h2>
           <p class="hint">
-            To change them, use <code>flotilla user</code> and <code>flotilla token</code>.
+            To change them, use <code>flotilla user</code>, <code>flotilla token</code> and
+            <code>flotilla login</code>.
           </p>
         </div>
         ${
@@ -55,7 +57,7 @@ export function accessView(redraw) {
               This token may not see users and roles. That needs the permission <code>admin</code>.
             </p>`
       }
-      ${answer === null ? nothing : list("Users", ["user", "roles", "tokens"], userRows, userCells)}
+      ${answer === null ? nothing : list("Users", userHeads, userRows, userCells)}
     </section>
     ${
       answer === null
@@ -125,11 +127,29 @@ function list(label, heads, items, cellsOf) {
 }
 
 /** @param {User} user */
-function userCells({ name, roles, tokens }) {
+function userCells({ name, roles, tokens, logins = [], limit }) {
   return [
     nameView(name),
     namesView(roles),
     tokens.length === 0 ? html`<span class="hint">none</span>` : tokens.map(tokenView),
+    logins.length === 0 ? html`<span class="hint">none</span>` : logins.map(loginView),
+    limit ? limitView(limit) : html`<span class="hint">none</span>`,
+  ];
+}
+
+/** @param {NonNullable<User["logins"]>[number]} rule */
+function loginView({ id, issuer, claims }) {
+  return html`<div class="grant">
+    no. ${id} ${namesView([issuer])}
+    ${claims.map(({ name, value }) => html`<code>${nameView(`${name}=${value}`)}</code> `)}
+  </div>`;
+}
+
+/** @param {NonNullable<User["limit"]>} limit */
+function limitView({ operations, bytes }) {
+  return [
+    operations === null ? nothing : html`<div>${formatCount(operations)} operations/s</div>`,
+    bytes === null ? nothing : html`<div>${formatBytes(bytes)}/s</div>`,
   ];
 }
 
