@@ -344,6 +344,13 @@ const clusterCommands: readonly CommandDescription[] = [
     load: async () => (await import("./health/top.ts")).top,
   },
   {
+    usage: "usage",
+    summary: "show the operations and bytes of each user",
+    group: "Cluster",
+    examples: ["flotilla usage"],
+    load: async () => (await import("./health/usage.ts")).usage,
+  },
+  {
     usage: "hot-keys",
     summary: "show the keys that get the most requests",
     group: "Cluster",

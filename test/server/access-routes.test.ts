@@ -36,6 +36,7 @@ const forMetrics = new Set([
   "get /v1/nodes",
   "get /v1/nodes/can-stop",
   "get /v1/nodes/history",
+  "get /v1/usage",
   "get /v1/nodes/targets",
 ]);
 const forAdministrators =

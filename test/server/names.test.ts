@@ -272,6 +272,7 @@ describe("names, types and units", () => {
       ["GET", "/v1/access"],
       ["GET", "/readyz?verbose"],
       ["GET", "/v1/nodes/history"],
+      ["GET", "/v1/usage"],
       ["GET", "/v1/debug/slow"],
       ["GET", "/v1/debug/hot-keys"],
     ] as const;

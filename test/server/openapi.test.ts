@@ -101,6 +101,7 @@ describe("the API's description", () => {
         "GET /v1/nodes/can-stop",
         "GET /v1/nodes/history",
         "GET /v1/nodes/targets",
+        "GET /v1/usage",
         "GET /v1/events",
         "GET /v1/health",
         "GET /v1/cluster/ring/{key}",

@@ -173,7 +173,7 @@ test("a watch pauses at the limit of bytes, and loses nothing", async (context) 
   assert.ok(meter.counts.outBytes < 4000);
   limit(null);
   let text = "";
-  for await (const part of watch.body!.pipeThrough(new TextDecoderStream())) {
+  for await (const part of watch.body?.pipeThrough(new TextDecoderStream()) ?? []) {
     if ((text += part).includes('"key":"c"')) {
       break;
     }

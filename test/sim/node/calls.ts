@@ -2,6 +2,9 @@ import type { RequestContext } from "../../../server/base/api/service.ts";
 import { Call } from "../../../server/data/keyspace/call.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 
+/** Longest time for which a call waits for the limit of its user. */
+const turnMs = 1000;
+
 /**
  * Runs a request of a client as a protocol does: it admits a call, lets `run` use the keyspace, and
  * ends the call. `gone` is aborted when the client disconnects.
@@ -26,6 +29,10 @@ export async function withCall<T>(
     const refusal = call.admit(0);
     if (refusal !== null) {
       throw refusal;
+    }
+    const meter = call.userMeter;
+    if (meter !== null && !call.charge(meter, false)) {
+      await call.waitIn(meter.line, meter.takeInLine, turnMs);
     }
     return await run(call);
   } finally {

@@ -3,6 +3,7 @@ import { getJson, may } from "./api.js";
 import { formatBytes, formatCount } from "./format.js";
 import { Reading } from "./reading.js";
 import { state } from "./state.js";
+import { usageView } from "./usage.js";
 import { nameView, recordTable, textField } from "./widgets.js";
 
 /** @import { Access, Role, User } from "./api.js" */
@@ -35,6 +36,7 @@ export function accessView(redraw) {
   const roleRows = roles.filter(({ name }) => fits(name));
   return html`<div class="sections">
     ${access?.is_on ? ownAccess(access) : accessIsOff()}
+    ${access?.is_on && may(access, "metrics") ? usageView(redraw) : nothing}
     <section aria-labelledby="users-title">
       <div class="section-top">
         <div>
