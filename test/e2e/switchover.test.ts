@@ -94,7 +94,12 @@ async function startPair(
 }
 
 /** Passes requests on to a node of this test. `onRequest` may hold one back. */
-async function startProxy(context: TestContext, url: string, onRequest: (line: string) => unknown) {
+async function startProxy(
+  context: TestContext,
+  url: string,
+  onRequest: (line: string) => unknown,
+  edit?: (answer: string) => string,
+) {
   const server = createServer((request, response) => {
     const pass = async () => {
       const [{ method = "GET", url: path }, bytes] = [request, await buffer(request)];
@@ -108,7 +113,7 @@ async function startProxy(context: TestContext, url: string, onRequest: (line: s
       response.writeHead(answer.status, {
         "content-type": answer.headers.get("content-type") ?? "",
       });
-      response.end(await answer.bytes());
+      response.end(edit ? edit(await answer.text()) : await answer.bytes());
     };
     pass().catch(() => response.destroy());
   });
@@ -239,6 +244,15 @@ test("a switchover", async (context) => {
     await flotilla(1, first, "switchover", `--to=${second.all}`, `${target}-missing`);
     await flotilla(0, first, "switchover", `--to=${second.all}`, "--dry-run");
     assert.equal(await send(first, "GET", "restores/switchover"), "200 {}");
+  });
+
+  await context.test("gives a backup that is behind a moment to catch up", async () => {
+    let stale = 2;
+    const forget = (text: string) =>
+      text.replace(/"point_at":"[^"]+"/, (point) => (stale-- > 0 ? '"point_at":null' : point));
+    const from = await startProxy(context, first.url, () => null, forget);
+    await flotilla(0, { ...first, all: from }, "switchover", `--to=${second.all}`, "--dry-run");
+    assert.ok(stale < 0);
   });
 
   const [held, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];

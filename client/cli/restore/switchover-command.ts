@@ -31,6 +31,8 @@ const nothing = new Uint8Array(0);
 const behindMax = 6;
 /** A standby with a younger state may lack more, because its segments are short. */
 const lagMsMax = 60_000;
+/** Time for the backup to catch up after an election or a slow segment. The source is still open. */
+const catchUpMs = 10_000;
 
 /** Closes a cluster for writes and promotes its standby, or undoes that. */
 export async function switchover(input: Input, connection: Connection): Promise<void> {
@@ -142,13 +144,18 @@ async function sourceSideOf({ caller, client }: Connection): Promise<SourceSide>
     change: (action, { standby_id: id, number }) =>
       post(caller, pathWith(path, { action, standby_id: id, number }), nothing).then(closingIn),
     check: async () => {
-      const { continuous } = await client.backupStatus();
-      const ageMs = continuous?.pointAt ? continuous.ageMs : Infinity;
-      if (!continuous || ageMs > Math.max(10_000, behindMax * continuous.intervalMs)) {
-        const why = continuous ? (continuous.waiting ?? "it is behind") : "it is off";
-        throw new Error(
-          `the continuous backup of the source does not work: ${why}. Nothing was changed.`,
-        );
+      for (const endMs = now() + catchUpMs; ; await sleep(500, caller.closing)) {
+        const { continuous } = await client.backupStatus();
+        const ageMs = continuous?.pointAt ? continuous.ageMs : Infinity;
+        if (continuous && ageMs <= Math.max(10_000, behindMax * continuous.intervalMs)) {
+          return;
+        }
+        if (!continuous || now() >= endMs) {
+          const why = continuous ? (continuous.waiting ?? "it is behind") : "it is off";
+          throw new Error(
+            `the continuous backup of the source does not work: ${why}. Nothing was changed.`,
+          );
+        }
       }
     },
   };
