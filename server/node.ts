@@ -104,6 +104,7 @@ export class Node {
   readonly #audit: AuditLog;
   readonly #upkeep: DiskUpkeep;
   readonly #certificates: Certificates;
+  readonly #verifier: NodeParts["verifier"];
   #stopWatchingCertificates = (): void => {};
   #etcd: EtcdServer | null = null;
   #lastTickMs: number | null = null;
@@ -116,6 +117,7 @@ export class Node {
     const { config, certificates, log, directory, metrics, tracing, onFatal } = parts;
     this.#certificates = certificates;
     this.#audit = parts.audit;
+    this.#verifier = parts.verifier;
     this.#metrics = metrics;
     this.#tracing = tracing;
     this.#config = config;
@@ -152,6 +154,7 @@ export class Node {
       wallClock: Date.now,
       timers,
       bootstrapHash: parts.bootstrapHash,
+      verifier: parts.verifier,
       archive: parts.archive,
       schedule: soon,
       random: Math.random,
@@ -404,6 +407,7 @@ export class Node {
         incompleteShards: this.#observation.incompleteShards(),
         splitFrom: member.split.otherSide,
         newProcesses: newProcesses(),
+        issuers: this.#verifier?.facts() ?? [],
         limitedUsers: this.#cluster.usage.limitedUsers(),
       }),
       absentFounders: () => member.absentFounders,
@@ -594,6 +598,7 @@ export class Node {
     this.#metrics.instruments.slowSyncSeconds.set(this.#troubles.slowSyncMs / 1000);
     this.#upkeep.tick();
     this.#backups.tick();
+    this.#verifier?.tick();
     this.#history.tick();
     this.#sharedEvents.tick();
     this.#shareWhenReady();

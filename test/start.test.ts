@@ -57,7 +57,7 @@ test("a plain node and `flotilla get` load no module that only other uses need",
       .filter((url) => pattern.test(url));
   // prom-client itself loads @opentelemetry/api.
   const optional =
-    /node_modules\/(@aws-sdk|@smithy|@opentelemetry\/(?!api\/)|@peculiar|swagger-ui|lit-html|uplot|typebox|ajv)|server\/protocols\/etcd\/|\/contenders\.ts$/;
+    /node_modules\/(@aws-sdk|@smithy|@opentelemetry\/(?!api\/)|@peculiar|swagger-ui|lit-html|uplot|typebox|ajv|jose)|server\/(protocols\/etcd|base\/login)\/|\/contenders\.ts$/;
   assert.equal(loaded(ofNode, /server\/node\.ts$/).length, 1);
   assert.deepEqual(loaded(ofNode, optional), []);
   const ofOtherCommands =
@@ -84,7 +84,7 @@ test("a node runs one bundle, whose places lead back to the sources", async () =
   const read = (file: string) => JSON.parse(readFileSync(file, "utf8"));
   const map = new SourceMap(read(`${path}.map`));
   const { sources } = map.payload;
-  assert.doesNotMatch(sources.join(), /@aws|@smithy|@opentelemetry\/(?!api\/)|@peculiar/);
+  assert.doesNotMatch(sources.join(), /@aws|@smithy|@opentelemetry\/(?!api\/)|@peculiar|\/jose\//);
   const profile = read(join(profiles, readdirSync(profiles)[0] ?? ""));
   const { nodes } = inSources(profile, map, "");
   const places = nodes.map(({ callFrame: { functionName, url } }) => `${functionName} ${url}`);

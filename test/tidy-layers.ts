@@ -112,6 +112,7 @@ export const layers: Readonly<
     ],
     ["base/access", "what each client may do"],
     ["base/config", "settings, for everything that has a limit"],
+    ["base/login", "verifies JWTs; loaded only with an issuer"],
     ["base/budget", "the bytes that clients make a node hold"],
     ["routing", "brings one operation to the right replica"],
     ["data/watch", "reads the shards that it merges through routing"],
@@ -186,6 +187,7 @@ export const dependencyPlaces: Readonly<Record<string, string>> = {
   "@peculiar/x509": "scripts/lib/authority.ts",
   "reflect-metadata": "scripts/lib/authority.ts",
   "prom-client": "server/telemetry/metrics.ts",
+  jose: "server/base/login/",
   pino: "server/base/runtime/log.ts",
   "@opentelemetry/": "server/base/tracing/otlp-exporter.ts",
 };

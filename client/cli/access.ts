@@ -23,12 +23,15 @@ export async function whoami(input: Input, { caller }: Connection): Promise<void
     printJson(access);
     return;
   }
-  const { isOn, user, roles, grants } = resultOf(accessSchema, access);
+  const { isOn, user, roles, grants, login } = resultOf(accessSchema, access);
   if (!isOn) {
     print("This cluster asks for no tokens: every client may do everything.");
     return;
   }
   print(`${user ?? ""}, with the roles: ${roles.join(" ") || "none"}`);
+  if (login !== undefined) {
+    print(`JWT of ${login.issuer} for ${login.subject ?? "no subject"}, until ${login.expiresAt}`);
+  }
   grants.forEach((grant) => print(grantText(grant)));
 }
 

@@ -111,6 +111,12 @@ export const accessSchema = Type.Object({
   user: nullableText,
   roles: roleNames,
   grants,
+  login: Type.Optional(
+    Type.Object(
+      { issuer: Type.String(), subject: nullableText, expires_at: Type.String() },
+      { description: "The JWT of this client, if it has sent one." },
+    ),
+  ),
 });
 
 /** A token that was just created. */

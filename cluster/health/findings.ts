@@ -398,6 +398,35 @@ export const rules = {
       ]),
     ),
   },
+  issuer_unreachable: {
+    level: "risk",
+    meaning: "A node cannot fetch the keys of an issuer of JWTs",
+    find: ofFacts(({ issuers = [] }, id) =>
+      issuers.flatMap(({ name, failure, hasKeys }) =>
+        when(failure !== "", [
+          `${id} cannot fetch the keys of the issuer ${name}: ${failure}. It ${hasKeys ? "uses the last ones for up to a day" : "accepts no new JWTs of this issuer"}.`,
+          `Check the issuer, and the \`--login-*\` settings of ${id}. Stored tokens keep working.`,
+        ]),
+      ),
+    ),
+  },
+  issuers_differ: {
+    level: "risk",
+    meaning: "The nodes have different issuers of JWTs, or different audiences",
+    find: ({ facts }) => {
+      const nodes = new Map<string, readonly string[]>();
+      for (const [id, { issuers = [] }] of facts) {
+        const all = issuers.map(({ terms }) => terms).sort();
+        const terms = all.join(" and ") || "none";
+        nodes.set(terms, [...(nodes.get(terms) ?? []), id].sort());
+      }
+      const groups = [...nodes].map(([terms, ids]) => `${terms} on ${ids.join(", ")}`);
+      return when(groups.length > 1, [
+        `The nodes accept JWTs of different issuers: ${groups.sort().join("; ")}.`,
+        "Start all nodes with the same `--login-issuer`, `--login-kubernetes` and `--login-audience`.",
+      ]);
+    },
+  },
   audit_lines_lost: {
     level: "risk",
     meaning: "A node could not write lines of its audit log since its start",

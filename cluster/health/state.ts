@@ -134,6 +134,18 @@ export interface NodeFacts {
   readonly newProcesses?: readonly string[];
   /** The nodes that run on the other side of a split. */
   readonly splitFrom: readonly string[];
+  /** The issuers whose JWTs it accepts. Earlier releases omit it. */
+  readonly issuers?: readonly IssuerFacts[];
+}
+
+/** The state of an issuer of JWTs on one node. */
+export interface IssuerFacts {
+  readonly name: string;
+  /** Its name, its address and the audience, which all nodes must share. */
+  readonly terms: string;
+  /** The reason why the last fetch of its keys failed. Empty if it did not. */
+  readonly failure: string;
+  readonly hasKeys: boolean;
 }
 
 /** A job that has not ended. */

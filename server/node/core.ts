@@ -202,6 +202,7 @@ function accessOf(options: ClusterNodeOptions, env: NodeEnv, meta: () => MetaSha
     confirm: () => meta().confirm(),
     propose: (command) => meta().changeAccess({ ...command, id: `${env.origin}/${++changes}` }),
     wallClock: env.wallClock,
+    verifier: options.verifier,
   });
 }
 

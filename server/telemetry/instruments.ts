@@ -563,6 +563,16 @@ function declareCredentials(declare: Declarations<Scraped>) {
       "Time until the certificate for clients or for other nodes expires, or an authority in its chain.",
       ["use"],
     ),
+    loginChecks: declare.counter(
+      "login_checks_total",
+      "Checks of JWTs that were not accepted before, by result: accepted, or the cause of the refusal.",
+      ["result"],
+    ),
+    issuerFetches: declare.counter(
+      "issuer_fetches_total",
+      "Fetches of the keys of an issuer of JWTs, by result: ok or failed.",
+      ["issuer", "result"],
+    ),
     peerRefusals: declare.counter(
       "peer_refusals_total",
       "Connections refused on the peer port: certificate (not that of a node of this cluster), secret (no proof of the cluster secret), crowded (too many connections without a certificate or proof yet), identity (not a peer of this node).",

@@ -426,6 +426,15 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   ],
   "an expired certificate": [{ facts: { certificateMs: -1 } }, "warning certificate_expired"],
   "a limited user": [{ facts: { limitedUsers: ["shop"] } }, "healthy user_limited", /of shop have/],
+  "an issuer that is down, and that only one node has": [
+    {
+      facts: {
+        issuers: [{ name: "corp", terms: "corp for a", failure: "status 500", hasKeys: true }],
+      },
+    },
+    "healthy issuer_unreachable issuers_differ",
+    /n2 .* corp: status 500/,
+  ],
   "lost audit lines": [{ facts: { lostAuditLines: 3 } }, "healthy audit_lines_lost", /n2 .*\(3\)/],
   damage: [
     {

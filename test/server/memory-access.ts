@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { AccessControl, hashOf } from "../../server/base/access/access-control.ts";
+import type { LoginVerifier } from "../../server/base/access/logins.ts";
 import { nodeItself } from "../../server/base/api/principal.ts";
 import {
   type AccessChange,
@@ -18,6 +19,8 @@ interface Options {
   readonly confirm?: () => Promise<boolean>;
   /** Whether the node does not know its users and roles until `start` is called. */
   readonly isStarting?: boolean;
+  readonly verifier?: LoginVerifier;
+  readonly wallClock?: () => number;
 }
 
 /** Access control of one node without a cluster: users and roles are kept in memory. */
@@ -30,6 +33,8 @@ export class MemoryAccess {
     bootstrapToken = null,
     confirm = () => Promise.resolve(true),
     isStarting = false,
+    verifier,
+    wallClock = () => Date.now(),
   }: Options = {}) {
     this.#isStarting = isStarting;
     this.control = new AccessControl({
@@ -38,7 +43,8 @@ export class MemoryAccess {
       isRecovering: false,
       confirm,
       propose: (command) => Promise.resolve(this.#apply(command)),
-      wallClock: () => Date.now(),
+      wallClock,
+      verifier,
     });
     void this.control.catchUp();
   }

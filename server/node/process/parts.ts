@@ -13,6 +13,8 @@ import { NodeToken } from "../../base/access/node-token.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import type { Certificates } from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
+import { issuerNames } from "../../base/config/login.ts";
+import type { Verifier } from "../../base/login/verifier.ts";
 import { blame } from "../../base/config/paths.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers } from "../../base/runtime/timers.ts";
@@ -30,6 +32,8 @@ export interface NodeParts {
   /** SHA-256 of the token of the first administrator, or null. */
   readonly bootstrapHash: string | null;
   readonly nodeToken: NodeToken | null;
+  /** Undefined without an issuer. */
+  readonly verifier: Verifier | undefined;
   readonly backupStore: BackupStore | null;
   readonly archive: ArchiverOptions["storeOf"];
   readonly log: Log;
@@ -74,6 +78,7 @@ export async function openParts(
   metrics.observeProcess();
   metrics.describeBuild(version, process.env["GIT_COMMIT"] ?? "unknown");
   const audit = await openAuditLog(config, given.outputs, metrics);
+  const verifier = await openLogins(config, log, metrics);
   const events: ClusterEvent[] = [];
   const directory = await DataDirectory.open({
     path: config.data,
@@ -111,6 +116,7 @@ export async function openParts(
     config: fitted,
     bootstrapHash,
     nodeToken,
+    verifier,
     ...stores,
     directory,
     events,
@@ -137,6 +143,20 @@ async function openBackupStores({
     backupStore,
     archive: (clusterId) => new TargetArchive(backupStore.parent, backupStore.key, clusterId),
   };
+}
+
+/** Prepares the verification of JWTs. Without an issuer, its code is not loaded. */
+async function openLogins(config: Config, log: Log, { instruments }: Metrics) {
+  if (issuerNames(config).length === 0) {
+    return undefined;
+  }
+  const { openVerifier } = await import("../../base/login/verifier.ts");
+  return openVerifier(config, process.env, {
+    log,
+    wallClock: Date.now,
+    onChecked: (result) => instruments.loginChecks.inc({ result }, 1),
+    onFetched: (issuer, result) => instruments.issuerFetches.inc({ issuer, result }, 1),
+  });
 }
 
 /** Opens the audit log that the settings ask for. Rejects if its file cannot be written. */

@@ -6,6 +6,7 @@ import type { Identity, Membership } from "../../../storage/directory/identity-f
 import type { Positions } from "../../../storage/directory/positions.ts";
 import type { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import type { KnownDamage } from "../../../storage/log/known-damage.ts";
+import type { LoginVerifier } from "../../base/access/logins.ts";
 import type { ErrorCode } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { NodeLoad } from "../../base/api/node-load.ts";
@@ -46,6 +47,8 @@ export interface ClusterNodeOptions extends Omit<
   readonly transport: Transport;
   /** SHA-256 of the token of the first administrator in base64. Null if there is none. */
   readonly bootstrapHash: string | null;
+  /** Verifies JWTs. Omitted without an issuer. */
+  readonly verifier?: LoginVerifier | undefined;
   /** Returns the state of the disk. Omitted if the disk cannot become full. */
   readonly space?: () => SpaceState;
   /** See `DiskSpace.isExhausted`. Omitted like `space`. */

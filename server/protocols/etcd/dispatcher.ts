@@ -247,7 +247,8 @@ export class Dispatcher {
       const { certificate } = connection;
       const credentials = credentialsOf(head);
       const principal =
-        this.#identities.known(credentials) ?? (await this.#identities.confirmed(credentials));
+        this.#identities.known(credentials) ??
+        (await this.#identities.confirmed(credentials, call));
       if (principal instanceof ServiceError) {
         if (method === memberList && credentials.token === null) {
           const used = String(headers.host ?? headers[":authority"]);

@@ -51,8 +51,12 @@ export class Identities {
    * Like `known`, after this node has asked for users that are new. Resolves to the reason for
    * `refuse` if it does not accept the client. Rejects while it starts.
    */
-  async confirmed(credentials: Credentials): Promise<Principal | ServiceError> {
+  async confirmed(credentials: Credentials, call: Call): Promise<Principal | ServiceError> {
     const { token, certified } = credentials;
+    const login = this.#access.logIn(token, call.client, this.#wait);
+    if (login !== null) {
+      return login;
+    }
     const isDoubtful = token === null ? certified !== null : this.#access.mayLearn(token);
     const isCurrent = !(isDoubtful || this.#access.isUnsure) || (await this.#wait.next());
     const principal = this.known(credentials);
@@ -68,7 +72,7 @@ export class Identities {
   async checkScraper(credentials: Credentials, call: Call): Promise<void> {
     const operation = "GET /metrics";
     const isDenied = (it: Principal): boolean => authorizeCluster(it, "metrics") !== null;
-    const found = this.known(credentials) ?? (await this.confirmed(credentials));
+    const found = this.known(credentials) ?? (await this.confirmed(credentials, call));
     if (found instanceof ServiceError) {
       throw this.refuse(found, operation, call, etcdErrors.invalidToken);
     }
@@ -86,7 +90,7 @@ export class Identities {
   async login(password: string, call: Call): Promise<Principal> {
     const credentials = { token: password, certified: null };
     const known = this.#access.isUnsure ? null : this.known(credentials);
-    const principal = known ?? (await this.confirmed(credentials));
+    const principal = known ?? (await this.confirmed(credentials, call));
     if (principal instanceof ServiceError) {
       throw this.refuse(principal, "Authenticate", call, etcdErrors.wrongPassword);
     }

@@ -94,6 +94,8 @@ export interface App {
 }
 
 const headersBytesMax = 16 * 1024;
+/** Additional room in the headers for a JWT, on a node with an issuer. */
+const jwtBytes = 16 * 1024;
 /**
  * Maximum length of a path. The router refuses longer paths. Every allowed key fits, even if each
  * of its bytes is percent-encoded.
@@ -118,21 +120,21 @@ const keyRoutes = [
  * `fastify.close()` ends watches at once, and waits until all other requests are answered.
  */
 export async function buildApp(options: AppOptions): Promise<App> {
-  const { config, log, observer, tracer, budget, insight, compactor } = options;
+  const { config, log, observer, tracer, insight, compactor, keyspace, service, access } = options;
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();
   const connections = new Connections({
     certificate: options.certificate,
-    budget,
+    budget: options.budget,
     proxies: new TrustedProxies(config.httpTrustedProxies),
     stalledMs: config.bodyTimeoutMs,
+    extraBytes: access.issuers.length > 0 ? jwtBytes : 0,
     onRefused,
     onCut: (reason) => observer?.onCut(reason),
   });
   const app = createFastify(options, brokenRequests, connections);
-  const { keyspace, service, access, audit } = options;
-  const gate = new Gate(access, keyspace.openGrants, audit, options.nodeToken);
+  const gate = new Gate(access, keyspace.openGrants, options.audit, options.nodeToken);
   const kit: RouteKit = {
     keyspace,
     service,
@@ -283,7 +285,7 @@ function silentConnections(server: Server): ReadonlyMap<string, Socket> {
 }
 
 function createFastify(
-  { config, log, observer }: AppOptions,
+  { config, log, observer, access }: AppOptions,
   brokenRequests: BrokenRequests,
   connections: Connections,
 ): FastifyInstance {
@@ -294,7 +296,7 @@ function createFastify(
     // With this option, a request without a body emits no events; see `readBody`.
     optimizeEmptyRequests: true,
     headersTimeout: config.headersTimeoutMs,
-    maxHeaderSize: headersBytesMax,
+    maxHeaderSize: headersBytesMax + (access.issuers.length > 0 ? jwtBytes : 0),
     connectionsCheckingInterval: timeoutCheckMs,
   };
   const app = fastify({

@@ -28,7 +28,7 @@ export interface ExaminerOptions {
   readonly ask: () => Promise<LoadByNode>;
   readonly facts: () => Pick<
     NodeFacts,
-    "incompleteShards" | "splitFrom" | "newProcesses" | "limitedUsers"
+    "incompleteShards" | "splitFrom" | "newProcesses" | "issuers" | "limitedUsers"
   >;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
@@ -148,8 +148,15 @@ export function isReport(value: unknown): value is Report {
     isListOf("number", incompleteShards) &&
     isListOf("string", rest["newProcesses"] ?? []) &&
     isListOf("string", rest["limitedUsers"] ?? []) &&
+    areIssuers(rest["issuers"] ?? []) &&
     isListOf("string", splitFrom)
   );
+}
+
+function areIssuers(value: unknown): boolean {
+  const isIssuer = (it: unknown): boolean =>
+    isRecord(it) && isListOf("string", [it["name"], it["terms"], it["failure"]]);
+  return Array.isArray(value) && value.every(isIssuer);
 }
 
 function isListOf(type: "number" | "string", value: unknown): boolean {

@@ -270,7 +270,7 @@ function roleOf({ access }: RouteKit, name: string): AccessRole {
 }
 
 function jsonPrincipal(
-  { user, roles, rights }: Principal,
+  { user, roles, rights, login }: Principal,
   isOn: boolean,
 ): Static<typeof accessSchema> {
   const prefixes = new Map(
@@ -280,6 +280,13 @@ function jsonPrincipal(
     is_on: isOn,
     user,
     roles,
+    ...(login && {
+      login: {
+        issuer: login.issuer,
+        subject: login.subject,
+        expires_at: new Date(login.expiresAtMs).toISOString(),
+      },
+    }),
     grants: [...prefixes.values()].map((prefix) => ({
       prefix: Buffer.from(prefix).toString(),
       permissions: permissions.filter((each) =>

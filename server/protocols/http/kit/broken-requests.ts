@@ -8,7 +8,10 @@ import { STATUS_CODES } from "../../shared/node-http.ts";
  * request is malformed.
  */
 const parserCodes: Readonly<Record<string, readonly [ErrorCode, string]>> = {
-  HPE_HEADER_OVERFLOW: ["headers_too_large", "the request line and headers exceed 16 KiB"],
+  HPE_HEADER_OVERFLOW: [
+    "headers_too_large",
+    "the request line and headers exceed 16 KiB, or 32 KiB on a node that accepts JWTs",
+  ],
   HPE_CHUNK_EXTENSIONS_OVERFLOW: ["body_too_large", "the chunk extensions exceed 16 KiB"],
   ERR_HTTP_REQUEST_TIMEOUT: ["request_timeout", "the request did not arrive in time"],
 };

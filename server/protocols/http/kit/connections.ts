@@ -27,6 +27,8 @@ export interface ConnectionsOptions {
   readonly proxies: TrustedProxies;
   /** Time after which a client is disconnected if it reads nothing of its answer. */
   readonly stalledMs: number;
+  /** Memory that each connection counts in addition, because its headers may be larger. */
+  readonly extraBytes: number;
   readonly onRefused: (code: ErrorCode) => void;
   readonly onCut: (reason: CutReason) => void;
 }
@@ -194,9 +196,9 @@ export class Connections {
 
   #opened(socket: Socket): void {
     this.#scheduler.accepted();
-    const { onRefused, onCut } = this.#options;
+    const { onRefused, onCut, extraBytes } = this.#options;
     const account = this.accounts.open(socket);
-    const refusal = account.hold(connectionBytes);
+    const refusal = account.hold(connectionBytes + extraBytes);
     if (refusal !== null) {
       account.close();
       onRefused(refusal.code);
@@ -209,6 +211,7 @@ export class Connections {
     socket.once("close", () => {
       this.#connections.delete(socket);
       this.#scheduler.delete(connection);
+      account.release(extraBytes);
       connection.closed();
       if (connection.isOver) {
         onCut("pipelining");

@@ -1,0 +1,187 @@
+import { readFile } from "node:fs/promises";
+import { get } from "node:https";
+import { createLocalJWKSet, type JSONWebKeySet, type JWK } from "jose";
+import { systemTimers } from "../runtime/timers.ts";
+
+const refreshMs = 600_000;
+/** Minimum time between two fetches for unknown keys, and maximum time after a failed fetch. */
+const pauseMs = 30_000;
+const keptMs = 86_400_000;
+const fetchMs = 5000;
+const documentBytesMax = 2 ** 20;
+/** Maximum time for which a request waits for keys, and maximum number of such requests. */
+const patienceMs = 2000;
+const waitingMax = 1024;
+
+/** The place of an issuer's keys. */
+export interface IssuerSource {
+  /** The name that login rules use. */
+  readonly name: string;
+  readonly url: string;
+  /** The file with the authorities of its certificate. Null for the public ones. */
+  readonly caFile: string | null;
+  /** For the API server of Kubernetes, the file with the token that it wants. Otherwise null. */
+  readonly tokenFile: string | null;
+}
+
+/** The result of a successful fetch. */
+export interface Keys {
+  readonly jwks: readonly JWK[];
+  readonly find: ReturnType<typeof createLocalJWKSet>;
+  /** The time of day at which the fetch began. */
+  readonly atMs: number;
+}
+
+/** Keeps the public keys of one issuer up to date. */
+export class LoginIssuer {
+  readonly source: IssuerSource;
+  /** The claim `iss` of its JWTs. For Kubernetes, it is null until the first successful fetch. */
+  iss: string | null;
+  /** The reason why the last fetch failed, or null. */
+  failure: string | null = null;
+  readonly #wallClock: () => number;
+  readonly #onFetched: (failure: string | null, before: string | null) => void;
+  #keys: Keys | null = null;
+  #published: ReadonlySet<string> = new Set();
+  #fetching: Promise<void> | null = null;
+  #triedAtMs = -Infinity;
+  #askedAtMs = -Infinity;
+  #failures = 0;
+  #waiting = 0;
+
+  constructor(
+    source: IssuerSource,
+    wallClock: () => number,
+    onFetched: (failure: string | null, before: string | null) => void,
+  ) {
+    this.source = source;
+    this.iss = source.tokenFile === null ? source.url : null;
+    this.#wallClock = wallClock;
+    this.#onFetched = onFetched;
+  }
+
+  /** The keys of the last successful fetch, or null if there was none within a day. */
+  get keys(): Keys | null {
+    return this.#keys !== null && this.#since(this.#keys.atMs) < keptMs ? this.#keys : null;
+  }
+
+  /** Returns a function that tells whether the issuer still publishes these keys. */
+  follow(jwks: readonly JWK[]): () => boolean {
+    const numbers = jwks.map(numberOf);
+    return () => numbers.every((each) => this.#published.has(each));
+  }
+
+  /** Begins a fetch if one is due. */
+  tick(): void {
+    const dueMs = this.#failures === 0 ? refreshMs : Math.min(pauseMs, 500 * 2 ** this.#failures);
+    if (this.#since(this.#triedAtMs) >= dueMs) {
+      this.#fetching ??= this.#fetch();
+    }
+  }
+
+  /** Fetches the keys for a JWT with an unknown one, unless it did so lately. Waits briefly. */
+  async ask(): Promise<void> {
+    if (this.#fetching === null && this.#since(this.#askedAtMs) >= pauseMs) {
+      this.#askedAtMs = this.#wallClock();
+      this.#fetching = this.#fetch();
+    }
+    const fetching = this.#fetching;
+    if (fetching === null || this.#waiting >= waitingMax) {
+      return;
+    }
+    // The place stays taken until the fetch ends, because the fetch holds the callback.
+    this.#waiting += 1;
+    await new Promise<void>((resolve) => {
+      const timer = systemTimers.after(patienceMs, resolve);
+      void fetching.then(resolve).then(() => timer.cancel());
+    });
+  }
+
+  /** A clock that was set back makes a fetch due, as one that was set forward does. */
+  #since(atMs: number): number {
+    return Math.abs(this.#wallClock() - atMs);
+  }
+
+  async #fetch(): Promise<void> {
+    const [atMs, before] = [this.#wallClock(), this.failure];
+    try {
+      const { iss, set } = await discover(this.source);
+      this.#keys = { find: createLocalJWKSet(set), jwks: set.keys, atMs };
+      this.#published = new Set(set.keys.map(numberOf));
+      [this.iss, this.failure, this.#failures] = [iss, null, 0];
+    } catch (error) {
+      const { message, code } = error as NodeJS.ErrnoException;
+      this.failure = (message || String(code)).slice(0, 300);
+      this.#failures += 1;
+    }
+    [this.#fetching, this.#waiting, this.#triedAtMs] = [null, 0, this.#wallClock()];
+    this.#onFetched(this.failure, before);
+  }
+}
+
+/** Returns the number that identifies a public key, whatever its `kid` is. */
+function numberOf({ n, x }: JWK): string {
+  return String(n ?? x);
+}
+
+async function discover({ url, caFile, tokenFile }: IssuerSource) {
+  // Kubernetes replaces both files while the pod runs.
+  const ca = caFile === null ? undefined : await readFile(caFile);
+  const token = tokenFile === null ? null : (await readFile(tokenFile, "utf8")).trim();
+  const base = url.replace(/\/$/, "");
+  const document = await getJson(`${base}/.well-known/openid-configuration`, ca, token);
+  const iss = document["issuer"];
+  if (typeof iss !== "string" || (token === null && iss !== url)) {
+    throw new Error(`its discovery document names the issuer ${JSON.stringify(iss)}, not ${url}`);
+  }
+  // The address in the document of Kubernetes may be a public one, which must not get the token.
+  const address = token === null ? document["jwks_uri"] : `${base}/openid/v1/jwks`;
+  if (typeof address !== "string" || !address.startsWith("https://")) {
+    throw new Error("its discovery document has no jwks_uri with https");
+  }
+  const { keys } = await getJson(address, ca, token);
+  if (!Array.isArray(keys) || keys.length === 0) {
+    throw new Error(`${address} has no keys`);
+  }
+  return { iss, set: { keys } as JSONWebKeySet };
+}
+
+/** Resolves to a JSON object. Follows no redirect, and limits the size and the time. */
+function getJson(url: string, ca: Buffer | undefined, token: string | null) {
+  const signal = AbortSignal.timeout(fetchMs);
+  const headers = {
+    connection: "close",
+    "user-agent": "flotilla",
+    ...(token !== null && { authorization: `Bearer ${token}` }),
+  };
+  return new Promise<Readonly<Record<string, unknown>>>((resolve, reject) => {
+    const fail = (reason: string): void => {
+      reject(new Error(`${url}: ${signal.aborted ? `no answer in ${fetchMs / 1000} s` : reason}`));
+      request.destroy();
+    };
+    const onError = ({ message, code }: NodeJS.ErrnoException) => fail(message || String(code));
+    const request = get(url, { ca, headers, signal }, (response) => {
+      const chunks: Buffer[] = [];
+      let bytes = 0;
+      response.on("error", onError).on("data", (chunk: Buffer) => {
+        chunks.push(chunk);
+        bytes += chunk.length;
+        if (bytes > documentBytesMax) {
+          fail("the answer exceeds 1 MiB");
+        }
+      });
+      response.on("end", () => {
+        try {
+          resolve({ ...(JSON.parse(Buffer.concat(chunks).toString()) as object) });
+        } catch {
+          fail("the answer is not JSON");
+        }
+      });
+      if (response.statusCode !== 200) {
+        fail(`status ${response.statusCode}`);
+      }
+    });
+    // A silent issuer must not delay the end of the process.
+    request.on("error", onError).on("socket", (socket) => socket.unref());
+  });
+}
