@@ -390,6 +390,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
     });
 
     await context.test("an administrator reads users and roles", async () => {
+      await fetch(`${url}/v1/kv/none`, { headers: { authorization: `Bearer ${reader.token}` } });
       const { page, complaints } = await open(`${url}/#/access`, { token });
       assert.match(
         (await cellsOf(page, "Users", "ann")).join("|"),
@@ -397,6 +398,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       );
       const role = ["reader", `read for the prefix ${shownHostile}`, "1"];
       assert.deepEqual(await cellsOf(page, "Roles", "reader"), role);
+      assert.match((await cellsOf(page, "Usage", "ann")).join("|"), /^ann\|[\d.]+\/s\|.*\|0\/s$/);
       await assertFitsAndIsAccessible(page, "users");
       await page.getByLabel("Find a user or role").fill("nobody");
       await page.getByText("There are no such users.").waitFor();
