@@ -90,6 +90,8 @@ test("a user meets one limit on all ports of a node", async (context) => {
     const renewal = await json(shop, "POST", `${etcd}/v3/lease/keepalive`, { ID: 7 });
     assert.equal(renewal.result.TTL, "60");
     assert.equal(await status(shop, "POST", `${etcd}/v3/lease/revoke`, { ID: 7 }), 200);
+    const unlock = { key: btoa("mutex/694d7a1b2c3d4e5f") };
+    assert.equal(await status(shop, "POST", `${etcd}/v3/kv/deleterange`, unlock), 200);
     assert.equal(await status(shop, "PUT", "locks/l", holder), 200);
     assert.equal(await status(shop, "DELETE", "locks/l?owner=me"), 200);
     await limit({ bytes: 2 ** 21 });

@@ -10,6 +10,7 @@ import { ClientAccounts } from "../shared/client-accounts.ts";
 import { TrustedProxies } from "../shared/proxies.ts";
 import type { Call } from "../../data/keyspace/call.ts";
 import type { Namespace } from "../../data/keyspace/namespace-service.ts";
+import { chargedMessage } from "./charges.ts";
 import { type PortConnection, type OpenCall, retire } from "./connection.ts";
 import {
   type EtcdError,
@@ -47,11 +48,6 @@ const emptyRequest = schema.lookupType("EmptyRequest");
 const leaderWaitMs = 2000;
 /** Number of seconds without a leader after which a stream that requires one fails. */
 const leaderlessLooksMax = 3;
-
-/** The methods that only describe the cluster. */
-const uncounted = new Set(["Status", "Alarm", "MemberList", "AuthStatus"]);
-/** The methods that renew or end something that a user holds. */
-const free = new Set(["LeaseKeepAlive", "LeaseRevoke", "Unlock", "Resign"]);
 
 function credentialsOf({ headers, connection }: RequestHead): Credentials {
   return { token: tokenOf(headers), certified: connection.certificate?.name ?? null };
@@ -263,12 +259,8 @@ export class Dispatcher {
         throw this.#identities.refuse(principal, method.name, call, errorFor(credentials));
       }
       call.principal = principal;
-      const turn = uncounted.has(method.name) ? null : rpc.charge(free.has(method.name));
-      if (turn !== null) {
-        await turn;
-      }
     }
-    const message = method.isStream ? null : await rpc.receiveOnly(method.requestType);
+    const message = await chargedMessage(rpc, method);
     if (!method.isStream && rpc.deadlineMs !== Infinity) {
       const leftMs = Math.max(1, Math.ceil(rpc.deadlineMs - performance.now()));
       call.timeoutMs = Math.min(leftMs, this.#parts.config.requestTimeoutMaxMs);

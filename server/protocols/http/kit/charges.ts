@@ -50,9 +50,16 @@ export function charge(
     return Promise.resolve(wait).then(admit, () => ifOver() ?? admit());
   };
   if (route === "/v1/combined") {
-    // Its parts are charged one by one, and cannot wait. So the whole request does.
-    const delay = meter.isFlooding ? call.waitIn(new Line(), () => false, floodWaitMs) : null;
-    return delay && after(delay, () => null);
+    // Its parts are charged one by one, and cannot wait. So the whole request does. With equal
+    // delays, all requests of a flood would return in one burst.
+    if (!meter.isFlooding) {
+      return null;
+    }
+    const delayMs = floodWaitMs * (1 - Math.random() / 2);
+    return after(
+      call.waitIn(new Line(), () => false, delayMs),
+      () => null,
+    );
   }
   const mayWait = meter.isFlooding && meter.hasRoom;
   if (call.charge(meter, isFree(head, route))) {
