@@ -1,4 +1,10 @@
-import { FlotillaError, isFinal, NotDoneError, OutcomeUnknownError } from "../../errors.ts";
+import {
+  FlotillaError,
+  hasCode,
+  isFinal,
+  NotDoneError,
+  OutcomeUnknownError,
+} from "../../errors.ts";
 import { isWorthRepeating } from "../../calls/miss.ts";
 import { putValue } from "../../calls/put.ts";
 import type { GetOperation, PutOperation } from "../../operations.ts";
@@ -36,6 +42,8 @@ export class Sender {
   readonly #signal: AbortSignal;
   /** Size of the smallest body that a node or a proxy has refused as too large. */
   #refusedBytes = Infinity;
+  /** The last time at which a batch has got through. */
+  #servedMs = -Infinity;
 
   /** Repeats failed operations until none has succeeded for `timeoutMs`. `signal` ends uploads. */
   constructor(connection: Connection, timeoutMs: number, signal: AbortSignal) {
@@ -60,6 +68,10 @@ export class Sender {
         return isRetryable(answer);
       });
       deadlineMs = again.length < open.length ? now() + this.#timeoutMs : deadlineMs;
+      // The batches share the user's limit, so one can wait long while the others get through.
+      if (answers.some((answer) => hasCode(answer, "rate_limited"))) {
+        deadlineMs = Math.max(deadlineMs, this.#servedMs + this.#timeoutMs);
+      }
       open = now() + pauseMs < deadlineMs ? again : [];
       if (open.length > 0) {
         await sleep(pauseMs, this.#connection.caller.closing);
@@ -87,6 +99,7 @@ export class Sender {
       }),
     );
     if (!(answer instanceof FlotillaError)) {
+      this.#servedMs = now();
       if (answer.followsLostAnswer === true) {
         operations.forEach(({ onDoubt }) => onDoubt?.());
       }

@@ -1,0 +1,43 @@
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test } from "node:test";
+import { Flotilla } from "../../client/index.ts";
+import { runWell } from "../ops/support/run.ts";
+import { startCluster } from "../support/cluster.ts";
+import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+import { root } from "../tiers.ts";
+
+test("The client and the command slow down to the limit of their user", async (context) => {
+  const cwd = await temporaryDirectory(context);
+  await writeFile(join(cwd, "administrator"), randomUUID());
+  const flags = [`--bootstrap-token-file=${join(cwd, "administrator")}`];
+  const { urls } = await startCluster(context, { nodes: 1, replicationFactor: 1, flags });
+  const env = { HOME: cwd, FLOTILLA_ENDPOINTS: urls.join(), FLOTILLA_TOKEN: "@administrator" };
+  const command = join(root, "client/cli/flotilla.mjs");
+  const flotilla = (...args: string[]) =>
+    runWell(process.execPath, [command, ...args], { cwd, env, timeoutMs: limits.jobMs });
+  await flotilla("role", "put", "shop", "shop/=read,write,lock");
+  await flotilla("user", "put", "shop", "shop");
+  await writeFile(join(cwd, "shop"), await flotilla("token", "create", "shop"));
+  await flotilla("user", "limit", "shop", "--operations=100");
+  const token = (await flotilla("token", "create", "shop")).trim();
+  await using client = new Flotilla({ endpoints: urls, token, timeout: limits.settleMs });
+
+  await context.test("combined calls are applied once, and a lock stays held", async () => {
+    await using lock = await client.lock("shop/lock", { ttl: "4s" });
+    await Promise.all(Array.from({ length: 600 }, () => client.increment("shop/count")));
+    assert.equal((await client.get("shop/count"))?.text(), "600");
+    assert.equal((await client.holder("shop/lock"))?.token, lock.token);
+  });
+
+  await context.test("an import lasts as long as any of its batches gets through", async () => {
+    const lines = Array.from({ length: 800 }, (_, at) => ({ key: `shop/${at}`, value: "x" }));
+    await writeFile(join(cwd, "keys.jsonl"), lines.map((each) => JSON.stringify(each)).join("\n"));
+    await flotilla("import", "keys.jsonl", "--token=@shop", "--timeout=3s");
+    const exported = await flotilla("export", "shop/", "--token=@shop");
+    assert.equal(exported.match(/"shop\/\d+"/g)?.length, lines.length);
+  });
+});
