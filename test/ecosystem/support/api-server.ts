@@ -97,6 +97,10 @@ export class ApiServer {
     this.#hasConnected = true;
   }
 
+  get url(): string {
+    return this.#url;
+  }
+
   /** Returns a kubeconfig for programs that run in the same directory. */
   get kubeconfig(): string {
     const cluster = { server: this.#url, "certificate-authority": "apiserver.crt" };
