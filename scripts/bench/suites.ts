@@ -105,6 +105,10 @@ export const suites: Readonly<Record<string, Suite>> = {
   apply: { about: "the key-value state machine on one replica [--keys N]", program: "apply.ts" },
   http: { about: "the HTTP layer compared with plain Fastify [--seconds N]", program: "http.ts" },
   access: { about: "cost of access control for a read [--rounds N]", program: "access.ts" },
+  teams: {
+    about: "a user above its limit, JWTs, and a flood of invalid ones [--rounds N --seconds N]",
+    program: "teams.ts",
+  },
   disk: { about: "disk space for each key", program: "disk.ts" },
   start: {
     about: "start, memory and first writes [--release DIR --rounds N --only clone,package,etcd]",
