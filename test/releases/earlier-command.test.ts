@@ -20,6 +20,16 @@ import { unpack } from "./directory.ts";
 
 const checkout = new Checkout(join(import.meta.dirname, "../.."));
 
+async function limitUser(url: string): Promise<void> {
+  const headers = { "content-type": "application/json" };
+  for (const [path, body] of [
+    ["ann", '{"roles":[]}'],
+    ["ann/limit", '{"operations":5}'],
+  ]) {
+    assert.ok((await fetch(`${url}/v1/users/${path}`, { method: "PUT", headers, body })).ok);
+  }
+}
+
 test(
   "When the command of the previous release meets a target of this version,",
   notInGate,
@@ -41,7 +51,7 @@ test(
     const read = async (url: string, key: string) => (await fetch(`${url}/v1/kv/${key}`)).text();
 
     await context.test(
-      "it verifies, restores and promotes segments with answers and jobs",
+      "it verifies, restores and promotes segments with answers, jobs and limits",
       async () => {
         await writeFile(join(folder, "key"), "0123456789abcdef".repeat(4));
         const flags = [`--backup-target=${folder}/live`, `--backup-key-file=${folder}/key`];
@@ -68,6 +78,7 @@ test(
             const headers = { "idempotency-key": "once" };
             assert.ok((await fetch(`${url}/v1/kv/a`, { method: "PUT", body: "1", headers })).ok);
             await writerTo(url, {})("PUT /v1/kv/q/1?delay=1h", "2");
+            await limitUser(url);
             await untilArchived(writerTo(url, {}));
           }, flags);
           await succeed(`promote live --keep-tokens ${options}`);
@@ -76,6 +87,7 @@ test(
         await withNode(async (url) => {
           await succeed(`restore live --at latest --key-file key --endpoints ${url}`);
           assert.equal(await read(url, "a"), "1");
+          assert.ok((await fetch(`${url}/v1/users/ann`)).ok);
         });
         await succeed("verify live/changes-* --key-file key");
       },
@@ -101,6 +113,7 @@ test(
       async () => {
         const large = "x".repeat(2 * 1024 * 1024);
         await withNode(async (url) => {
+          await limitUser(url);
           for (const [name, query, body] of [
             ["one", "", "1"],
             ["two", "?delay=1h", "2"],

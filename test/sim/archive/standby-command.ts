@@ -193,7 +193,8 @@ function itemsIn(records: readonly BackupRecord[]): Map<string, boolean> {
     } else if (it.type === "group") {
       items.set(`group ${text(it.name)}`, true);
     } else if (it.type === "user") {
-      items.set(`user ${it.user.name}`, false);
+      const { name, logins, limit } = it.user;
+      items.set(`user ${name} ${JSON.stringify([logins, limit])}`, false);
     }
   }
   return items;

@@ -234,6 +234,34 @@ test("a promotion that is refused or killed leaves the follower running", async 
   assert.match(follower.failure ?? "", /no standby any more/);
 });
 
+test("a standby keeps login rules and limits, and forgets those that were removed", async () => {
+  const { scene, cluster } = await Scene.start(start);
+  const logins = [{ id: 7, issuer: "corp", claims: [{ name: "sub", value: "ann" }] }];
+  const limit = { operations: 5, bytes: null };
+  const usersWith = (epoch: number, ...terms: readonly object[]): typeof scene.users => [
+    { type: "access", isOn: false, epoch },
+    ...terms.map(
+      (it, at) =>
+        ({ type: "user", user: { name: `u${at}`, roles: [], tokens: [], ...it } }) as const,
+    ),
+  ];
+  for (const users of [usersWith(1, { logins, limit }, { limit }), usersWith(2, { logins }, {})]) {
+    scene.users = users;
+    await scene.write({ a: "2" });
+    await scene.reaches();
+  }
+  await scene.promotes(3, { withoutTarget: true }, scene.command(null, new MemoryTarget()));
+  const { users, epoch } = cluster.node("n1").access.state;
+  assert.deepEqual(
+    [...users.values()].map((it) => [it.logins, it.limit]),
+    [
+      [logins, undefined],
+      [undefined, undefined],
+    ],
+  );
+  assert.ok(epoch >= 7, "new rules get new ids");
+});
+
 test("after a crash at any request, a standby is whole or says why not, and goes on", async () => {
   const { scene, follower, origin } = await Scene.start(start);
   follower.kill();

@@ -103,6 +103,49 @@ export class Administrator {
     while (!this.#isStopped && scenario.access === "changing") {
       await time.pause(random.next() * 600);
       await (random.chance(0.3) ? this.#replaceToken() : this.#revoke());
+      await this.#changeTerms();
+    }
+  }
+
+  /** Changes the login rules or the limit of a user that sends no requests. */
+  async #changeTerms(): Promise<void> {
+    const { asking, onViolation } = this.#options;
+    const [random, user] = [this.#random, "team"];
+    const termsOf = (node?: ClusterNode) => node?.access.state.users.get(user);
+    const [known] = this.#nodesWith(0).values();
+    if (termsOf(known) === undefined) {
+      await this.#must({ type: "put_user", name: user, roles: [] });
+    }
+    const claims = [{ name: "sub", value: random.pick(["a", "b", "c"]) }];
+    const limit = { operations: random.pick([null, 5, 70]), bytes: random.pick([null, 4096]) };
+    const change = random.pick<AccessChange>([
+      { type: "add_login", user, issuer: "corp", claims },
+      { type: "add_login", user, issuer: "kubernetes", claims },
+      { type: "delete_login", user, id: termsOf(known)?.logins?.[0]?.id ?? 0 },
+      { type: "set_limit", user, ...limit },
+    ]);
+    // One attempt, because a cluster with old nodes refuses all of them.
+    const ending = await asking.ask(
+      asking.pickMachine(),
+      true,
+      async (node, { principal }) => {
+        const outcome = await node.access.change(principal, change);
+        const isLatest = outcome.type === "changed" && outcome.epoch === node.access.state.epoch;
+        return isLatest ? { id: outcome.tokenId, ...termsOf(node) } : null;
+      },
+      this.token,
+    );
+    if (ending.type === "done" && ending.value !== null) {
+      const { id, logins = [], limit: found = { operations: null, bytes: null } } = ending.value;
+      const isMade =
+        change.type === "set_limit"
+          ? isDeepStrictEqual(found, limit)
+          : change.type === "delete_login"
+            ? logins.every((rule) => rule.id !== change.id)
+            : logins.some((rule) => rule.id === id && isDeepStrictEqual(rule.claims, claims));
+      if (!isMade) {
+        onViolation(new Violation("revoked", `${JSON.stringify(change)} has had no effect`));
+      }
     }
   }
 

@@ -60,12 +60,17 @@ export class Standby implements Part {
       record.type === "begin" ? { ...record, clusterId: "5".repeat(32) } : record;
     // The clients of this cluster have no tokens.
     const open = (records: readonly BackupRecord[]) =>
-      records.filter(({ type }) => !["access", "role", "user"].includes(type)).map(foreign);
-    const access = { type: "access", isOn: false, epoch: 0 } as const;
+      records.map((it): BackupRecord =>
+        it.type === "user"
+          ? { ...it, user: { ...it.user, tokens: [] } }
+          : it.type === "access"
+            ? { ...it, isOn: false }
+            : foreign(it),
+      );
     // A fold has the highest revision of its history, and a base that of its own state.
     const begin = foreign(chain[first - 1]?.records[0] as BackupRecord);
-    this.#origin = new Origin(open(start).toSpliced(0, 1, begin, access));
-    this.#segments = chain.slice(first).map(({ records }) => open(records).toSpliced(1, 0, access));
+    this.#origin = new Origin(open(start).toSpliced(0, 1, begin));
+    this.#segments = chain.slice(first).map(({ records }) => open(records));
     this.#rates = {
       ...{ gap: random.pick([0, 0, 0.1, 0.3]), damage: random.pick([0, 0, 0.1, 0.3]) },
       ...{ base: random.pick([0.1, 0.5]), late: random.pick([0, 0.1, 0.3, 0.3]) },
