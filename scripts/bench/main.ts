@@ -26,7 +26,7 @@ const usage = `npm run bench -- [--suite NAME] [options]
 Suites (by default, compare and then values):
 ${suiteLines.join("\n")}
 
-Options of the suites from compare to floor:
+Options of the suites from compare to memory:
   --seconds N        length of each measurement             (8)
   --rounds N         repetitions of each measurement        (3)
   --warmup N         seconds of load before measurements    (40)

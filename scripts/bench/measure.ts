@@ -3,7 +3,7 @@ import { usageOf } from "../lib/process-usage.ts";
 import { runGrpcLoad } from "./grpc-load.ts";
 import type { Dialect, LoadOptions, LoadResult, Workload } from "./load.ts";
 import type { Store } from "./store.ts";
-import { sum } from "./table.ts";
+import { median, sum } from "./table.ts";
 import { runWrk } from "./wrk.ts";
 
 /** Load of one measurement. It can be used for any store. */
@@ -79,6 +79,27 @@ export async function settle(stores: readonly Store[], secondsMax: number): Prom
       return;
     }
   }
+}
+
+/** Returns the ratio of two sides' rates for each round. The sides take turns in going first. */
+export async function alternate<Side>(
+  rounds: number,
+  [first, second]: readonly [Side, Side],
+  rateOf: (side: Side) => Promise<number>,
+): Promise<number[]> {
+  const ratios: number[] = [];
+  for (let round = 0; round < rounds; round++) {
+    const isEven = round % 2 === 0;
+    const ratio = (await rateOf(isEven ? first : second)) / (await rateOf(isEven ? second : first));
+    ratios.push(isEven ? ratio : 1 / ratio);
+  }
+  return ratios;
+}
+
+/** Prints the median and the range of the ratios to the rates of another checkout. */
+export function printRatios(what: string, ratios: readonly number[], checkout: string): void {
+  const spread = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+  console.log(`${what}: ${median(ratios).toFixed(2)} (${spread}) times the rate of ${checkout}`);
 }
 
 /** Returns the processor time that all nodes of the stores have used since their start. */

@@ -3,7 +3,6 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../lib/free-ports.ts";
 import { LocalCluster, type LocalClusterOptions } from "../lib/local-cluster.ts";
-import { trustedCertificates } from "../lib/trusted-certificates.ts";
 import { EtcdCluster, quotaBytes } from "./etcd-cluster.ts";
 import type { Dialect } from "./load.ts";
 
@@ -29,8 +28,6 @@ export interface FlotillaOptions {
   readonly cluster?: Pick<LocalClusterOptions, "ids" | "founders" | "flagsOf">;
   /** Whether the first node opens the debugger port `inspectorPort`. */
   readonly isInspected?: boolean;
-  /** Whether clients and nodes use TLS. */
-  readonly isSecure?: boolean;
   /** The etcd port of the first node, by the name of the namespace. */
   readonly etcdBasePorts?: Readonly<Record<string, number>>;
   /** Whether a namespace or etcd keeps its history. By default, it is compacted after 30 s. */
@@ -54,7 +51,7 @@ export async function withFlotilla<T>(
   options: FlotillaOptions,
   use: (store: Store, cluster: LocalCluster) => Promise<T>,
 ): Promise<T> {
-  const { directory, nodes = 3, shards, flags, isInspected, isSecure = false } = options;
+  const { directory, nodes = 3, shards, flags, isInspected } = options;
   const cluster = new LocalCluster({
     ...options.cluster,
     nodes,
@@ -62,7 +59,6 @@ export async function withFlotilla<T>(
     replicationFactor: options.replicationFactor ?? nodes,
     basePort: await freePorts(nodes),
     peerBasePort: await freePorts(nodes),
-    ...(isSecure ? { certificates: await trustedCertificates(directory) } : {}),
     etcdBasePorts: options.etcdBasePorts ?? {},
     dataDirectory: join(directory, "flotilla"),
     fresh: true,

@@ -1,16 +1,12 @@
 import { compare, single } from "./compare.ts";
 import { idle, memory } from "./cost-suites.ts";
 import { etcdProtocol } from "./etcd-suite.ts";
-import { floor, singleFloor } from "./floor/suite.ts";
 import type { BenchOptions } from "./options.ts";
-import { overload } from "./overload.ts";
 import { keys, scale, scaleIdle, shards } from "./scaling-suites.ts";
 import type { Report } from "./table.ts";
-import { tls } from "./tls-suite.ts";
 import { transactions } from "./transaction-suite.ts";
 import { values } from "./values-suite.ts";
 import { volume } from "./volume-suite.ts";
-import { watchers } from "./watcher-suite.ts";
 
 /** A suite of `npm run bench`. `about` is its line in the help text. */
 export type Suite =
@@ -33,14 +29,9 @@ export const suites: Readonly<Record<string, Suite>> = {
   "scale-idle": { about: "processor time of an idle node among 3 and among 24", run: scaleIdle },
   keys: { about: "writes and reads with more and more keys", run: keys },
   volume: { about: "gigabytes on each node: rates, memory, restart, catching up", run: volume },
-  watchers: { about: "writes while clients watch", run: watchers },
   transactions: { about: "transactions over two shards beside single writes", run: transactions },
   idle: { about: "processor time and memory without load", run: idle },
   memory: { about: "memory under load", run: memory },
-  overload: { about: "more load than the cluster can serve", run: overload },
-  tls: { about: "requests with and without TLS", run: tls },
-  "single-floor": { about: "like floor, each with one node on one processor", run: singleFloor },
-  floor: { about: "writes compared with a minimal pipeline of the same libraries", run: floor },
   failover: {
     about: "outage of each shard when its leader dies [--kills N --pause --tls]",
     program: "failover.ts",
@@ -83,10 +74,6 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "idle watchers, and one write that all of them receive [--watchers N]",
     program: "watch.ts",
   },
-  waiters: {
-    about: "writes while clients wait for a lock or a key [--waiters N]",
-    program: "waiters.ts",
-  },
   lists: {
     about: "reverse lists and counts beside plain lists [--keys N --rounds N]",
     program: "lists.ts",
@@ -95,16 +82,13 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N]",
     program: "queues.ts",
   },
-  core: { about: "a Raft group of three in memory [--proposals N --batch N]", program: "core.ts" },
   ring: { about: "hash, ring lookup, placement", program: "ring.ts" },
   transport: { about: "frames between two nodes, and their codec", program: "transport.ts" },
   storage: {
     about: "log, reads and snapshots compared with plain LevelDB [--keys N]",
     program: "storage.ts",
   },
-  apply: { about: "the key-value state machine on one replica [--keys N]", program: "apply.ts" },
   http: { about: "the HTTP layer compared with plain Fastify [--seconds N]", program: "http.ts" },
-  access: { about: "cost of access control for a read [--rounds N]", program: "access.ts" },
   teams: {
     about: "a user above its limit, JWTs, and a flood of invalid ones [--rounds N --seconds N]",
     program: "teams.ts",

@@ -4,19 +4,8 @@ import { Agent, request as httpRequest } from "node:http";
 export class Watchers {
   readonly #agent = new Agent({ keepAlive: false });
   #events = 0;
-  #ended = 0;
   #wanted = Infinity;
   #done: (atMs: number) => void = () => {};
-
-  /** Number of put events since the first watch started. */
-  get events(): number {
-    return this.#events;
-  }
-
-  /** Number of watches whose connection has ended. */
-  get ended(): number {
-    return this.#ended;
-  }
 
   /** Starts `count` watches. Resolves when all of them have started. */
   async open(url: string, count: number): Promise<void> {
@@ -45,7 +34,6 @@ export class Watchers {
       const request = httpRequest(url, { agent: this.#agent }, (response) => {
         response.setEncoding("latin1");
         response.on("error", () => {});
-        response.once("close", () => (this.#ended += 1));
         response.on("data", (text: string) => {
           if (text.includes("event: progress")) {
             resolve();

@@ -8,10 +8,9 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { runProgram } from "../../lib/program.ts";
 import { type GrownCluster, withGrownClusters } from "../grown-cluster.ts";
-import { type Load, measure, settle } from "../measure.ts";
+import { alternate, type Load, measure, printRatios, settle } from "../measure.ts";
 import { preload } from "../preload.ts";
 import { type Store, withFlotilla } from "../store.ts";
-import { median } from "../table.ts";
 
 /**
  * Compares reads sent to any of nine nodes, or export and import, with those of another checkout,
@@ -38,22 +37,16 @@ process.once("exit", () => rmSync(directory, { recursive: true, force: true, max
 const rows = { prefix: "key", valueBytes: 256 };
 
 /** Prints the median ratio of the rates of two sides. */
-async function alternate<T>(
+async function compare<T>(
   what: string,
-  [own, other]: readonly [T, T],
+  sides: readonly [T, T],
   rateOf: (side: T) => Promise<number>,
 ): Promise<void> {
-  const ratios: number[] = [];
-  for (let round = 0; round < Number(values.rounds); round++) {
-    const rates = new Map<T, number>();
-    for (const side of round % 2 === 0 ? [own, other] : [other, own]) {
-      process.stdout.write(side === own ? "this  " : "other ");
-      rates.set(side, await rateOf(side));
-    }
-    ratios.push((rates.get(own) ?? NaN) / (rates.get(other) ?? NaN));
-  }
-  const spread = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-  console.log(`${what}: ${median(ratios).toFixed(2)} (${spread}) times the rate of ${checkout}`);
+  const ratios = await alternate(Number(values.rounds), sides, (side) => {
+    process.stdout.write(side === sides[0] ? "this  " : "other ");
+    return rateOf(side);
+  });
+  printRatios(what, ratios, checkout);
 }
 
 async function compareReads(sides: readonly [GrownCluster, GrownCluster]): Promise<void> {
@@ -65,7 +58,7 @@ async function compareReads(sides: readonly [GrownCluster, GrownCluster]): Promi
     await preload(cluster.store, { ...rows, from: 1, to: keys });
     await measure(cluster.store, { ...load, seconds: Number(values.warmup) });
   }
-  await alternate("reads to any node", sides, async (cluster) => {
+  await compare("reads to any node", sides, async (cluster) => {
     await cluster.leadersInPlace();
     const before = await cluster.sentFrames();
     const { requestsPerSecond } = await measure(cluster.store, load);
@@ -83,7 +76,7 @@ async function compareTransfers(own: Store, other: Store): Promise<void> {
   }
   for (const words of [["export"], ["import", file]]) {
     const [name = ""] = words;
-    await alternate(name, [own, other], async (store) => {
+    await compare(name, [own, other], async (store) => {
       await settle([own, other], 2);
       const main = join(store === own ? ownCheckout : checkout, "client", "cli", "flotilla.mjs");
       const output = await open(name === "export" ? file : `${file}.out`, "w");

@@ -21,7 +21,7 @@ import { median, ms, quantile } from "../table.ts";
 /**
  * Measures large values on three nodes with `--memory-budget 1GiB`. Each part has a new cluster.
  *
- * `rates` alternates between Flotilla and the baseline of `floor/file-server.ts`. Both get the same
+ * `rates` alternates between Flotilla and the baseline of `file-server.ts`. Both get the same
  * plain HTTP client, which computes no digest. `long` sends one value in through the first node and
  * out through the second, while another client writes small values through all nodes. With
  * `--release`, the only part alternates between the uploads of this checkout and of another one.
@@ -89,7 +89,7 @@ async function main(): Promise<void> {
 
 async function withBaseline(directory: string, use: (url: string) => Promise<void>): Promise<void> {
   await mkdir(directory);
-  const path = fileURLToPath(new URL("../floor/file-server.ts", import.meta.url));
+  const path = fileURLToPath(new URL("../file-server.ts", import.meta.url));
   const child = spawn(process.execPath, [path, directory], {
     stdio: ["ignore", "pipe", "inherit"],
   });

@@ -2,11 +2,10 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { type Load, measure, settle, warmUp } from "../measure.ts";
+import { alternate, type Load, measure, printRatios, settle, warmUp } from "../measure.ts";
 import { preload } from "../preload.ts";
 import { npmStart, withStarted } from "../started.ts";
 import type { Store } from "../store.ts";
-import { median } from "../table.ts";
 
 /**
  * Compares plain writes and reads with those of another checkout, in alternating rounds. The order
@@ -44,15 +43,11 @@ async function compare(first: Store, second: Store, isOwnFirst: boolean): Promis
     await warmUp(store, load, Number(values.warmup) / 2);
   }
   for (const workload of workloads) {
-    for (let round = 0; round < Number(values.rounds); round++) {
-      const rates = new Map<Store, number>();
-      for (const store of round % 2 === 0 ? [first, second] : [second, first]) {
-        await settle([first, second], 5);
-        rates.set(store, (await measure(store, { ...load, workload })).requestsPerSecond);
-      }
-      const ratio = (rates.get(first) ?? NaN) / (rates.get(second) ?? NaN);
-      ratios[workload].push(isOwnFirst ? ratio : 1 / ratio);
-    }
+    const found = await alternate(Number(values.rounds), [first, second], async (store) => {
+      await settle([first, second], 5);
+      return (await measure(store, { ...load, workload })).requestsPerSecond;
+    });
+    ratios[workload].push(...found.map((ratio) => (isOwnFirst ? ratio : 1 / ratio)));
   }
 }
 
@@ -69,7 +64,5 @@ try {
   await rm(directory, { recursive: true, force: true });
 }
 for (const workload of workloads) {
-  const all = ratios[workload];
-  const spread = `${Math.min(...all).toFixed(2)} to ${Math.max(...all).toFixed(2)}`;
-  console.log(`${workload}s: ${median(all).toFixed(2)} (${spread}) times the rate of ${checkout}`);
+  printRatios(`${workload}s`, ratios[workload], checkout);
 }
