@@ -9,7 +9,7 @@ import { root } from "../../server/launcher/folders.mjs";
 /** Packages that stay in node_modules. A bundle loads each when it first needs it. */
 const external = [
   // Its JavaScript must have the same version as its binary.
-  "classic-level",
+  "level",
   // These are large, and most nodes never use them.
   "@aws-sdk/*",
   "@peculiar/x509",

@@ -2,10 +2,11 @@ import { randomBytes } from "node:crypto";
 import type {
   BatchOperation,
   ChainedBatch,
+  ClassicLevel,
   Iterator as LevelIterator,
   Snapshot,
 } from "classic-level";
-import { ClassicLevel } from "classic-level";
+import { Level as UniversalLevel } from "level";
 import { assert } from "../../cluster/assert.ts";
 import type {
   Database,
@@ -24,6 +25,11 @@ import { LogSpace } from "./log-space.ts";
 import { DamagedRead, type LostRanges, overlaps } from "./lost-ranges.ts";
 import { blockingDiskReads, ReadAhead } from "./read-ahead.ts";
 
+/**
+ * In Node.js, `level` exports the class of `classic-level`. Its own types omit the methods that
+ * browsers lack, such as `compactRange`.
+ */
+const Level = UniversalLevel as typeof ClassicLevel;
 type Level = ClassicLevel<Uint8Array, Uint8Array>;
 
 /** Options for opening LevelDB. */
@@ -66,7 +72,7 @@ export interface ReadGuard {
 }
 
 /**
- * A Database on LevelDB 1.20, through the package classic-level. All shards of a node share its
+ * A Database on LevelDB 1.20, through the package `level`. All shards of a node share its
  * databases, so one synced batch serves all shards, and buffers are needed only once.
  */
 export class LevelDatabase implements Database {
@@ -102,7 +108,7 @@ export class LevelDatabase implements Database {
    * distinguishes a locked directory, a damaged directory and a full disk.
    */
   static async open(path: string, options: LevelDatabaseOptions): Promise<LevelDatabase> {
-    const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(path, {
+    const level = new Level<Uint8Array, Uint8Array>(path, {
       keyEncoding: "view",
       valueEncoding: "view",
       createIfMissing: options.createIfMissing,
@@ -126,7 +132,7 @@ export class LevelDatabase implements Database {
   static async checkUnused(path: string): Promise<void> {
     // With these options, LevelDB always refuses to open the store, whether it exists or not. But
     // it takes the lock first, and reports `locked` if another process has it.
-    const level = new ClassicLevel(path, { createIfMissing: false, errorIfExists: true });
+    const level = new Level(path, { createIfMissing: false, errorIfExists: true });
     const refusal: unknown = await level.open().catch((error: unknown) => error);
     const failure = storeFailure(`opening the store in ${path}`, refusal);
     if (failure.code === "locked") {
