@@ -88,7 +88,8 @@ end`;
   const connections = rate === null ? 32 : Math.ceil(rate * 0.3);
   const options = {
     ...{ workload, urls: [url], seconds: time, prefix: "k", keys: 100, valueBytes: 100 },
-    ...{ dialect: "flotilla", connections, directory: await mkdtemp(`${folder}/`) },
+    ...{ connections, directory: await mkdtemp(`${folder}/`) },
+    dialect: "flotilla",
   } as const;
   return runWrk(options, { lua, threads: 1 });
 }
