@@ -114,8 +114,8 @@ export class FreeKeys {
   }
 
   /**
-   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, if its
-   * replica is damaged, or if another arc move than `lastMove` has changed the shard.
+   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, if
+   * its replica is damaged, or if another arc move than `lastMove` has changed the shard.
    */
   async #search(
     shard: ShardId,

@@ -31,7 +31,7 @@ const nothing = new Uint8Array(0);
 const behindMax = 6;
 /** A standby with a younger state may lack more, because its segments are short. */
 const lagMsMax = 60_000;
-/** Time for the backup to catch up after an election or a slow segment. The source is still open. */
+/** Time for the backup to catch up after an election or a slow segment, before the closing. */
 const catchUpMs = 10_000;
 
 /** Closes a cluster for writes and promotes its standby, or undoes that. */
