@@ -58,9 +58,14 @@ async function start(
   const access = new MemoryAccess({ verifier, wallClock, confirm });
   const output = { write: (line: string) => void audited.push(line), flush: async () => {} };
   const audit = new AuditLog({ output, withData: true, onDenied() {}, timers: systemTimers });
-  const server = await startServer(settings, { access: access.control, audit });
-  context.after(() => Promise.all([server.close(), audit.close()]));
-  const { url } = await server.listen();
+  context.after(() => audit.close());
+  const listen = async () => {
+    const server = await startServer(settings, { access: access.control, audit });
+    context.after(() => server.close());
+    return { server, url: (await server.listen()).url };
+  };
+  let serving: ReturnType<typeof listen> | undefined;
+  const serve = () => (serving ??= listen());
   const rule = (user: string, claims: Record<string, string>, name = "corp") => {
     const pairs = Object.entries(claims).map(([name, value]) => ({ name, value }));
     access.change({ type: "add_login", user, issuer: name, claims: pairs });
@@ -78,6 +83,7 @@ async function start(
   };
   /** The same for HTTP. */
   const http = async (token: string, path = "/v1/access") => {
+    const { url } = await serve();
     const answer = await fetch(url + path, { headers: { authorization: `Bearer ${token}` } });
     const body = (await answer.json()) as Line;
     assert.ok(!JSON.stringify(body).includes(token));
@@ -90,7 +96,7 @@ async function start(
     verifier.tick();
     return until("a fetch", () => seen.fetches > before);
   };
-  const parts = { issuer, verifier, access, server, url, seen, lines, audited };
+  const parts = { issuer, verifier, access, serve, seen, lines, audited };
   return { ...parts, rule, etcd, http, refresh };
 }
 
@@ -159,7 +165,8 @@ test("all claims of a rule must match exactly, in a list one member", async (con
 });
 
 test("a JWT of 13 KB fits beside a long key, and as a password", async (context) => {
-  const { issuer, url, http } = await start(context);
+  const { issuer, serve, http } = await start(context);
+  const { url } = await serve();
   const token = await issuer.sign({ groups: Array(250).fill("g".repeat(36)) });
   assert.ok(token.length > 13_000);
   assert.equal(await http(token, `/v1/kv/${"%C3%A4".repeat(512)}`), "not_found");
@@ -191,7 +198,8 @@ const endings: Record<string, (node: Started) => unknown> = {
 for (const [how, end] of Object.entries(endings)) {
   test(`a watch survives a change of other roles, and ends when ${how}`, async (context) => {
     const node = await start(context);
-    const { issuer, access, server, url } = node;
+    const { issuer, access, serve } = node;
+    const { server, url } = await serve();
     const token = await issuer.sign();
     const [headers, signal] = [
       { authorization: `Bearer ${token}` },
@@ -299,6 +307,12 @@ test("a flood of forged JWTs displaces neither known JWTs nor other clients", as
   assert.equal(answers.filter((code) => code === "login_unavailable").length, 72);
   assert.deepEqual([lines.length, seen.questions], [2, questions]);
   assert.equal(await etcd(await issuer.sign()), "shop");
+});
+
+test("white space does not make new JWTs of a valid one", async (context) => {
+  const { issuer, etcd } = await start(context);
+  const token = await issuer.sign();
+  assert.equal(await etcd(`${token.slice(0, -9)} ${token.slice(-9)}`), "unauthenticated");
 });
 
 test("the remembered JWTs have a limited size", async (context) => {

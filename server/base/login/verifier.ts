@@ -155,7 +155,8 @@ export class Verifier implements LoginVerifier {
       this.#options.onChecked("accepted");
       this.#knownBytes += token.length;
     }
-    this.#known.set(token, login);
+    // The token is a slice of its header, and would keep all of it in memory.
+    this.#known.set(Buffer.from(token).toString(), login);
     const nowMs = this.#options.wallClock();
     for (const [oldest, { validUntilMs }] of this.#known) {
       const fits = this.#known.size <= knownMax && this.#knownBytes <= knownBytesMax;
@@ -241,6 +242,10 @@ export class Verifier implements LoginVerifier {
 function headOf(token: string): LoginRefusal | { iss: string; iat: number; kid: unknown } {
   if (token.length > tokenBytesMax) {
     return { cause: "malformed", detail: `it exceeds ${tokenBytesMax / 1024} KiB` };
+  }
+  // Decoders skip white space, so one JWT could otherwise fill the memory of accepted ones.
+  if (/[^\w.-]/.test(token)) {
+    return { cause: "malformed", detail: "it has characters that no JWT has" };
   }
   try {
     const [{ alg = "", kid }, { iss, iat }] = [decodeProtectedHeader(token), decodeJwt(token)];
