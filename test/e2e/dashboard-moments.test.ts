@@ -343,6 +343,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
     }
     await call("PUT", "/v1/roles/reader", { grants: [{ prefix: hostile, permissions: ["read"] }] });
     await call("PUT", "/v1/users/ann", { roles: ["reader"] });
+    await call("PUT", "/v1/users/ann/limit", { operations: 2000, bytes: 2 ** 20 });
     const reader = await call<{ token: string }>("POST", "/v1/users/ann/tokens", { ttl: "1h" });
 
     await context.test("holders, waiters and lengths cost few pages for each queue", async () => {
@@ -394,7 +395,7 @@ describe("the dashboard's backups, locks, queues and users", needsBrowser, () =>
       const { page, complaints } = await open(`${url}/#/access`, { token });
       assert.match(
         (await cellsOf(page, "Users", "ann")).join("|"),
-        /^ann\|reader\|no\. \d+ expires /,
+        /^ann\|reader\|no\. \d+ expires .*\|none\|2.?000 operations\/s\s*1(\.0+)? MiB\/s$/s,
       );
       const role = ["reader", `read for the prefix ${shownHostile}`, "1"];
       assert.deepEqual(await cellsOf(page, "Roles", "reader"), role);
