@@ -1,3 +1,4 @@
+import { messageOf } from "../cluster/errors.ts";
 import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
@@ -160,7 +161,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (await waitIfLimited(error, failures, signal)) {
         continue;
       }
-      const message = `${endpoint.url}: ${error instanceof Error ? error.message : String(error)}`;
+      const message = `${endpoint.url}: ${messageOf(error)}`;
       // An error with a code of the API comes from a node, for example from one that is starting.
       watching.hasAnswered ||= error instanceof FlotillaError && error.code !== "bad_answer";
       misfits = error instanceof TlsError && giveUpMs !== Infinity ? misfits + 1 : 0;

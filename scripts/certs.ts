@@ -1,4 +1,5 @@
 import { parseArgs } from "node:util";
+import { messageOf } from "../cluster/errors.ts";
 import { processesMax } from "../storage/directory/process-directories.ts";
 import { type ClusterCertificates, writeCertificates } from "./lib/certificate-folders.ts";
 import { commandLines } from "./lib/command-lines.ts";
@@ -70,6 +71,6 @@ async function main(): Promise<void> {
 try {
   await main();
 } catch (error) {
-  console.error(error instanceof Error ? error.message : String(error));
+  console.error(messageOf(error));
   process.exit(1);
 }

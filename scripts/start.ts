@@ -6,6 +6,7 @@ import { parseArgs } from "node:util";
 import { Caller } from "../client/caller.ts";
 import { NodeTransport } from "../client/node-transport.ts";
 import { askCluster } from "../client/calls/cluster-view.ts";
+import { messageOf } from "../cluster/errors.ts";
 import { commandLines } from "./lib/command-lines.ts";
 import { lastCluster, LocalCluster } from "./lib/local-cluster.ts";
 import { type Protection, protectionOf } from "./lib/protection.ts";
@@ -289,9 +290,7 @@ async function runCluster(keepCode: () => void): Promise<void> {
       setImmediate(() => void stop());
       return "stopping";
     }
-    return execute(cluster, line).catch((error: unknown) =>
-      error instanceof Error ? error.message : String(error),
-    );
+    return execute(cluster, line).catch(messageOf);
   };
   // After SIGHUP, the terminal is gone.
   process.stdout.on("error", () => {});
@@ -322,7 +321,7 @@ export async function main(keepCode: () => void): Promise<void> {
   try {
     await runCluster(keepCode);
   } catch (error) {
-    console.error(error instanceof Error ? error.message : String(error));
+    console.error(messageOf(error));
     process.exit(1);
   }
 }

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { messageOf } from "../cluster/errors.ts";
 import type { HealthReport } from "../server/telemetry/health.ts";
 import { commandLines } from "./lib/command-lines.ts";
 import { endChild } from "./lib/end-child.ts";
@@ -117,7 +118,7 @@ async function main(flags: readonly string[]): Promise<void> {
 try {
   await main(process.argv.slice(2));
 } catch (error) {
-  console.error(error instanceof Error ? error.message : String(error));
+  console.error(messageOf(error));
   process.exitCode = 1;
 }
 process.stdin.destroy();

@@ -8,11 +8,13 @@
 export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/types.ts": ["cluster/assert.ts"],
   "cluster/assert.ts": [],
+  "cluster/errors.ts": [],
+  "cluster/plural.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
   "cluster/jumps.ts": ["cluster/feature-level.ts"],
   "cluster/diagnosis/": [],
-  "cluster/daemon/": [],
+  "cluster/daemon/": ["cluster/errors.ts"],
   "cluster/documents/": [],
   "cluster/raft/": ["cluster/types.ts", "cluster/assert.ts"],
   "cluster/sharding/": ["cluster/types.ts", "cluster/assert.ts", "cluster/feature-level.ts"],
@@ -23,6 +25,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/documents/",
   ],
   "cluster/multiraft/": [
+    "cluster/errors.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
     "cluster/in-flight.ts",
@@ -30,6 +33,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/raft/",
   ],
   "cluster/transport/": [
+    "cluster/errors.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
     "cluster/feature-level.ts",
@@ -39,6 +43,8 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "proto/",
   ],
   "storage/": [
+    "cluster/errors.ts",
+    "cluster/plural.ts",
     "cluster/jumps.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
@@ -52,6 +58,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "server/": ["cluster/", "storage/"],
   // The client finds the shard of a key itself, with the same code as the server.
   "client/": [
+    "cluster/errors.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
     "cluster/feature-level.ts",
@@ -64,6 +71,8 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   // Only the command reads and writes backups. The client library has no dependencies.
   "client/cli/": [
     "client/",
+    "cluster/errors.ts",
+    "cluster/plural.ts",
     "cluster/types.ts",
     "cluster/jumps.ts",
     "cluster/feature-level.ts",

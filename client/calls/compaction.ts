@@ -1,5 +1,6 @@
 import { compactionSchema } from "../../cluster/documents/operations.ts";
 import { type CamelCased, resultOf } from "../../cluster/documents/schema.ts";
+import { messageOf } from "../../cluster/errors.ts";
 import type { Caller, CallOptions } from "../caller.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
@@ -83,7 +84,7 @@ class NodeCompaction {
         }
         reason ||= `another node answers at ${url}`;
       } catch (error) {
-        reason ||= error instanceof Error ? error.message : String(error);
+        reason ||= messageOf(error);
       }
     }
     throw new NotDoneError({ code: "unreachable", message: reason });

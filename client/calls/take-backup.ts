@@ -1,3 +1,4 @@
+import { messageOf } from "../../cluster/errors.ts";
 import type { Caller } from "../caller.ts";
 import { stoppable } from "./ending.ts";
 import type { Endpoint } from "../endpoints.ts";
@@ -71,6 +72,6 @@ async function* chunksOf(
 
 function lost({ url }: Endpoint, hasBegun: boolean, cause: unknown): NotDoneError {
   const what = hasBegun ? "has broken off the backup" : "cannot be reached";
-  const reason = cause instanceof Error ? cause.message : String(cause);
+  const reason = messageOf(cause);
   return new NotDoneError({ code: "unreachable", message: `${url} ${what}: ${reason}`, cause });
 }

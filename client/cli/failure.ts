@@ -1,3 +1,4 @@
+import { messageOf } from "../../cluster/errors.ts";
 import { FlotillaError } from "../errors.ts";
 import { TlsError } from "../transport.ts";
 import { UsageError } from "./input.ts";
@@ -84,5 +85,5 @@ export function describeFailure(error: unknown): { readonly code: number; readon
       text: lines.filter((line) => line !== "").join("\n"),
     };
   }
-  return { code: exitCodes.error, text: error instanceof Error ? error.message : String(error) };
+  return { code: exitCodes.error, text: messageOf(error) };
 }

@@ -1,4 +1,5 @@
 import { constants } from "node:os";
+import { counted } from "../../cluster/plural.ts";
 import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry, Key } from "../values.ts";
@@ -7,7 +8,6 @@ import { keyArgument, readOptionsOf } from "./get.ts";
 import { durationOf, UsageError, type Input } from "./input.ts";
 import { storeArgument, writeEntryJson } from "./transfer/large-values.ts";
 import {
-  counted,
   entryJson,
   formatOf,
   keyText,

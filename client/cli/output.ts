@@ -217,8 +217,3 @@ function valueJson(value: Uint8Array): object {
   const encoding = isUtf8(bytes) ? "utf8" : "base64";
   return { value: bytes.toString(encoding), encoding };
 }
-
-/** Returns a number with its noun, such as `1 key` or `2 keys`. */
-export function counted(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
-}

@@ -1,6 +1,6 @@
+import { counted } from "../../cluster/plural.ts";
 import type { Input } from "./input.ts";
 import {
-  counted,
   formatOf,
   keyJson,
   keyText,

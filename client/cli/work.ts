@@ -1,3 +1,4 @@
+import { counted } from "../../cluster/plural.ts";
 import { acceptPrefix, lacksSeparator } from "../calls/warnings.ts";
 import { FlotillaError, hasCode } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
@@ -6,7 +7,7 @@ import { describeFailure, Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
 import { Runner } from "./guard/runner.ts";
 import { UsageError, type Input } from "./input.ts";
-import { counted, keyText, note, noteConnection, timeText } from "./output.ts";
+import { keyText, note, noteConnection, timeText } from "./output.ts";
 import type { Connection } from "./settings.ts";
 
 /** The state of a job after its command. An `open` job is still in the queue. */

@@ -1,4 +1,5 @@
 import { constants, openSync, writeSync } from "node:fs";
+import { codeOf, messageOf } from "../errors.ts";
 
 /** Maximum number of bytes that wait for a slow reader. */
 const waitingBytesMax = 4 * 1024 * 1024;
@@ -32,7 +33,7 @@ export class LostLines {
   /** Records lines that will never be written. */
   add(lines: number, cause: unknown): void {
     if (this.#period === null) {
-      const reason = cause instanceof Error ? cause.message : String(cause);
+      const reason = messageOf(cause);
       this.#period = { lines: 0, reason };
       queueMicrotask(() => this.#events.onBegin?.(reason));
     }
@@ -115,7 +116,7 @@ export class LineOutput {
         works = true;
         this.#isBroken = false;
       } catch (error) {
-        if (error instanceof Error && "code" in error && error.code === "EAGAIN") {
+        if (codeOf(error) === "EAGAIN") {
           return false;
         }
         works = false;

@@ -1,4 +1,5 @@
 import { assert } from "../assert.ts";
+import { asError } from "../errors.ts";
 import type { NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Revision as toRevision } from "../types.ts";
 import { CommitNotices } from "./commit-notices.ts";
@@ -448,7 +449,7 @@ export class TurnLoop {
     this.#writeStartedMs = null;
     this.#settle();
     if (isFirst) {
-      const failure = error instanceof Error ? error : new Error(String(error));
+      const failure = asError(error);
       this.#host.options.events.onFatal(failure);
     }
   }

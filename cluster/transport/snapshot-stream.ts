@@ -1,6 +1,7 @@
 import { once } from "node:events";
 import { status, type ServerReadableStream, type sendUnaryData } from "@grpc/grpc-js";
 import { InvariantViolation } from "../assert.ts";
+import { messageOf } from "../errors.ts";
 import type { SnapshotHeader } from "../multiraft/transport.ts";
 import { type DialOptions, openClient, reasonOf } from "./dial.ts";
 import { openMetadata } from "./handshake.ts";
@@ -108,7 +109,7 @@ export async function receiveSnapshot(options: ReceiveSnapshotOptions): Promise<
     if (error instanceof InvariantViolation) {
       throw error;
     }
-    const details = error instanceof Error ? error.message : String(error);
+    const details = messageOf(error);
     answer({ code: status.ABORTED, details });
   } finally {
     stall.clear();

@@ -1,3 +1,4 @@
+import { counted } from "../../cluster/plural.ts";
 import { runClientLoad } from "./client-load.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";
@@ -14,7 +15,7 @@ import {
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
 import { pin, type Store, withEtcd, withFlotilla } from "./store.ts";
-import { connectionsText, median, ms, rate, type Report, sum } from "./table.ts";
+import { median, ms, rate, type Report, sum } from "./table.ts";
 
 /** One row of the comparison. All stores receive the same load. */
 interface Row {
@@ -173,7 +174,7 @@ function rowsOf(load: Load, options: BenchOptions): readonly Row[] {
   }
   return options.workloads.flatMap((workload) =>
     options.connections.map((connections) => ({
-      label: `${workload}, ${connectionsText(connections)}`,
+      label: `${workload}, ${counted(connections, "connection")}`,
       load: { ...load, workload, connections },
       rounds,
       hasGateway: true,

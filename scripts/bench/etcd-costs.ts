@@ -1,3 +1,4 @@
+import { messageOf } from "../../cluster/errors.ts";
 import { EtcdClient } from "./etcd-client.ts";
 import type { Line, Pass } from "./etcd-lines.ts";
 import { cpuSecondsOf, settle } from "./measure.ts";
@@ -130,7 +131,7 @@ class Runner {
     try {
       return await Promise.race([work, late.promise]);
     } catch (error) {
-      this.cost.failure = error instanceof Error ? error.message : String(error);
+      this.cost.failure = messageOf(error);
       console.log(`${this.cost.server}: ${this.cost.failure}`);
       this.close();
       return null;

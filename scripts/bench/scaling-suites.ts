@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import { counted } from "../../cluster/plural.ts";
 import { usageOf } from "../lib/process-usage.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { type GrownCluster, withGrownClusters } from "./grown-cluster.ts";
@@ -47,7 +48,7 @@ async function withShardCounts(
   if (count === undefined) {
     return alternate(running, options);
   }
-  const label = `${count} shard${count === 1 ? "" : "s"}`;
+  const label = counted(count, "shard");
   const directory = join(options.directory, String(count));
   return withFlotilla({ directory, shards: count }, async (store) => {
     await warm(store, options, options.keys);

@@ -36,11 +36,6 @@ export function rate(perSecond: number): string {
   return `${Math.round(perSecond).toLocaleString("en")} /s`;
 }
 
-/** Formats a number of connections. */
-export function connectionsText(connections: number): string {
-  return `${connections} connection${connections === 1 ? "" : "s"}`;
-}
-
 /** Formats a duration. Durations below 100 ms have three significant digits. */
 export function ms(milliseconds: number): string {
   return milliseconds < 100

@@ -1,5 +1,6 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { counted } from "../../cluster/plural.ts";
 import { type Load, measure, type Sample, settle } from "./measure.ts";
 import type { BenchOptions } from "./options.ts";
 import { preload } from "./preload.ts";
@@ -51,8 +52,7 @@ export async function transactions(options: BenchOptions): Promise<Report> {
   const samples = await withFlotilla(options, (store) => measureAll(store, options));
   const groupOf = ({ kind, clients }: Row) =>
     samples.filter((each) => each.kind === kind && each.connections === clients);
-  const labelOf = ({ kind, clients }: Row) =>
-    `${labels[kind]}, ${clients} client${clients === 1 ? "" : "s"}`;
+  const labelOf = ({ kind, clients }: Row) => `${labels[kind]}, ${counted(clients, "client")}`;
   return {
     name: "transactions",
     title: `Transactions, three nodes, ${options.shards} shards, ${options.valueBytes} B values, median of ${options.rounds}`,

@@ -2,6 +2,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import { certifiedNodes } from "../../cluster/transport/certificate.ts";
 import { idOfProcess } from "../../server/base/config/processes.ts";
 import { Authority, type Issued } from "./authority.ts";
@@ -72,7 +73,7 @@ export async function openAuthority(folder: string, cluster: string): Promise<Au
     const certificate = await readFile(paths.certificate, "utf8");
     return await Authority.open({ certificate, key: await readFile(paths.key, "utf8") });
   } catch (error) {
-    if (!(error instanceof Error && "code" in error && error.code === "ENOENT")) {
+    if (codeOf(error) !== "ENOENT") {
       throw error;
     }
   }

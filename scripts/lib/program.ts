@@ -1,3 +1,5 @@
+import { messageOf } from "../../cluster/errors.ts";
+
 /**
  * Runs the main function of a program, and prints an error as one line. SIGTERM and SIGINT end the
  * program through `process.exit`, so that its `exit` listeners can clean up.
@@ -8,7 +10,7 @@ export async function runProgram(main: () => Promise<void>): Promise<void> {
   try {
     await main();
   } catch (error) {
-    console.error(error instanceof Error ? error.message : String(error));
+    console.error(messageOf(error));
     process.exitCode = 1;
   }
 }

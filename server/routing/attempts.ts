@@ -1,7 +1,7 @@
 import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
-import { textOf } from "../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../storage/disk/key-ranges.ts";
 import type { RequestContext } from "../base/api/service.ts";
 import { type ClientRights, rightLost } from "./client-rights.ts";
 import { writeRefused } from "./damage.ts";
@@ -294,7 +294,7 @@ export class Attempts {
       case "unknown":
         return { type: "uncertain" };
       case "overloaded": {
-        const reason = textOf(response.payload);
+        const reason = latin1Of(response.payload);
         const home = homeInReason(reason);
         return home === undefined
           ? this.#refused(routed, overloadOf(shard, reason))

@@ -1,7 +1,7 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
-import { endOfPrefix, textOf } from "../../storage/disk/key-ranges.ts";
+import { endOfPrefix, latin1Of } from "../../storage/disk/key-ranges.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import { Slots } from "../base/runtime/slots.ts";
@@ -80,7 +80,7 @@ export class FreeKeys {
       return null;
     }
     const choice = await new Promise<Choice | null>((choose, fail) => {
-      const name = `${shard} ${textOf(prefix)}`;
+      const name = `${shard} ${latin1Of(prefix)}`;
       const waiting = this.#takers.get(name);
       if (waiting === undefined) {
         this.#takers.set(name, [{ deadlineMs, choose, fail }]);
@@ -137,7 +137,8 @@ export class FreeKeys {
         return null;
       }
       this.#forgetOld();
-      const nameOf = ({ key, revision }: FreeKey): string => `${shard} ${revision} ${textOf(key)}`;
+      const nameOf = ({ key, revision }: FreeKey): string =>
+        `${shard} ${revision} ${latin1Of(key)}`;
       let passed = 0;
       const isOpen = (key: FreeKey): boolean => {
         const isReserved = this.#reserved.has(nameOf(key));
@@ -190,5 +191,5 @@ export function decodeChoice(bytes: Uint8Array): Choice {
   const rest = bytes.subarray(1);
   return bytes[0] === 1
     ? { key: rest, lastMove: 0, isUnsettled: false }
-    : { key: null, lastMove: Number(textOf(rest)), isUnsettled: rest.at(-1) !== 0x20 };
+    : { key: null, lastMove: Number(latin1Of(rest)), isUnsettled: rest.at(-1) !== 0x20 };
 }

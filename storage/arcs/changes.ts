@@ -1,7 +1,7 @@
 import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import type { ArcTransfer } from "../commands/arc-commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -41,7 +41,7 @@ export class DonorChanges {
 
   /** Remembers a change. Does not write, so it may be called while another row is written. */
   note(table: number, key: Uint8Array, bodyBytes: number): void {
-    const id = `${table} ${textOf(key)}`;
+    const id = `${table} ${latin1Of(key)}`;
     const bytes = changeBytesMin + key.length + bodyBytes;
     this.#notedBytes += bytes - (this.#noted.get(id)?.bytes ?? 0);
     this.#noted.set(id, { table, key: Buffer.from(key), bytes });

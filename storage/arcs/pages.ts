@@ -6,7 +6,7 @@ import {
   type RowPage,
   type ArcTransfer,
 } from "../commands/arc-commands.ts";
-import { keyAfter, textOf } from "../disk/key-ranges.ts";
+import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -85,7 +85,7 @@ export function changesPage(
   let next = changes.at(change);
   for (; next !== null && bytes < pageBytesMax && change - first < changesMax;) {
     const { table, key } = next;
-    const id = `${table} ${textOf(key)}`;
+    const id = `${table} ${latin1Of(key)}`;
     const moving = tables.get(table);
     if (!rows.has(id) && moving !== undefined) {
       const stored = store.get(table, key);

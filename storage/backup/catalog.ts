@@ -1,4 +1,5 @@
 import { createHash } from "node:crypto";
+import { codeOf } from "../../cluster/errors.ts";
 import { BackupError, damaged, hasCode, isRefusedFile, refusalOf } from "./failure.ts";
 import {
   dataFileName,
@@ -86,7 +87,7 @@ export async function checkFiles(
 
 /** Returns whether a target has failed because it is a file, or lies below one. */
 export function isBelowFile(error: unknown): boolean {
-  return ((error as Error).cause as NodeJS.ErrnoException | undefined)?.code === "ENOTDIR";
+  return codeOf((error as Error).cause) === "ENOTDIR";
 }
 
 /** Returns the backup in a target, complete or not, or null if it has no file of a backup. */

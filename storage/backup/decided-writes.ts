@@ -1,7 +1,7 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { Commit } from "../commands/step-commands.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { type BranchOperation, isRewritten, withHolders } from "../machine/claims.ts";
 import { decodeStoredRecord, type StoredRecord } from "../machine/key-table.ts";
 import { decodeStoredLock } from "../machine/lock-row.ts";
@@ -47,9 +47,9 @@ export class DecidedWrites {
       });
       for (const operation of branch.filter(({ type }) => type !== "get")) {
         const { key } = operation;
-        const decided = keys.get(textOf(key)) ?? { key, revision, operations: [] };
+        const decided = keys.get(latin1Of(key)) ?? { key, revision, operations: [] };
         decided.operations.push(operation);
-        keys.set(textOf(key), decided);
+        keys.set(latin1Of(key), decided);
       }
     }
     this.#keys = [...keys.values()].sort((a, b) => Buffer.compare(b.key, a.key));

@@ -14,6 +14,7 @@ import {
   type FileHandle,
 } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import { measureSpace } from "../directory/disk-space.ts";
 import { syncDirectory } from "../directory/identity-file.ts";
 import { BackupError, causeOf, damaged } from "./failure.ts";
@@ -251,10 +252,6 @@ async function writeNew(
     await unlink(path).catch(() => {});
     throw error;
   }
-}
-
-function codeOf(error: unknown): string {
-  return (error as NodeJS.ErrnoException).code ?? "";
 }
 
 /** Returns a function that throws an error of the system as a `BackupError`. */

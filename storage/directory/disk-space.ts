@@ -1,6 +1,7 @@
 import { randomFillSync } from "node:crypto";
 import { open, rm, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import type { SpaceState } from "../../cluster/multiraft/options.ts";
 import { storeFailure } from "../disk/failure.ts";
 
@@ -200,7 +201,7 @@ export async function measureSpace(path: string): Promise<DiskSize> {
     const sizeBytes = blocks * blockBytes;
     return sizeBytes > 0 ? { sizeBytes, freeBytes: bavail * blockBytes } : unlimited;
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = codeOf(error);
     if (code === "ENOSYS" || code === "ENOTSUP") {
       return unlimited;
     }

@@ -2,7 +2,7 @@ import { closeSync, linkSync, mkdirSync, openSync, readSync, rmSync } from "node
 import { readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
-import { keyAfter, textOf } from "../disk/key-ranges.ts";
+import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
 import { currentManifest, damagedFile, type LiveTable, readEdit } from "./level-manifest.ts";
@@ -155,9 +155,9 @@ export class HeldTables {
 /** Returns the keys with which one table ends and another one begins. Level 0 is always safe. */
 function splitKeysOf(tables: readonly LiveTable[]): readonly Uint8Array[] {
   const deep = tables.filter(({ level }) => level > 0);
-  const ending = new Map(deep.toReversed().map((table) => [textOf(table.largest), table]));
+  const ending = new Map(deep.toReversed().map((table) => [latin1Of(table.largest), table]));
   return deep
-    .filter((table) => (ending.get(textOf(table.smallest)) ?? table) !== table)
+    .filter((table) => (ending.get(latin1Of(table.smallest)) ?? table) !== table)
     .map(({ smallest }) => smallest);
 }
 

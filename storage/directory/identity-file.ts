@@ -1,5 +1,6 @@
 import { link, open, readFile, rename, unlink } from "node:fs/promises";
 import { join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import {
   type FeatureLevel,
   firstFeatureLevel,
@@ -84,7 +85,7 @@ export async function readIdentity(directory: string): Promise<StoredIdentity | 
   try {
     text = await readFile(path, "utf8");
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") {
+    if (codeOf(error) === "ENOENT") {
       return null;
     }
     throw storeFailure(`reading ${path}`, error);
@@ -109,7 +110,7 @@ export async function writeIdentity(directory: string, identity: StoredIdentity)
 export async function createIdentity(directory: string, identity: StoredIdentity): Promise<void> {
   await publish(directory, identity, `${process.pid}.new`, async (from, to) => {
     await link(from, to).catch((error: unknown) => {
-      if (!(error instanceof Error && "code" in error && error.code === "EEXIST")) {
+      if (codeOf(error) !== "EEXIST") {
         throw error;
       }
     });

@@ -1,5 +1,6 @@
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { writeDurably } from "./durable-file.ts";
 import { LittleEndianReader } from "./level-encoding.ts";
@@ -38,7 +39,7 @@ export async function readStoreFile(
   try {
     return await read(path);
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = codeOf(error);
     if (code === "ENOENT" || isUnreadable(error)) {
       throw damagedFile(path, code === "ENOENT" ? "it is missing" : "the disk cannot read it");
     }

@@ -1,5 +1,6 @@
 import { readdir, rm } from "node:fs/promises";
 import { dirname } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import type { Database, DatabasePair } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { journalRange } from "../disk/keys.ts";
@@ -84,7 +85,7 @@ const levelFileName = /^(CURRENT|LOCK|LOG(\.old)?|MANIFEST-\d+|\d{6,}\.(log|ldb|
 /** Deletes an earlier copy. Earlier releases did not use its name, so an operator may have. */
 async function removeCopy(folder: string): Promise<void> {
   const names = await readdir(folder).catch((error: unknown) => {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = codeOf(error);
     if (code !== "ENOENT" && code !== "ENOTDIR") {
       throw storeFailure(`reading ${folder}`, error);
     }

@@ -1,6 +1,7 @@
 import { mkdirSync, renameSync } from "node:fs";
 import { chmod, constants, mkdir, open, readdir, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 
 /**
@@ -97,7 +98,7 @@ async function makeWithParents(path: string, hasParent = false): Promise<boolean
     await mkdir(path);
     return true;
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = codeOf(error);
     if (code === "EEXIST") {
       return false;
     }

@@ -1,5 +1,6 @@
 import { lstatSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 
 /** The folder of a data directory that holds the directories of further processes. */
 export const processesFolder = "processes";
@@ -27,7 +28,7 @@ export function furtherProcesses(first: string): readonly number[] {
     lstatSync(folder);
   } catch (error) {
     // Process 1 explains what is wrong with a data directory that it cannot enter.
-    if (/^(ENOENT|ENOTDIR|EACCES|ELOOP)$/.test((error as NodeJS.ErrnoException).code ?? "")) {
+    if (/^(ENOENT|ENOTDIR|EACCES|ELOOP)$/.test(codeOf(error))) {
       return [];
     }
     throw error;

@@ -1,6 +1,7 @@
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
@@ -250,7 +251,7 @@ export class StoreDamage implements KnownDamage {
     try {
       await run();
     } catch (error) {
-      if (!hasCode(error, expected)) {
+      if (!expected.includes(codeOf(error))) {
         throw storeFailure(`writing ${this.#folder}`, error);
       }
     }
@@ -281,7 +282,7 @@ async function readKeys(path: string): Promise<readonly KeyRange[]> {
   try {
     text = await readFile(path, "utf8");
   } catch (error) {
-    if (hasCode(error, ["ENOENT"])) {
+    if (codeOf(error) === "ENOENT") {
       return [];
     }
     throw storeFailure(`reading ${path}`, error);
@@ -307,8 +308,4 @@ function checksumOf(lines: readonly string[]): string {
 
 function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
-}
-
-function hasCode(error: unknown, codes: readonly string[]): boolean {
-  return error instanceof Error && "code" in error && codes.includes(String(error.code));
 }

@@ -30,6 +30,6 @@ export function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
 }
 
 /** Returns a string with one character per byte, which can be the key of a map. */
-export function textOf(bytes: Uint8Array): string {
+export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
 }

@@ -1,5 +1,5 @@
 import type { Fence, KeyRecord, TransactionOperation } from "../commands/commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import type { ClaimTerms } from "./lock-row.ts";
 
 /* Tells the writes of a job's holder from those of others; see "Queues" in README.md. */
@@ -28,13 +28,13 @@ export function withHolders(
   let fences: Map<string, Fence> | undefined;
   for (const each of branch) {
     if (each.type !== "get" && each.fence !== null) {
-      (fences ??= new Map()).set(textOf(each.fence.lock), each.fence);
+      (fences ??= new Map()).set(latin1Of(each.fence.lock), each.fence);
     }
   }
   return fences === undefined
     ? branch
     : branch.map((each) => {
-        const fence = fences.get(textOf(each.key));
+        const fence = fences.get(latin1Of(each.key));
         return each.type === "get" || fence === undefined
           ? each
           : {

@@ -4,7 +4,7 @@ import { encodeCommandEnvelope } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";
 import type { DeadlineKind } from "../commands/description.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { ExpiryClock, type StoredTime } from "../state/expiry-clock.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
@@ -343,7 +343,16 @@ export class Deadlines {
     let deadline = this.#find(of);
     if (deadline === undefined) {
       const { kind, owner } = of;
-      deadline = { kind, name: textOf(of.key), owner, revision, ttlMs, atMs, wakeMs: 0, place: -1 };
+      deadline = {
+        kind,
+        name: latin1Of(of.key),
+        owner,
+        revision,
+        ttlMs,
+        atMs,
+        wakeMs: 0,
+        place: -1,
+      };
       this.#mapOf(kind).set(idOf(deadline), deadline);
       this.#bytes += memoryOf(deadline);
       this.#groups += Number(kind === "group");
@@ -367,7 +376,7 @@ export class Deadlines {
   }
 
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
-    return this.#mapOf(kind).get(idOf({ kind, name: textOf(key), owner }));
+    return this.#mapOf(kind).get(idOf({ kind, name: latin1Of(key), owner }));
   }
 
   #mapOf(kind: DeadlineKind): Map<string, Deadline> {

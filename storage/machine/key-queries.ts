@@ -10,7 +10,7 @@ import {
   type TransactionCommand,
 } from "../commands/commands.ts";
 import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
-import { endOfPrefix, keyAfter, textOf } from "../disk/key-ranges.ts";
+import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
 import { lockView, type LockTable } from "./lock-table.ts";
 import {
@@ -185,12 +185,12 @@ export class KeyQueries {
     const absent = new Set(
       targetsOfCommand(part)
         .filter((key, at) => key.length > 0 && marks[2 * at] === 0)
-        .map((key) => textOf(key)),
+        .map((key) => latin1Of(key)),
     );
     const changes = absent.size === 0 ? [] : this.#options.history.since(since);
     return (
       changes !== null &&
-      ![...changes].some(({ events }) => events.some(({ key }) => absent.has(textOf(key))))
+      ![...changes].some(({ events }) => events.some(({ key }) => absent.has(latin1Of(key))))
     );
   }
 
@@ -268,7 +268,7 @@ export class KeyQueries {
   async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<Counted> {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#options.arcs.visible();
-    const changed = new Set(earlier.map(({ key }) => textOf(key)));
+    const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
     const scan = this.#store.scan(stateTable.keys, start, end, undefined, { keysOnly: true });
     let count = 0;
     let next: Uint8Array | null = null;
@@ -280,7 +280,7 @@ export class KeyQueries {
           break;
         }
         for (const { key } of rows.slice(0, left)) {
-          const hasChanged = changed.size > 0 && changed.has(textOf(key));
+          const hasChanged = changed.size > 0 && changed.has(latin1Of(key));
           count += hasChanged || isVisible?.(key) === false ? 0 : 1;
         }
         next = rows[left]?.key ?? null;
@@ -431,8 +431,8 @@ function earlierKeys(history: ChangeHistory, { start, end, at }: ScanQuery): Cha
       const { key, revision } = event;
       const isInside = Buffer.compare(key, start) >= 0 && (!end || Buffer.compare(key, end) < 0);
       // The revisions of one key grow, so its first change above `at` knows its record.
-      if (revision > at && isInside && !found.has(textOf(key))) {
-        found.set(textOf(key), event);
+      if (revision > at && isInside && !found.has(latin1Of(key))) {
+        found.set(latin1Of(key), event);
       }
     }
   }

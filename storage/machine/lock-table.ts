@@ -9,7 +9,7 @@ import {
   type LockReleaseCommand,
   type LockView,
 } from "../commands/lock-commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
 import type { Deadlines } from "./deadlines.ts";
 import {
@@ -267,7 +267,7 @@ export class LockTable {
    */
   holder(name: Uint8Array): LockParty | null {
     const { store } = this.#options;
-    const changed = this.#changed.get(textOf(name));
+    const changed = this.#changed.get(latin1Of(name));
     if (changed !== undefined) {
       return changed.lock?.holder ?? null;
     }
@@ -299,7 +299,7 @@ export class LockTable {
   }
 
   #find(name: Uint8Array): FoundLock {
-    const changed = this.#changed.get(textOf(name));
+    const changed = this.#changed.get(latin1Of(name));
     if (changed !== undefined) {
       return changed;
     }
@@ -313,7 +313,7 @@ export class LockTable {
   /** Stores a changed lock. If `lock` is null, the lock is free and its row is deleted. */
   #put(found: FoundLock, lock: StoredLock | null): void {
     if (this.#hasClaims) {
-      this.#changed.set(textOf(found.name), { ...found, lock });
+      this.#changed.set(latin1Of(found.name), { ...found, lock });
     } else {
       this.#write(found.row, lock, 1);
     }

@@ -2,7 +2,7 @@ import type { Revision } from "../../cluster/types.ts";
 import type { ChangeEvent, ResultOf } from "../commands/commands.ts";
 import type { FailCommand, TakeCommand } from "../commands/lock-commands.ts";
 import { afterFailure, isDelayed, type QueueJobState, newJob } from "../commands/job-state.ts";
-import { endOfPrefix, keyAfter, textOf } from "../disk/key-ranges.ts";
+import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { PrefixTree } from "../disk/prefix-tree.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -215,8 +215,8 @@ export class Queues {
         if (next !== null) {
           start.passed(
             search,
-            keys.map((key) => textOf(key)),
-            textOf(next),
+            keys.map((key) => latin1Of(key)),
+            latin1Of(next),
           );
         }
         if (last === undefined || isDone(keys)) {
@@ -236,7 +236,7 @@ export class Queues {
     }
     for (const { kind, key, record } of events) {
       if (kind === "put" && !isDelayed(record)) {
-        const name = textOf(key);
+        const name = latin1Of(key);
         this.#starts.forPrefixesOf(name, (start) => start.written(name));
       }
     }
@@ -249,7 +249,7 @@ export class Queues {
   }
 
   #startOf(prefix: Uint8Array): QueueStart {
-    const name = textOf(prefix);
+    const name = latin1Of(prefix);
     const start = this.#starts.get(name) ?? new QueueStart(name);
     this.#starts.set(name, start);
     this.#names.delete(name);

@@ -2,7 +2,7 @@ import { bytesReadBy } from "../commands/command-table.ts";
 import { type Command, isGroup, type TransactionOperation } from "../commands/commands.ts";
 import type { RowSizes } from "../commands/description.ts";
 import type { Query } from "../commands/queries.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pending-growth.ts";
 import { stateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -154,7 +154,7 @@ function coveredBytesOf(operation: KeyOperation): number {
 }
 
 function rowOf(table: number, key: Uint8Array): string {
-  return `${table} ${textOf(key)}`;
+  return `${table} ${latin1Of(key)}`;
 }
 
 function groupJoinedBy(operation: KeyOperation): Uint8Array | null {

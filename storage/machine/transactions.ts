@@ -10,7 +10,7 @@ import {
   type TransactionOperationResult,
 } from "../commands/commands.ts";
 import type { Commit, Holds, Trial, PartVerdict } from "../commands/step-commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import {
   changeOf,
   type KeyCommandsOptions,
@@ -145,7 +145,8 @@ export class Transactions {
     const checked = new Set<string | null>();
     for (const [at, operation] of withHolders(operations, () => false).entries()) {
       if (operation.type !== "get" && isGuarded(operation)) {
-        const fence = operation.fence && `${operation.fence.token} ${textOf(operation.fence.lock)}`;
+        const fence =
+          operation.fence && `${operation.fence.token} ${latin1Of(operation.fence.lock)}`;
         const isChecked = checked.has(fence) && !isByHolder(operation);
         const guarded = isChecked ? { ...operation, fence: null } : operation;
         checked.add(fence);
@@ -168,7 +169,7 @@ export class Transactions {
     let bytes = 0;
     for (const [at, operation] of operations.entries()) {
       const { key } = operation;
-      const name = textOf(key);
+      const name = latin1Of(key);
       const valueOf = (): Content | null =>
         written.get(name) ?? (written.has(name) ? null : keys.find(key).record);
       if (operation.type === "increment" || operation.type === "append") {
@@ -198,10 +199,10 @@ export class Transactions {
    */
   #endClaims(operations: readonly BranchOperation[]): void {
     const deletions = operations.filter(({ type }) => type === "delete");
-    const deleted = new Set(deletions.map(({ key }) => textOf(key)));
+    const deleted = new Set(deletions.map(({ key }) => latin1Of(key)));
     for (const operation of operations) {
       const fence = operation.type === "get" ? null : operation.fence;
-      if (fence !== null && deleted.delete(textOf(fence.lock))) {
+      if (fence !== null && deleted.delete(latin1Of(fence.lock))) {
         const stays = deletions.some(({ key, spares }) => spares && isByHolder({ key, fence }));
         this.#options.locks.endClaim(fence.lock, fence, stays);
       }
@@ -247,18 +248,18 @@ class Draft {
 
   find(key: Uint8Array): FoundKey {
     const found = this.#keys.find(key);
-    const record = this.#records.get(textOf(key));
+    const record = this.#records.get(latin1Of(key));
     return record === undefined ? found : { ...found, record };
   }
 
   put(found: FoundKey, change: KeyChange): StoredRecord {
     const record = recordAfter(found.record, change);
-    this.#records.set(textOf(found.key), record);
+    this.#records.set(latin1Of(found.key), record);
     return record;
   }
 
   delete(found: FoundKey): void {
-    this.#records.set(textOf(found.key), null);
+    this.#records.set(latin1Of(found.key), null);
   }
 }
 

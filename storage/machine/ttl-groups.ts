@@ -3,7 +3,7 @@ import * as field from "../codec/fields.ts";
 import { KeyList } from "../codec/key-list.ts";
 import { type ByteReader, type ByteWriter, decodeWith } from "../codec/wire-codec.ts";
 import type { GroupEndCommand, GroupKeepCommand, Result, ResultOf } from "../commands/commands.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import {
   checkpointed,
   readHasClock,
@@ -277,7 +277,7 @@ export class TtlGroups {
 
   /** Returns a group for a command of the current log entry. */
   #find(name: Uint8Array): FoundGroup {
-    const text = textOf(name);
+    const text = latin1Of(name);
     const found = this.#used.get(text) ?? this.#read(name);
     this.#used.set(text, found);
     return found;
@@ -292,7 +292,7 @@ export class TtlGroups {
 
   /** Changes a group. Null deletes it. */
   #put(found: FoundGroup, group: StoredGroup | null): void {
-    this.#used.set(textOf(found.name), { ...found, group, isChanged: true });
+    this.#used.set(latin1Of(found.name), { ...found, group, isChanged: true });
   }
 }
 

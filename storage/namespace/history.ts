@@ -1,7 +1,7 @@
 import { assert } from "../../cluster/assert.ts";
 import { uint } from "../codec/fields.ts";
 import { ByteReader, decodeWith } from "../codec/wire-codec.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -143,7 +143,7 @@ export class History {
   count({ start, end }: NamespaceRange): number {
     return isOneKey(start, end)
       ? Number((this.head(start)?.version ?? 0) > 0)
-      : this.#keys.count(textOf(start), end && textOf(end));
+      : this.#keys.count(latin1Of(start), end && latin1Of(end));
   }
 
   /** Returns the first keys of a range. `withDeleted` adds those that older revisions may have. */
@@ -151,21 +151,21 @@ export class History {
     if (isOneKey(start, end)) {
       return withDeleted || this.count({ start, end }) > 0 ? [start] : [];
     }
-    const keys = this.#keys.list(textOf(start), end && textOf(end), limit, withDeleted);
+    const keys = this.#keys.list(latin1Of(start), end && latin1Of(end), limit, withDeleted);
     return keys.map((key) => Buffer.from(key, "latin1"));
   }
 
   /** Returns the number of keys of a lease. */
   countOfLease(id: bigint): number {
-    const prefix = textOf(bytesOfId(id));
+    const prefix = latin1Of(bytesOfId(id));
     return this.#leaseKeys.count(prefix, `${prefix}\uffff`);
   }
 
   /** Returns the first keys of a lease from `start` on. */
   listOfLease(id: bigint, start: Uint8Array, limit: number): readonly Uint8Array[] {
-    const prefix = textOf(bytesOfId(id));
+    const prefix = latin1Of(bytesOfId(id));
     return this.#leaseKeys
-      .list(prefix + textOf(start), `${prefix}\uffff`, limit, false)
+      .list(prefix + latin1Of(start), `${prefix}\uffff`, limit, false)
       .map((key) => Buffer.from(key.slice(prefix.length), "latin1"));
   }
 
@@ -252,10 +252,10 @@ export class History {
     if (head !== null) {
       this.forget(head);
       this.#store.delete(this.#headRow(key));
-      this.#keys.remove(textOf(key));
+      this.#keys.remove(latin1Of(key));
     }
     if (head !== null && head.lease !== 0n) {
-      this.#leaseKeys.remove(textOf(bytesOfId(head.lease)) + textOf(key));
+      this.#leaseKeys.remove(latin1Of(bytesOfId(head.lease)) + latin1Of(key));
     }
     return head?.lease ?? 0n;
   }
@@ -292,7 +292,7 @@ export class History {
     const head = change.version === 0 ? this.head(change.key) : null;
     if (head?.revision === at.revision && head.sub === at.sub) {
       this.#store.delete(this.#headRow(change.key));
-      this.#keys.remove(textOf(change.key));
+      this.#keys.remove(latin1Of(change.key));
     }
     this.#store.delete(row);
     this.counters.usedBytes -= bytes;
@@ -307,14 +307,14 @@ export class History {
   #setHead(row: FoundRow, key: Uint8Array, previous: Head | null, head: Head): void {
     this.#store.put(row, headField.write, head);
     if (previous === null || previous.version > 0 !== head.version > 0) {
-      this.#keys.set(textOf(key), head.version > 0);
+      this.#keys.set(latin1Of(key), head.version > 0);
     }
     const before = previous?.lease ?? 0n;
     if (before !== head.lease && before !== 0n) {
-      this.#leaseKeys.remove(textOf(bytesOfId(before)) + textOf(key));
+      this.#leaseKeys.remove(latin1Of(bytesOfId(before)) + latin1Of(key));
     }
     if (before !== head.lease && head.lease !== 0n) {
-      this.#leaseKeys.set(textOf(bytesOfId(head.lease)) + textOf(key), true);
+      this.#leaseKeys.set(latin1Of(bytesOfId(head.lease)) + latin1Of(key), true);
     }
   }
 

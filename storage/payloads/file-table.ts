@@ -1,6 +1,6 @@
 import type { Extent, PayloadFiles } from "./payload-files.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 
 /** A payload that somebody may still read, although perhaps no row points to it. */
@@ -60,7 +60,7 @@ export class FileInfo {
 
 /** Adds the bytes of a row, or subtracts them if they are negative. */
 export function countLive(live: Map<string, number>, rowKey: Uint8Array, bytes: number): void {
-  const prefix = textOf(rowKey.subarray(0, statePrefixBytes));
+  const prefix = latin1Of(rowKey.subarray(0, statePrefixBytes));
   live.set(prefix, Math.max(0, (live.get(prefix) ?? 0) + bytes));
 }
 

@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import type { DatabaseBatch, RecordPart } from "../disk/database.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { decodeStub, encodeStub } from "./stub.ts";
 
 /** A record whose large parts wait to be written to a payload file. */
@@ -49,7 +49,7 @@ export class PayloadBatch implements DatabaseBatch {
     this.#replaces(key);
     const parts = this.#rules.largeParts(key, value, known);
     if (parts.length > 0) {
-      this.#large.set(textOf(key), { key: Buffer.from(key), parts, rest: without(parts, value) });
+      this.#large.set(latin1Of(key), { key: Buffer.from(key), parts, rest: without(parts, value) });
     } else if (decodeStub(key, value) === null) {
       this.#inner.put(key, value);
     } else {
@@ -60,7 +60,11 @@ export class PayloadBatch implements DatabaseBatch {
 
   putSplit(key: Uint8Array, rest: Uint8Array, part: RecordPart): void {
     this.#replaces(key);
-    this.#large.set(textOf(key), { key: Buffer.from(key), parts: [part], rest: Buffer.from(rest) });
+    this.#large.set(latin1Of(key), {
+      key: Buffer.from(key),
+      parts: [part],
+      rest: Buffer.from(rest),
+    });
   }
 
   del(key: Uint8Array): void {
@@ -75,7 +79,7 @@ export class PayloadBatch implements DatabaseBatch {
   #replaces(key: Uint8Array): void {
     this.#rules.changes(key);
     if (this.#large.size > 0) {
-      this.#large.delete(textOf(key));
+      this.#large.delete(latin1Of(key));
     }
   }
 }

@@ -1,6 +1,7 @@
 import { closeSync, openSync, readSync } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, stat, unlink } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { codeOf } from "../../cluster/errors.ts";
 import { isUnreadable, storeFailure } from "../disk/failure.ts";
 import type { FileRead, OpenFile, PayloadFiles, ReadFault } from "./payload-files.ts";
 
@@ -186,7 +187,7 @@ function nullIfLost(error: unknown): null {
 }
 
 function nullIfMissing(error: unknown): null {
-  if (error instanceof Error && "code" in error && error.code === "ENOENT") {
+  if (codeOf(error) === "ENOENT") {
     return null;
   }
   throw error;

@@ -1,7 +1,7 @@
 import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { keyAfter, textOf } from "../disk/key-ranges.ts";
+import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
 import { liveRowsOf, referencedFiles } from "./back-references.ts";
 import { PayloadCollector, type Effort } from "./collector.ts";
@@ -50,7 +50,7 @@ function rangesOf(keys: readonly Uint8Array[]): readonly KeyRange[] {
   keys
     .toSorted((a, b) => Buffer.compare(a, b))
     .forEach((key, at) => {
-      const name = `${Math.floor(at / keysPerRange)} ${textOf(key.subarray(0, statePrefixBytes + 1))}`;
+      const name = `${Math.floor(at / keysPerRange)} ${latin1Of(key.subarray(0, statePrefixBytes + 1))}`;
       ranges.set(name, { gte: ranges.get(name)?.gte ?? key, lt: keyAfter(key) });
     });
   return [...ranges.values()];
@@ -127,7 +127,7 @@ export class PayloadStore {
 
   /** Makes `verify` ignore the rows of these states, whose replicas are being replaced. */
   giveUp({ keys }: PayloadDamage): void {
-    keys.forEach(({ gte }) => this.#givenUp.add(textOf(gte)));
+    keys.forEach(({ gte }) => this.#givenUp.add(latin1Of(gte)));
   }
 
   /**
@@ -155,8 +155,8 @@ export class PayloadStore {
         for (const { key, pointer, isIntact, fault } of rows) {
           countLive(live, key, pointer.length);
           const state = key.subarray(0, statePrefixBytes);
-          if (!isIntact && !this.#givenUp.has(textOf(state))) {
-            keys.set(textOf(state), prefixRange(state));
+          if (!isIntact && !this.#givenUp.has(latin1Of(state))) {
+            keys.set(latin1Of(state), prefixRange(state));
             damaged.push(key);
             why =
               fault === null ? why : `${name} is damaged: the disk cannot read it (${fault.code})`;

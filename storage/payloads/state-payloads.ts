@@ -8,7 +8,7 @@ import {
   type RecordPart,
   type SplitRecord,
 } from "../disk/database.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import { isValueRow } from "../disk/keys.ts";
 import { Appender } from "./appender.ts";
 import {
@@ -97,7 +97,7 @@ export class StatePayloads extends ResolvingDatabase {
   /** Includes the payloads of all states that lie entirely within the range. */
   override async sizeOf(range: KeyRange): Promise<number> {
     let size = await this.inner.sizeOf(range);
-    const [gte, lt] = [textOf(range.gte), textOf(range.lt)];
+    const [gte, lt] = [latin1Of(range.gte), latin1Of(range.lt)];
     for (const { live } of this.table.infos.values()) {
       for (const [prefix, bytes] of live ?? []) {
         size += prefix >= gte && prefix < lt && !lt.startsWith(prefix) ? bytes : 0;

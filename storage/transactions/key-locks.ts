@@ -1,6 +1,6 @@
 import { assert } from "../../cluster/assert.ts";
 import type { Use } from "../commands/description.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 
 /** A `Use` whose name has one character for each byte. Such names compare like their bytes. */
 export interface KeyLock {
@@ -13,7 +13,7 @@ export interface KeyLock {
 export function locksFor(uses: readonly Use[]): readonly KeyLock[] {
   const names = new Map<string, boolean>();
   for (const use of uses) {
-    const name = textOf(use.name);
+    const name = latin1Of(use.name);
     names.set(name, use.changes || names.get(name) === true);
   }
   return [...names].map(([name, changes]) => ({ name, changes }));
@@ -67,7 +67,7 @@ export class KeyLocks<Holder extends Locker> {
 
   /** Returns the holders that may change one of these names. */
   writersOf(names: readonly Uint8Array[]): readonly Holder[] {
-    return names.flatMap((name) => this.#writers.get(textOf(name)) ?? []);
+    return names.flatMap((name) => this.#writers.get(latin1Of(name)) ?? []);
   }
 
   /** Returns the holders that may change a name with `start <= name < end` that `counts`. */
@@ -76,7 +76,7 @@ export class KeyLocks<Holder extends Locker> {
     end: Uint8Array | null,
     counts: (name: string) => boolean = () => true,
   ): readonly Holder[] {
-    const [from, to] = [textOf(start), end && textOf(end)];
+    const [from, to] = [latin1Of(start), end && latin1Of(end)];
     const inRange = ([name]: readonly [string, Holder]): boolean =>
       name >= from && (to === null || name < to) && counts(name);
     return [...this.#writers].filter(inRange).map(([, holder]) => holder);

@@ -1,6 +1,6 @@
 import { assert } from "../../cluster/assert.ts";
 import { Revision } from "../../cluster/types.ts";
-import { textOf } from "../disk/key-ranges.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -110,7 +110,7 @@ export class Ledger {
 
   /** Keeps an expiration if its name is locked. Returns false if it can be applied now. */
   postpones({ kind, key, owner, deadlineRevision }: Overdue): boolean {
-    const name = this.#parts.size === 0 || kind === "lock_waiter" ? null : textOf(key);
+    const name = this.#parts.size === 0 || kind === "lock_waiter" ? null : latin1Of(key);
     if (name === null || this.locks.rivalOf({ name, changes: true }) === null) {
       return false;
     }

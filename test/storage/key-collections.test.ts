@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { KeyList } from "../../storage/codec/key-list.ts";
 import { decodeWith, encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
-import { textOf } from "../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../storage/disk/key-ranges.ts";
 import { PrefixTree } from "../../storage/disk/prefix-tree.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
@@ -52,7 +52,7 @@ test("a key list behaves like a set, and has the encoding of a plain list", (t) 
     );
     assert.deepEqual(encoded, plain);
     list = decodeWith(KeyList.read, encoded);
-    assert.deepEqual([...list].map(textOf), [...model]);
+    assert.deepEqual([...list].map(latin1Of), [...model]);
     const { length } = [...model].join("");
     assert.deepEqual([list.isShorterThan(length), list.isShorterThan(length + 1)], [false, true]);
   }

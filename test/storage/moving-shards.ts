@@ -11,7 +11,7 @@ import {
 import type { ShardRouter } from "../../server/control/jobs/arcs/move-peer.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { decodeQueryResult, encodeQueryResult } from "../../storage/commands/query-codec.ts";
-import { textOf } from "../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../storage/disk/key-ranges.ts";
 import { bytes, plain, ShardHarness } from "../support/shard-harness.ts";
 
 const [first, second] = [ShardId(1), ShardId(2)];
@@ -116,7 +116,7 @@ export async function listed(shard: ShardHarness): Promise<readonly string[]> {
   const result = await shard.machine.query({ type: "scan", ...range });
   assert.ok(result.type === "scan");
   return result.items.map(({ key, record: { value, modRevision, createRevision, version } }) =>
-    [textOf(key), textOf(value), modRevision, createRevision, version].join(" "),
+    [latin1Of(key), latin1Of(value), modRevision, createRevision, version].join(" "),
   );
 }
 

@@ -1,4 +1,5 @@
 import { resolve } from "node:path";
+import { counted } from "../../../cluster/plural.ts";
 import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { hasCode } from "../../../storage/backup/failure.ts";
 import { manifestFile, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
@@ -12,7 +13,7 @@ import { jsonBody } from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import { Interrupts } from "../guard/interrupts.ts";
 import type { Input } from "../input.ts";
-import { counted, note } from "../output.ts";
+import { note } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { keyOf, targetOf } from "./arguments.ts";

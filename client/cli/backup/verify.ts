@@ -1,4 +1,5 @@
 import { basename } from "node:path";
+import { counted } from "../../../cluster/plural.ts";
 import { surveyArchive } from "../../../storage/backup/archive.ts";
 import {
   type Chain,
@@ -19,7 +20,7 @@ import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.t
 import type { Target } from "../../../storage/backup/target.ts";
 import { lostStartOf } from "../../../storage/backup/timeline.ts";
 import type { Input } from "../input.ts";
-import { counted, note, report } from "../output.ts";
+import { note, report } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import { keyOf, openBackup, targetOf } from "./arguments.ts";
 import { printSummary } from "./summary.ts";

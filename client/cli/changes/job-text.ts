@@ -1,8 +1,9 @@
 import { jobSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
+import { counted } from "../../../cluster/plural.ts";
 import { clusterJobOf, type ClusterJob } from "../../calls/cluster-jobs.ts";
 import type { Document } from "../../wire.ts";
-import { counted, sizeText } from "../output.ts";
+import { sizeText } from "../output.ts";
 
 /** A job with the JSON that `-o json` prints. */
 export interface Job extends ClusterJob {

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import type { NodeAnswers, View } from "../../../cluster/health/views.ts";
 import type { Caller, CallOptions } from "../../caller.ts";
@@ -73,7 +74,7 @@ class Round {
     try {
       document = clusterBodyOf(await this.#caller.askDocument(url, paths.cluster, answerMs));
     } catch (error) {
-      this.silences.set(url, error instanceof Error ? error.message : String(error));
+      this.silences.set(url, messageOf(error));
       return;
     }
     const isExpected =

@@ -1,9 +1,9 @@
+import { counted } from "../../../cluster/plural.ts";
 import type { Point } from "../../../storage/backup/continuous/points.ts";
 import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { NamespaceAdmin } from "../../calls/namespaces.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
-import { counted } from "../output.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import {
   contentOf,

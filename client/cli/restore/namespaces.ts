@@ -1,3 +1,4 @@
+import { counted } from "../../../cluster/plural.ts";
 import {
   isNamespaceItem,
   type NamespaceHead,
@@ -9,7 +10,7 @@ import { advised } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
-import { counted, report } from "../output.ts";
+import { report } from "../output.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";

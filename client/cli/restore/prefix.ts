@@ -1,3 +1,4 @@
+import { counted } from "../../../cluster/plural.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import {
   type BackupRecord,
@@ -8,7 +9,7 @@ import { paths, pathWith } from "../../wire.ts";
 import { advised } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { counted, formatOf, print, report } from "../output.ts";
+import { formatOf, print, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { Difference } from "./exact.ts";
 import { post } from "./requests.ts";

@@ -86,7 +86,7 @@ function halvesOf(body: Uint8Array): readonly [Uint8Array, Uint8Array] | null {
   const records = decodeBlock(Buffer.from(body));
   const used = groupsOfKeys(records);
   const isContext = (record: BackupRecord, groups: ReadonlySet<string>): boolean =>
-    record.type === "namespace" || (record.type === "group" && groups.has(textOf(record.name)));
+    record.type === "namespace" || (record.type === "group" && groups.has(latin1Of(record.name)));
   const items = records.filter((record) => !isContext(record, used));
   const bodyOf = (part: readonly BackupRecord[]): Uint8Array => {
     const groups = groupsOfKeys(part);
@@ -102,12 +102,12 @@ function halvesOf(body: Uint8Array): readonly [Uint8Array, Uint8Array] | null {
 
 function groupsOfKeys(records: readonly BackupRecord[]): ReadonlySet<string> {
   return new Set(
-    records.flatMap((each) => (each.type === "key" && each.group ? textOf(each.group) : [])),
+    records.flatMap((each) => (each.type === "key" && each.group ? latin1Of(each.group) : [])),
   );
 }
 
 /** Returns a name as a key of a map. */
-export function textOf(bytes: Uint8Array): string {
+export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("latin1");
 }
 

@@ -10,7 +10,7 @@ import {
 import type { Caller } from "../../caller.ts";
 import type { Document } from "../../wire.ts";
 import { startProgress } from "../progress.ts";
-import { Divider, post, textOf } from "./requests.ts";
+import { Divider, latin1Of, post } from "./requests.ts";
 
 /** The fate of the keys that were sent, with the names that the nodes use. */
 export interface Counts {
@@ -123,7 +123,7 @@ async function* bodiesOf(
           groups.clear();
         }
         // The copy does not keep the whole batch in memory.
-        groups.set(textOf(record.name), { ...record, name: new Uint8Array(record.name) });
+        groups.set(latin1Of(record.name), { ...record, name: new Uint8Array(record.name) });
       }
       lastType = record.type;
       if (!isWanted(record)) {
@@ -133,7 +133,7 @@ async function* bodiesOf(
         await large.send(record);
         continue;
       }
-      const group = record.type === "key" && record.group && groups.get(textOf(record.group));
+      const group = record.type === "key" && record.group && groups.get(latin1Of(record.group));
       if (group && !included.has(group)) {
         included.add(group);
         writer.add(group);

@@ -1,4 +1,5 @@
 import { hash, randomBytes } from "node:crypto";
+import { counted } from "../../../cluster/plural.ts";
 import { contentsOf, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
@@ -11,7 +12,7 @@ import { advised } from "../advice.ts";
 import { namespacesText } from "../backup/summary.ts";
 import type { Input } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
-import { counted, finishOutput, formatOf, note, print, report } from "../output.ts";
+import { finishOutput, formatOf, note, print, report } from "../output.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";

@@ -1,3 +1,4 @@
+import { counted } from "../../../cluster/plural.ts";
 import type { Caller } from "../../caller.ts";
 import { PageSize } from "../../calls/page-size.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
@@ -8,7 +9,7 @@ import * as wire from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { inBase64 } from "./large-values.ts";
-import { counted, entryJson, note, write } from "../output.ts";
+import { entryJson, note, write } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import type { ExportedKey } from "./backup-entries.ts";

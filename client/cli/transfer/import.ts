@@ -1,6 +1,7 @@
+import { counted } from "../../../cluster/plural.ts";
 import { describeFailure, Exit } from "../failure.ts";
 import { UsageError, type Input } from "../input.ts";
-import { counted, formatOf, note, printJson } from "../output.ts";
+import { formatOf, note, printJson } from "../output.ts";
 import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import { Gateway } from "./etcd/gateway.ts";

@@ -1,6 +1,6 @@
 /** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
+import { counted } from "../../../cluster/plural.ts";
 import { spellingOf } from "../../spelling.ts";
-import { counted } from "../output.ts";
 import { bytesType, FilePlace, quoted, type Fields, type Item, type Reading } from "./items.ts";
 import { JsonReader } from "./json-reader.ts";
 import { Parts } from "./parts.ts";

@@ -1,3 +1,4 @@
+import { asError } from "../../errors.ts";
 import type { AppendEntries } from "../../raft/message.ts";
 import type { Raft } from "../../raft/raft.ts";
 import type { WantedEntries } from "../../raft/ready.ts";
@@ -78,7 +79,7 @@ export class CatchUp {
       if (!lane.isRunning) {
         lane.isRunning = true;
         this.#run(longLog, lane).catch((error: unknown) => {
-          this.#options.events.onFatal(error instanceof Error ? error : new Error(String(error)));
+          this.#options.events.onFatal(asError(error));
         });
       }
     }

@@ -58,8 +58,3 @@ export class Meter {
     return { durationMs, bytes: this.#bytes, pausedMs: this.pausedMs };
   }
 }
-
-/** Returns a caught value as an error. */
-export function asError(error: unknown): Error {
-  return error instanceof Error ? error : new Error(String(error));
-}

@@ -1,10 +1,11 @@
+import { asError } from "../../errors.ts";
 import type { NodeId, ShardId } from "../../types.ts";
 import { metaShard, Term } from "../../types.ts";
 import { isOfOlderEra, leaveOlderEra } from "../eras.ts";
 import type { Replica } from "../replica.ts";
 import type { SnapshotWriter } from "../state-machine.ts";
 import type { SnapshotHeader } from "../transport.ts";
-import { asError, Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
+import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
 import { Interrupted, resumeMs } from "./interrupted.ts";
 
 /** The part of a snapshot that this node has received. */

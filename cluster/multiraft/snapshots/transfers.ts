@@ -1,10 +1,11 @@
+import { asError } from "../../errors.ts";
 import { hasFeature } from "../../feature-level.ts";
 import type { NodeId, ShardId } from "../../types.ts";
 import { metaShard } from "../../types.ts";
 import type { Replica } from "../replica.ts";
 import type { SnapshotHeader } from "../transport.ts";
 import { CopyProgress } from "./copy-progress.ts";
-import { asError, Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
+import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
 import { Interrupted } from "./interrupted.ts";
 import { LogHolds } from "./log-holds.ts";
 import { Outgoing } from "./outgoing.ts";

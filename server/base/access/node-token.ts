@@ -1,5 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { lstat, readFile, rm, writeFile } from "node:fs/promises";
+import { messageOf } from "../../../cluster/errors.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { hashOf } from "./access-control.ts";
 
@@ -35,8 +36,7 @@ export class NodeToken {
       }
       await writeFile(path, `${token}\n`, { flag: "wx", mode: 0o600 });
     } catch (cause) {
-      const why = cause instanceof Error ? cause.message : String(cause);
-      throw new Error(`the token cannot be written: ${why}`, { cause });
+      throw new Error(`the token cannot be written: ${messageOf(cause)}`, { cause });
     }
     return new NodeToken(hashOf(token), id);
   }

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import { hashOf } from "../access/access-control.ts";
 import type { Log } from "../runtime/log.ts";
 import { readText } from "../runtime/text-file.ts";
@@ -22,7 +23,7 @@ export async function readBootstrapToken(
   try {
     text = await readText(path);
   } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause);
+    const why = messageOf(cause);
     const message = `the token of the first administrator cannot be read from ${path}: ${why}`;
     throw new Error(message, { cause });
   }

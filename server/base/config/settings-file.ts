@@ -2,6 +2,7 @@ import { readFileSync, statSync } from "node:fs";
 import { dirname, isAbsolute, resolve } from "node:path";
 import tls from "node:tls";
 import { clientVariables, nearestVariable } from "../../../cluster/daemon/unknown-names.ts";
+import { messageOf } from "../../../cluster/errors.ts";
 import { mistakeIn } from "../../../storage/backup/open-target.ts";
 import { decodeText } from "../runtime/text-file.ts";
 import { mistakeInPath } from "./paths.ts";
@@ -41,7 +42,7 @@ export function readSettingsFile(path: string, table: SettingsTable): SettingsFi
   try {
     lines = textOf(path).split(/\r*\n|[\r\u0085\u2028\u2029]/);
   } catch (error) {
-    return { variables: {}, errors: [`the settings file cannot be read: ${reasonOf(error)}`] };
+    return { variables: {}, errors: [`the settings file cannot be read: ${messageOf(error)}`] };
   }
   const rows = new Map(Object.entries(table).map(([name, row]) => [variableOf(name), row]));
   rows.delete(variableOf("config"));
@@ -94,10 +95,6 @@ function textOf(path: string): string {
     throw new Error(`${path} has zero bytes. Save it as UTF-8`);
   }
   return text;
-}
-
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 /** Returns the name of a line, which is one of `known`, and all that follows the equals sign. */
@@ -191,7 +188,7 @@ export function exportVariables({ variables }: SettingsFile, env: Environment): 
       trust(authorities);
     }
   } catch (error) {
-    return `${authoritiesVariable} of the settings file cannot be used: ${reasonOf(error)}`;
+    return `${authoritiesVariable} of the settings file cannot be used: ${messageOf(error)}`;
   }
   for (const name of libraryVariables.filter((each) => each in variables)) {
     env[name] ||= variables[name];

@@ -1,4 +1,5 @@
 import { join } from "node:path";
+import { codeOf, messageOf } from "../../../cluster/errors.ts";
 import {
   type Certificate,
   type CertificateFiles,
@@ -51,7 +52,7 @@ export class CertificateFolder {
       const files = await readFiles(options.path);
       return new CertificateFolder(options, JSON.stringify(files), checked(files, options));
     } catch (cause) {
-      const why = cause instanceof Error ? cause.message : String(cause);
+      const why = messageOf(cause);
       throw new Error(`the certificate in ${options.path} cannot be used: ${why}`, { cause });
     }
   }
@@ -127,7 +128,7 @@ async function readFiles(path: string): Promise<CertificateFiles> {
     readText(join(path, "tls.crt")),
     readText(join(path, "tls.key")),
     readText(join(path, "ca.crt")).catch((error: unknown) => {
-      if (error instanceof Error && "code" in error && error.code === "ENOENT") {
+      if (codeOf(error) === "ENOENT") {
         return null;
       }
       throw error;

@@ -14,7 +14,7 @@ import type {
   RestoredKey,
   RestoredTime,
 } from "../../../storage/commands/restore-commands.ts";
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { nameBytes } from "../../../storage/retries/kept-answers.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { checkLargest } from "../../base/api/restores.ts";
@@ -88,7 +88,7 @@ export class RestoreBatches {
       } else if (record.type === "group") {
         checkTime(record);
         const name = checkedKey(record.name, limits);
-        this.#groups.set(textOf(name), record);
+        this.#groups.set(latin1Of(name), record);
         if (isWanted(name)) {
           this.#loadFor(table.ring.shardOf(name), name.length).groups.push(record);
         }
@@ -123,7 +123,7 @@ export class RestoreBatches {
     let time = ttlMs === null ? null : checkTime({ ttlMs, remainingMs: remainingMs ?? ttlMs });
     let { group } = record;
     if (group !== null) {
-      time = this.#groups.get(textOf(group)) ?? null;
+      time = this.#groups.get(latin1Of(group)) ?? null;
       if (time === null) {
         throw malformed("the TTL group of a key must precede the key in the same request");
       }

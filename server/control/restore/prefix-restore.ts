@@ -1,7 +1,8 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
+import { counted } from "../../../cluster/plural.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import { startsWith, textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of, startsWith } from "../../../storage/disk/key-ranges.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
@@ -99,7 +100,7 @@ export class PrefixRestore {
   ): void {
     const { audit, onEvent, clock } = this.#options;
     const { principal, client = "", requestId } = context;
-    const name = `${backupId} ${principal.user} ${textOf(prefix)}`;
+    const name = `${backupId} ${principal.user} ${latin1Of(prefix)}`;
     if (name !== this.#reported.name || clock() - this.#reported.atMs > pauseMs) {
       const targets = [{ type: "prefix", name: prefix } as const];
       audit.record({ principal, operation: "restore", targets, outcome: "ok", client, requestId });
@@ -107,8 +108,8 @@ export class PrefixRestore {
     this.#reported = { name, atMs: clock() };
     const { user } = principal;
     this.#restored.add(name, written, (count) => {
-      const counted = `${count} ${count === 1 ? "key" : "keys"} with the prefix ${quoted(prefix)}`;
-      const detail = `${user ?? `a client at ${client}`} has written ${counted} from the backup ${backupId}`;
+      const amount = `${counted(count, "key")} with the prefix ${quoted(prefix)}`;
+      const detail = `${user ?? `a client at ${client}`} has written ${amount} from the backup ${backupId}`;
       onEvent({ kind: "prefix_restored", detail, keys: { user, prefix, count }, isShared: true });
     });
   }

@@ -11,7 +11,7 @@ import {
   restoreReadBytesMax,
   type RestoreStage,
 } from "../../../storage/commands/restore-commands.ts";
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { hasContent } from "../../../storage/machine/shard-restore.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
@@ -346,7 +346,7 @@ function withJoinedGroups(command: RestoreLoadCommand): RestoreLoadCommand {
   const joined = command.keys.flatMap(({ group, time }) =>
     group === null || time === null ? [] : { name: group, ...time },
   );
-  const groups = new Map([...joined, ...command.groups].map((each) => [textOf(each.name), each]));
+  const groups = new Map([...joined, ...command.groups].map((each) => [latin1Of(each.name), each]));
   return { ...command, groups: [...groups.values()] };
 }
 

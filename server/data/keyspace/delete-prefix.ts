@@ -1,5 +1,5 @@
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
-import { endOfPrefix, keyAfter, textOf } from "../../../storage/disk/key-ranges.ts";
+import { endOfPrefix, keyAfter, latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { ServiceError, errorForClient } from "../../base/api/errors.ts";
 import type { Choices } from "../../base/api/service.ts";
@@ -76,7 +76,7 @@ export async function deletePrefix(
       consistency: { type: "linearizable" },
     });
   // One Idempotency-Key serves all pages of a deletion.
-  const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${textOf(position)}` };
+  const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${latin1Of(position)}` };
   const choices = choicesOf(guard, prefix, page);
   const parts = { call, scanFrom, onDeleted };
   const plain: Executor = { execute: (command, context) => guard.execute(command, context, null) };

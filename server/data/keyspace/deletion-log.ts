@@ -1,4 +1,5 @@
 import { isUtf8 } from "node:buffer";
+import { counted } from "../../../cluster/plural.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
@@ -92,8 +93,8 @@ export class DeletionLog {
       requestId,
     });
     const { user } = principal;
-    const counted = `${isExact ? "" : "at least "}${count} ${count === 1 ? "key" : "keys"}`;
-    const detail = `${user ?? `a client at ${client}`} has deleted ${counted} with the prefix ${quoted(prefix)}`;
+    const amount = `${isExact ? "" : "at least "}${counted(count, "key")}`;
+    const detail = `${user ?? `a client at ${client}`} has deleted ${amount} with the prefix ${quoted(prefix)}`;
     const keys = { user, prefix, count };
     this.#options.onEvent({ kind: "prefix_deleted", detail, keys, isShared: true });
   }

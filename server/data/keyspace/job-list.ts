@@ -1,5 +1,5 @@
 import { isDelayed, type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import type { Call } from "./call.ts";
 import type { Keyspace } from "./keyspace.ts";
 
@@ -23,7 +23,7 @@ export async function listJobs(
 ): Promise<JobPage> {
   const common = { ...range, consistency: { type: "linearizable" } } as const;
   const { locks, next: end } = await keyspace.listLocks(common, call);
-  const taken = new Set(locks.map(({ name }) => textOf(name)));
+  const taken = new Set(locks.map(({ name }) => latin1Of(name)));
   const { pageBytesMax: bytesMax } = keyspace.limits;
   const request = { ...common, end, keysOnly: true, bytesMax, delimiter: null };
   const listing = await keyspace.scan(request, call);
@@ -34,7 +34,7 @@ export async function listJobs(
       return { jobs, next: end };
     }
     const { key, record } = item;
-    const state = taken.has(textOf(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
+    const state = taken.has(latin1Of(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
     jobs.push({ ...(record.job ?? newJob), key, state });
     bytes += key.length + (record.job?.error.length ?? 0);
   }

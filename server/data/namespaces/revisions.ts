@@ -1,4 +1,4 @@
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { firstFrom } from "../../../storage/namespace/key-tree.ts";
 import type { AnswerTo } from "../../../storage/namespace/messages.ts";
 import {
@@ -61,7 +61,7 @@ export class Revisions {
   constructor(last: Page, events: readonly NamespaceEvent[], next: number) {
     const whole = events.filter(({ current }) => current.modRevision < next);
     const sorted = whole
-      .map(({ current }, at) => ({ key: textOf(current.key), at }))
+      .map(({ current }, at) => ({ key: latin1Of(current.key), at }))
       .sort((a, b) => (a.key < b.key ? -1 : Number(a.key > b.key)));
     this.revision = last.revision;
     this.compacted = last.compacted;

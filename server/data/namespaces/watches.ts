@@ -1,4 +1,4 @@
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import {
   type NamespaceEvent,
   type NamespaceStatus,
@@ -130,7 +130,7 @@ export class Watches implements WatchSet {
       start,
       end,
       wantPrevious,
-      bounds: [textOf(start), end === null ? "\uffff" : textOf(end)],
+      bounds: [latin1Of(start), end === null ? "\uffff" : latin1Of(end)],
       compacted,
       next: first === 0 ? revision + 1 : Math.max(0, first),
       cursor: null,

@@ -1,6 +1,6 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
-import { textOf } from "../../../storage/disk/key-ranges.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { PrefixTree } from "../../../storage/disk/prefix-tree.ts";
 import type { KeySelector, WatchFilter } from "../../base/api/service.ts";
 import { nameOf, selectorsOf } from "./filter.ts";
@@ -97,7 +97,7 @@ export class WatchHub {
     }
     const affected = new Set<ReadonlySet<ChangeSink> | undefined>();
     for (const event of events) {
-      const key = textOf(event.key);
+      const key = latin1Of(event.key);
       affected.add(this.#keys.get(key));
       this.#prefixes.forPrefixesOf(key, (sinks) => affected.add(sinks));
     }
@@ -152,7 +152,7 @@ export class WatchHub {
   }
 
   #select(selector: KeySelector, sink: ChangeSink): () => void {
-    const text = textOf(nameOf(selector));
+    const text = latin1Of(nameOf(selector));
     const byText = selector.type === "key" ? this.#keys : this.#prefixes;
     const sinks = byText.get(text) ?? new Set();
     byText.set(text, sinks);
@@ -167,5 +167,5 @@ export class WatchHub {
 }
 
 function placeOf(shard: ShardId, lock: Uint8Array, owner: string): string {
-  return `${shard} ${lock.length} ${textOf(lock)}${owner}`;
+  return `${shard} ${lock.length} ${latin1Of(lock)}${owner}`;
 }

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
@@ -171,7 +172,7 @@ export class Entrance {
       this.#missing.set(name, `${nodeId} answers at ${address}`);
     } catch (error) {
       // The next round asks this node again.
-      this.#missing.set(name, error instanceof Error ? error.message : String(error));
+      this.#missing.set(name, messageOf(error));
     }
     return null;
   }

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -73,6 +74,6 @@ async function askOne({ own, ask }: NamingOptions, address: string): Promise<Ans
       ? { ...notYet, problem: `${hello.nodeId} has no cluster map, or runs an older release` }
       : { ...notYet, problem: null };
   } catch (error) {
-    return { ...notYet, problem: error instanceof Error ? error.message : String(error) };
+    return { ...notYet, problem: messageOf(error) };
   }
 }

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import { NoRoomError, type Reclaimer, type ReclaimRun } from "../../../storage/upkeep/reclaimer.ts";
 import type { CompactionStatus, Compactor } from "../../base/api/compaction.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -110,7 +111,7 @@ export class Compactions implements Compactor {
       this.#status = { ...this.#status, state: "done", progress: 1, afterBytes };
       log.info({ beforeBytes, afterBytes }, "the store was compacted on request");
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error);
+      const reason = messageOf(error);
       const failure = stopping.aborted ? "the node is stopping" : reason;
       this.#isRequested = false;
       this.#status = { ...this.#status, state: "failed", failure };

@@ -1,3 +1,4 @@
+import { messageOf } from "../../../cluster/errors.ts";
 import type { KeyRange } from "../../../storage/disk/database.ts";
 import { covers, overlaps } from "../../../storage/disk/lost-ranges.ts";
 import type { FoundDamage, ScrubStep } from "../../../storage/upkeep/scrub.ts";
@@ -128,7 +129,7 @@ export class Scrubber {
       } catch (error) {
         if (attempt === 0) {
           log.error(
-            { reason: error instanceof Error ? error.message : String(error) },
+            { reason: messageOf(error) },
             "other nodes cannot restore the damaged data now: bring them back, or save the intact keys; see docs/damaged-disks.md",
           );
         }

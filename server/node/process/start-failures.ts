@@ -9,6 +9,7 @@ import {
   statSync,
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { codeOf } from "../../../cluster/errors.ts";
 import { parseTarget } from "../../../storage/backup/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
 import type { Config } from "../../base/config/config.ts";
@@ -101,7 +102,7 @@ function forbiddenIn(path: string, depth: number): string | null {
     const names = depth > 0 ? readdirSync(path).filter((name) => name !== "lost+found") : [];
     return names.map((name) => forbiddenIn(join(path, name), depth - 1)).find(Boolean) ?? null;
   } catch (error) {
-    const isDenied = (error as NodeJS.ErrnoException).code === "EACCES" && existsSync(path);
+    const isDenied = codeOf(error) === "EACCES" && existsSync(path);
     return isDenied && statSync(path).uid !== process.getuid?.() ? path : null;
   }
 }

@@ -1,5 +1,5 @@
 import { Revision } from "../../../cluster/types.ts";
-import { textOf } from "../../disk/key-ranges.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
 import { countRecord, noRecords } from "../counts.ts";
 import { isNamespaceItem, type NamespaceHead } from "../namespace-records.ts";
 import type { Backup } from "../read.ts";
@@ -117,7 +117,7 @@ class Fold {
             new Uint8Array(record.name),
             this.#changes.timeLeft(record, this.#baseMs),
           ];
-          this.#groups.set(textOf(name), { type: "group", name, ...time });
+          this.#groups.set(latin1Of(name), { type: "group", name, ...time });
         } else if (record.type === "namespace") {
           section = this.#continued(record);
         } else if (

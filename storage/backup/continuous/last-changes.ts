@@ -1,7 +1,7 @@
 import { groupTtlMs } from "../../commands/key-commands.ts";
 import { withManifest } from "../../commands/manifest.ts";
 import type { RestoredTime } from "../../commands/restore-commands.ts";
-import { textOf } from "../../disk/key-ranges.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
 import type { FeedChange, FeedKey, FeedVersion } from "../../feed/changes.ts";
 import { stateLimits } from "../../state/state-limits.ts";
 import type { AnswerRecord, BackupRecord, GroupRecord, KeyBackupRecord } from "../records.ts";
@@ -224,7 +224,7 @@ export class LastChanges {
   }
 
   #setGroup(group: GroupState): void {
-    const text = textOf(group.name);
+    const text = latin1Of(group.name);
     if (group.revision > (this.groups.get(text)?.revision ?? -1)) {
       // The copy does not keep the whole batch in memory.
       this.groups.set(text, { ...group, name: new Uint8Array(group.name) });

@@ -1,4 +1,5 @@
 import { hasFeature, newestFeatureLevel } from "../../../../cluster/feature-level.ts";
+import { counted } from "../../../../cluster/plural.ts";
 import { namespaceDefaults } from "../../../../cluster/sharding/namespaces.ts";
 import {
   bytesOfVersion,
@@ -10,7 +11,7 @@ import { askCluster } from "../../../calls/cluster-view.ts";
 import { NamespaceAdmin } from "../../../calls/namespaces.ts";
 import { Exit, exitCodes } from "../../failure.ts";
 import type { Input } from "../../input.ts";
-import { counted, formatOf, note, printJson, sizeText } from "../../output.ts";
+import { formatOf, note, printJson, sizeText } from "../../output.ts";
 import { startProgress } from "../../progress.ts";
 import { NamespaceSender } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";

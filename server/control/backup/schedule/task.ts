@@ -1,3 +1,4 @@
+import { messageOf } from "../../../../cluster/errors.ts";
 import type { Work } from "./store.ts";
 
 /** How a task has ended. */
@@ -29,7 +30,7 @@ export class Task<Value> {
       (value) => {
         this.#result ??= { type: "done", value };
       },
-      (error: unknown) => this.cancel(error instanceof Error ? error.message : String(error)),
+      (error: unknown) => this.cancel(messageOf(error)),
     );
   }
 

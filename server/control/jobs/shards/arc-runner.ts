@@ -1,3 +1,4 @@
+import { messageOf } from "../../../../cluster/errors.ts";
 import type { ArcMove } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { isActive, type Job } from "../../../../cluster/sharding/jobs.ts";
@@ -161,7 +162,7 @@ export class ArcRunner {
     const { log, clock } = this.#options;
     if (!run.ending.signal.aborted) {
       log.debug({ error, move: run.id }, "an arc move was interrupted; will continue");
-      const waiting = error instanceof Error ? error.message : String(error);
+      const waiting = messageOf(error);
       const before = run.latest ?? { stage: "starting", isReleased: false, keys: 0, bytes: 0 };
       run.latest = { ...before, waiting };
       run.startMs = clock() + repeatMs;

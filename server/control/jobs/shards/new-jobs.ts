@@ -1,3 +1,4 @@
+import { counted } from "../../../../cluster/plural.ts";
 import {
   idsFrom,
   ownersOf,
@@ -127,7 +128,7 @@ function checkFactor(map: ClusterMap, active: readonly Job[], factor: number): v
   }
   const count = votingNodes(map).length;
   if (factor > count) {
-    const has = count === 1 ? "1 active node" : `${count} active nodes`;
+    const has = counted(count, "active node");
     refuse(`a factor of ${factor} needs as many nodes, and the cluster has ${has} that can vote`);
   }
 }
