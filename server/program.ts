@@ -24,7 +24,13 @@ import { withTokenFile, writeContact } from "./node/process/contact.ts";
 import { Outputs } from "./node/process/outputs.ts";
 import { FileProbe } from "./node/process/file-probe.ts";
 import { Reloader } from "./node/process/reload.ts";
-import { checkMounts, checkOwner, explained, isLasting } from "./node/process/start-failures.ts";
+import {
+  checkMounts,
+  checkOwner,
+  explained,
+  isLasting,
+  mayAdviseMove,
+} from "./node/process/start-failures.ts";
 import type * as Supervised from "./node/process/supervised.ts";
 import type { Node, NodeControls } from "./node.ts";
 import type { Log } from "./base/runtime/log.ts";
@@ -275,12 +281,12 @@ class Program {
     this.#markRemoval(true);
     if (!this.#settings.idleWhenRemoved) {
       const advice = this.#isFurther ? "" : `. ${rejoinText}`;
-      this.#log.info(this.#caution(advice), `this node was removed from its cluster${advice}`);
+      this.#log.info(this.#caution(true), `this node was removed from its cluster${advice}`);
       this.#exitAfter(Promise.resolve(), this.#supervision?.removedExitCode);
       return;
     }
     const text = "this node was removed from its cluster, and idles until you stop it";
-    this.#log.warn(this.#caution(rejoinText), `${text}. ${rejoinText}`);
+    this.#log.warn(this.#caution(true), `${text}. ${rejoinText}`);
     this.#node = without({ type: "waiting", text });
     onSignal = () => this.#exitAfter(Promise.resolve());
     idle();
@@ -347,14 +353,17 @@ class Program {
 
   /** `isFinal` says that a restart would not help. */
   #die(error: unknown, what: string, isFinal = false): never {
-    this.#log.fatal({ error, ...this.#caution(String(error)) }, what);
+    this.#log.fatal({ error, ...this.#caution(mayAdviseMove(error)) }, what);
     exitProcess(isFinal && (isManaged() || isSupervised) ? finalExitCode : 1);
   }
 
   /** Returns the fields for a message that may advise moving the directory of process 1. */
-  #caution(message: string): { readonly caution?: string } {
-    return isSupervised && !this.#isFurther && /(?<!whole directory )\baside\b/.test(message)
-      ? { caution: "move everything except the folder `processes`, which holds other nodes" }
+  #caution(advisesMove: boolean): { readonly caution?: string } {
+    return isSupervised && !this.#isFurther && advisesMove
+      ? {
+          caution:
+            "if you move the directory, move everything except the folder `processes`, which holds other nodes",
+        }
       : {};
   }
 }

@@ -2,6 +2,11 @@ import type { FeatureLevel } from "../feature-level.ts";
 import type { Message } from "../raft/message.ts";
 import type { LogIndex, NodeId, Revision, ShardId, SnapshotMetadata } from "../types.ts";
 
+/** The refusal of a snapshot by a node that receives others. Large ones take many minutes. */
+export class ReceiverBusy extends Error {
+  override readonly name = "ReceiverBusy";
+}
+
 /**
  * Moves frames between nodes. Frames may be lost or reordered, and a frame without requests may
  * arrive twice. A frame with requests never arrives twice, because the receiver could execute the

@@ -313,7 +313,7 @@ export class GrpcTransport implements Transport {
       answer({ code: status.FAILED_PRECONDITION, details: refused ?? "no handshake" });
     } else if (this.#snapshotReceives >= this.#limits.snapshotReceivesMax) {
       const details = `${this.#snapshotReceives} snapshots are being received already`;
-      answer({ code: status.RESOURCE_EXHAUSTED, details });
+      answer({ code: status.ALREADY_EXISTS, details });
     } else {
       this.#snapshotReceives++;
       try {

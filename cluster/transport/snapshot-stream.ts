@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { status, type ServerReadableStream, type sendUnaryData } from "@grpc/grpc-js";
 import { InvariantViolation } from "../assert.ts";
 import { messageOf } from "../errors.ts";
-import type { SnapshotHeader } from "../multiraft/transport.ts";
+import { ReceiverBusy, type SnapshotHeader } from "../multiraft/transport.ts";
 import { type DialOptions, openClient, reasonOf } from "./dial.ts";
 import { openMetadata } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
@@ -17,6 +17,9 @@ export class TransportError extends Error {
   override readonly name = "TransportError";
 }
 
+/** Up to 0.4.0, only these words tell that a receiver is busy. Such senders still look for them. */
+const earlierBusyTexts = /are being received already|already receives a snapshot/;
+
 /** Options for sending one snapshot. */
 export interface SendSnapshotOptions extends DialOptions {
   readonly header: SnapshotHeader;
@@ -28,7 +31,7 @@ export interface SendSnapshotOptions extends DialOptions {
  * Sends a snapshot over a connection of its own, so that frames never wait behind it. Reads
  * `chunks` only as fast as the receiver accepts them. Returns the receiver's answer.
  *
- * @throws TransportError
+ * @throws ReceiverBusy or TransportError
  */
 export async function sendSnapshot(options: SendSnapshotOptions): Promise<number> {
   const { address, own, target, credentials, limits, signal } = options;
@@ -45,9 +48,9 @@ export async function sendSnapshot(options: SendSnapshotOptions): Promise<number
       if (error === null) {
         answered.resolve(result?.bytes ?? 0);
       } else {
-        answered.reject(
-          new TransportError(`snapshot to ${target}: ${reasonOf(error.details)}`, { cause: error }),
-        );
+        const isBusy = error.code === status.ALREADY_EXISTS || earlierBusyTexts.test(error.details);
+        const message = `snapshot to ${target}: ${reasonOf(error.details)}`;
+        answered.reject(new (isBusy ? ReceiverBusy : TransportError)(message, { cause: error }));
       }
     },
   );
@@ -109,8 +112,8 @@ export async function receiveSnapshot(options: ReceiveSnapshotOptions): Promise<
     if (error instanceof InvariantViolation) {
       throw error;
     }
-    const details = messageOf(error);
-    answer({ code: status.ABORTED, details });
+    const code = error instanceof ReceiverBusy ? status.ALREADY_EXISTS : status.ABORTED;
+    answer({ code, details: messageOf(error) });
   } finally {
     stall.clear();
     signal.removeEventListener("abort", onStop);

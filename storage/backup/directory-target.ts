@@ -126,7 +126,12 @@ export class DirectoryTarget implements Target {
     }
     await syncDirectory(this.name).catch(async (error: unknown) => {
       await unlink(path).catch(() => {
-        throw new BackupError("unknown", `${path} may not be durable: ${causeOf(error)}`, error);
+        throw new BackupError(
+          "unknown",
+          `${path} may not be durable: ${causeOf(error)}`,
+          error,
+          path,
+        );
       });
       fail(path, "written")(error);
     });
@@ -185,7 +190,12 @@ async function confirmLink(
   // The client's cache may still say that a file is missing which the server has reported.
   const mayExist = codeOf(error) === "EEXIST" || lostAnswers.includes(codeOf(error));
   if (typeof found === "string" && (found !== "ENOENT" || mayExist)) {
-    throw new BackupError("unknown", `${path} may have been written: ${causeOf(error)}`, error);
+    throw new BackupError(
+      "unknown",
+      `${path} may have been written: ${causeOf(error)}`,
+      error,
+      path,
+    );
   }
   fail(path, "written")(error);
 }
@@ -201,7 +211,7 @@ async function* whileRoom(
     if (disk !== null && disk.freeBytes - chunk.length < spareBytes) {
       const kept = `the last ${(spareBytes / 2 ** 20).toFixed(1)} MiB, which a node may need`;
       const message = `${path} cannot be written: no space left on device, except ${kept}`;
-      throw new BackupError("target", message);
+      throw new BackupError("target", message, undefined, path);
     }
     yield chunk;
   }
@@ -263,6 +273,6 @@ function fail(
     const isMissing = action === "read" && codeOf(error) === "ENOENT";
     const isTaken = action === "written" && codeOf(error) === "EEXIST";
     const code = isMissing ? "missing" : isTaken ? "exists" : "target";
-    throw new BackupError(code, `${path} cannot be ${action}: ${causeOf(error)}`, error);
+    throw new BackupError(code, `${path} cannot be ${action}: ${causeOf(error)}`, error, path);
   };
 }

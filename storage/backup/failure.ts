@@ -31,10 +31,13 @@ const lockErrors = ["ObjectLockedByBucketPolicy", "InvalidRequest"];
 export class BackupError extends Error {
   override readonly name = "BackupError";
   readonly code: BackupErrorCode;
+  /** The file or folder, if a local file system has failed. */
+  readonly path: string | undefined;
 
-  constructor(code: BackupErrorCode, message: string, cause?: unknown) {
+  constructor(code: BackupErrorCode, message: string, cause?: unknown, path?: string) {
     super(message, cause === undefined ? {} : { cause });
     this.code = code;
+    this.path = path;
   }
 }
 

@@ -72,13 +72,18 @@ test("a node stops when a newer map records another instance, or none", () => {
     isReachable: true,
     featureLevel: 1,
   };
-  assert.match(whatForbids(standing, [member(n1, record)]) ?? "", /\(instance new\) has replaced/);
+  assert.match(
+    whatForbids(standing, [member(n1, record)])?.message ?? "",
+    /\(instance new\) has replaced/,
+  );
   const removed = { ...record, instanceId: null };
-  assert.match(whatForbids(standing, [member(n1, removed)]) ?? "", /n2 was removed/);
+  assert.match(whatForbids(standing, [member(n1, removed)])?.message ?? "", /n2 was removed/);
+  assert.equal(whatForbids(standing, [member(n1, removed)])?.code, "removed");
+  assert.equal(whatForbids(standing, [member(n1, record)])?.code, "wrong_directory");
   // The map of n1 is not newer than the map that contains this instance of n2. So the answer of n1
   // does not prove that the instance was replaced, and n2 ignores it.
   assert.equal(whatForbids(standing, [member(n1, { ...record, epoch: 1 })]), null);
-  assert.match(whatMapForbids(hello(n2), 0, map) ?? "", /has replaced/);
+  assert.match(whatMapForbids(hello(n2), 0, map)?.message ?? "", /has replaced/);
   assert.equal(whatMapForbids(hello(n2), 3, map), null);
 });
 
@@ -87,7 +92,7 @@ test("a node that does not support the cluster's feature level stops, and peers 
   const old = hello(n2, { featureLevel: firstFeatureLevel });
   const reason = /feature level 6, but n2 supports only level 1: start n2 with the same release/;
   assert.match(objectionTo(old, raised) ?? "", reason);
-  assert.match(whatMapForbids(old, 0, raised) ?? "", reason);
+  assert.match(whatMapForbids(old, 0, raised)?.message ?? "", reason);
   // The peers refuse this node, so it never receives the new map. It learns the feature level from
   // their answers instead.
   const standing: Standing = { own: old, map: founded, founderCount: 3, isAlone: true };
@@ -99,7 +104,7 @@ test("a node that does not support the cluster's feature level stops, and peers 
     isConnected: false,
     isReachable: false,
   };
-  assert.match(whatForbids(standing, [member(n1, record)]) ?? "", reason);
+  assert.match(whatForbids(standing, [member(n1, record)])?.message ?? "", reason);
   assert.equal(objectionTo(old, founded), null);
   assert.equal(whatMapForbids(hello(n2), 0, raised), null);
 });
@@ -112,16 +117,16 @@ test("a node stops if its peers belong to another cluster, unless they are a min
     isAlone: true,
   };
   assert.match(
-    whatForbids(alone, [stranger("n2")]) ?? "",
+    whatForbids(alone, [stranger("n2")])?.message ?? "",
     /once started alone. Move the directory aside/,
   );
   const settled: Standing = { ...alone, own: hello(n1), map: founded };
   assert.equal(whatForbids(settled, [stranger("n2")]), null, "n2 must stop, not n1");
   assert.match(
-    whatForbids(settled, [stranger("n2"), stranger("n3")]) ?? "",
+    whatForbids(settled, [stranger("n2"), stranger("n3")])?.message ?? "",
     /correct --initial-cluster/,
   );
-  assert.match(whatForbids(settled, [stranger("n7")]) ?? "", /correct --initial-cluster/);
+  assert.match(whatForbids(settled, [stranger("n7")])?.message ?? "", /correct --initial-cluster/);
   assert.equal(whatForbids({ ...settled, isAlone: false }, [stranger("n7")]), null);
 });
 

@@ -10,6 +10,7 @@ import type {
   Transport,
   TransportHandlers,
 } from "../../cluster/multiraft/transport.ts";
+import { ReceiverBusy } from "../../cluster/multiraft/transport.ts";
 import type { UnreachableEvidence } from "../../cluster/raft/ready.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/transport/frame-codec.ts";
@@ -364,7 +365,7 @@ export class MemoryTransport implements Transport {
     chunks: AsyncIterable<Uint8Array>,
   ): Promise<number> {
     if (this.#snapshotReceives >= (this.#options.snapshotReceivesMax ?? 2)) {
-      throw new Error(`${this.#snapshotReceives} snapshots are being received already`);
+      throw new ReceiverBusy(`${this.#snapshotReceives} snapshots are being received already`);
     }
     this.#snapshotReceives++;
     try {

@@ -434,7 +434,10 @@ function snapshotFailureTests(makeNetwork: () => MakeTransport): void {
     const sent = n1.transport.sendSnapshot(n2.id, header, chunksOf(1, 10), never);
     await arrived.promise;
     const second = n1.transport.sendSnapshot(n2.id, header, chunksOf(1, 10), never);
-    await assert.rejects(second, /1 snapshots are being received already/);
+    await assert.rejects(second, {
+      name: "ReceiverBusy",
+      message: /1 snapshots are being received already/,
+    });
     first.resolve();
     await sent;
   });

@@ -122,7 +122,7 @@ function withAdvice(folder: string): (error: unknown) => never {
     if (!(error instanceof BackupError) || error.code === "key") {
       throw asExit(error);
     }
-    const advice = error.message.includes(folder)
+    const advice = error.path?.startsWith(folder)
       ? "The command needs room for one backup there. TMPDIR chooses another folder."
       : "Moments before a damaged segment can be restored, and so can those after the next backup.";
     throw new Error(`${error.message}\nNothing was changed. ${advice}`, { cause: error });

@@ -4,7 +4,7 @@ import { metaShard, Term } from "../../types.ts";
 import { isOfOlderEra, leaveOlderEra } from "../eras.ts";
 import type { Replica } from "../replica.ts";
 import type { SnapshotWriter } from "../state-machine.ts";
-import type { SnapshotHeader } from "../transport.ts";
+import { ReceiverBusy, type SnapshotHeader } from "../transport.ts";
 import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
 import { Interrupted, resumeMs } from "./interrupted.ts";
 
@@ -169,7 +169,7 @@ export class Receptions {
       throw new Error("the receiver's disk is nearly full");
     }
     if (this.#running.has(header.shard)) {
-      throw new Error(`shard ${header.shard} already receives a snapshot`);
+      throw new ReceiverBusy(`shard ${header.shard} already receives a snapshot`);
     }
     return replica;
   }

@@ -1,5 +1,6 @@
 import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { codeOf } from "../../../cluster/errors.ts";
 import { mistakeIn } from "../../../storage/backup/open-target.ts";
 import { flagOf, variableOf } from "./setting-kinds.ts";
 
@@ -47,7 +48,17 @@ function isStored(path: string): boolean {
 }
 
 /** Thrown at the start if a setting names something that cannot be used. */
-export class WrongSetting extends Error {}
+export class WrongSetting extends Error {
+  /** Whether the system has failed in a way that says nothing about the setting's file. */
+  isPassing = false;
+}
+
+const passingCodes = ["EIO", "EMFILE", "ENFILE", "ENOMEM", "ESTALE", "ETIMEDOUT", "ENOTCONN"];
+
+function hasPassingCode(error: unknown): boolean {
+  const isPassing = passingCodes.includes(codeOf(error));
+  return isPassing || (error instanceof Error && hasPassingCode(error.cause));
+}
 
 /** Returns the flag and the variable of a setting, for messages. */
 export function labelOf(name: string): string {
@@ -56,7 +67,9 @@ export function labelOf(name: string): string {
 
 /** Returns a function that throws an error again, as the fault of a setting. */
 export function blame(name: string): (error: Error) => never {
-  return ({ message, cause }) => {
-    throw new WrongSetting(`${labelOf(name)}: ${message}`, { cause });
+  return (error) => {
+    const wrong = new WrongSetting(`${labelOf(name)}: ${error.message}`, { cause: error.cause });
+    wrong.isPassing = hasPassingCode(error);
+    throw wrong;
   };
 }

@@ -95,7 +95,7 @@ export class Lookout {
   #refuseCopy(): void {
     const { clock, hello } = this.#options;
     if (this.#copySinceMs !== null && clock() - this.#copySinceMs > patienceMs) {
-      throw new MembershipRefusal(copyText(hello()));
+      throw new MembershipRefusal(copyText(hello()), "wrong_directory");
     }
   }
 
@@ -168,9 +168,9 @@ export class Lookout {
     addresses.learn(addressesIn(members, map()));
     const founderCount = joins.length > 0 ? joins.length : others.size + 1;
     const standing = { own: hello(), map: map(), founderCount, isAlone };
-    const reason = whatForbids(standing, heard);
-    if (reason !== null) {
-      throw new MembershipRefusal(reason);
+    const refusal = whatForbids(standing, heard);
+    if (refusal !== null) {
+      throw refusal;
     }
     await oldCopy.consider(members, own);
   }

@@ -277,10 +277,10 @@ export class Member {
       log.info({ from, to }, detail);
       events.onEvent?.({ kind: "feature_level_raised", detail });
     }
-    const reason =
+    const refusal =
       whatMapForbids(this.hello(), home.identity.admittedEpoch, map) ?? this.#wrongRole(map);
-    if (reason !== null) {
-      events.onFatal(new MembershipRefusal(reason));
+    if (refusal !== null) {
+      events.onFatal(refusal);
     } else if (map.featureLevel > home.identity.featureLevel) {
       // The new feature level allows formats that older programs cannot read. The identity file
       // records the level, so that an older program refuses the directory.
@@ -294,14 +294,15 @@ export class Member {
    * Compares `--role` with the first map that records this node. Later maps do not count, because a
    * recovery may make a running reader a voter.
    */
-  #wrongRole(map: ClusterMap): string | null {
+  #wrongRole(map: ClusterMap): MembershipRefusal | null {
     const own = this.hello();
     const record = map.nodes.find(({ instanceId }) => instanceId === own.instanceId);
     if (record === undefined || this.#isRoleChecked) {
       return null;
     }
     this.#isRoleChecked = true;
-    return roleObjection(own, record);
+    const reason = roleObjection(own, record);
+    return reason === null ? null : new MembershipRefusal(reason);
   }
 
   /** Runs the periodic checks. Must be called with each tick. */

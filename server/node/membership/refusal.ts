@@ -4,6 +4,16 @@
  */
 export class MembershipRefusal extends Error {
   override readonly name = "Refusal";
+  /**
+   * `removed`: the cluster has removed this node. `wrong_directory`: the node can run again once
+   * its own files are moved aside.
+   */
+  readonly code: "removed" | "wrong_directory" | "other";
+
+  constructor(message: string, code: MembershipRefusal["code"] = "other") {
+    super(message);
+    this.code = code;
+  }
 }
 
 /** Tells the operator of a removed node how it becomes a member again. */
@@ -12,5 +22,5 @@ export const rejoinText =
 
 /** Returns whether an error says that the cluster has removed this node. */
 export function isRemoval(error: unknown): boolean {
-  return error instanceof MembershipRefusal && error.message.includes(rejoinText);
+  return error instanceof MembershipRefusal && error.code === "removed";
 }

@@ -4,7 +4,7 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { firstProcessOf } from "../../../cluster/sharding/machines.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { levelObjection } from "./level-check.ts";
-import { rejoinText } from "./refusal.ts";
+import { MembershipRefusal, rejoinText } from "./refusal.ts";
 
 /** The data from which a node decides whether it must stop. */
 export interface Standing {
@@ -23,7 +23,7 @@ export interface Standing {
 export function whatForbids(
   standing: Standing,
   responses: readonly HelloResponse[],
-): string | null {
+): MembershipRefusal | null {
   const { clusterId } = standing.own;
   const members = responses.filter(({ hello }) => hello.clusterId === clusterId);
   const strangers = responses.filter(
@@ -47,16 +47,20 @@ export function furtherIds({ nodeId }: Hello, map: ClusterMap | null): readonly 
 }
 
 /** Returns why the cluster map on this node forbids it to run, or null. */
-export function whatMapForbids(own: Hello, admittedEpoch: number, map: ClusterMap): string | null {
+export function whatMapForbids(
+  own: Hello,
+  admittedEpoch: number,
+  map: ClusterMap,
+): MembershipRefusal | null {
   const levelReason = levelObjection(own, map.featureLevel);
   if (levelReason !== null) {
-    return levelReason;
+    return new MembershipRefusal(levelReason);
   }
   const record = map.nodes.find(({ id }) => id === own.nodeId);
   // A new instance may first receive maps from before its admission, which do not record it yet.
   return map.epoch < admittedEpoch || record?.instanceId === own.instanceId
     ? null
-    : lostPlaceText(own, record?.instanceId ?? null);
+    : lostPlaceRefusal(own, record?.instanceId ?? null);
 }
 
 /**
@@ -83,20 +87,20 @@ export function copyText({ nodeId, clusterId }: Hello): string {
  * Returns why this node has lost its place in the cluster, or null. Its program may be too old,
  * another instance may have replaced it, or the node was removed.
  */
-function lostPlace(own: Hello, members: readonly HelloResponse[]): string | null {
+function lostPlace(own: Hello, members: readonly HelloResponse[]): MembershipRefusal | null {
   const records = members.flatMap(({ record }) => record ?? []);
   // A ban counts whatever the epochs are: the lost nodes may have continued on their own.
   if (records.some(({ instanceId }) => instanceId === bannedId(own.instanceId))) {
-    return bannedText(own);
+    return new MembershipRefusal(bannedText(own), "wrong_directory");
   }
   const [newest] = records.sort((a, b) => b.epoch - a.epoch);
   const levelReason = newest === undefined ? null : levelObjection(own, newest.featureLevel);
   if (levelReason !== null) {
-    return levelReason;
+    return new MembershipRefusal(levelReason);
   }
   const isNews = newest !== undefined && newest.epoch > own.recordedEpoch;
   return isNews && newest.instanceId !== own.instanceId
-    ? lostPlaceText(own, newest.instanceId)
+    ? lostPlaceRefusal(own, newest.instanceId)
     : null;
 }
 
@@ -112,12 +116,17 @@ function bannedText({ nodeId, clusterId }: Hello): string {
 const keepText =
   "Keep its files until `flotilla status --wait healthy` succeeds: they may be the last copy";
 
-function lostPlaceText({ nodeId, clusterId, instanceId }: Hello, present: string | null): string {
-  return present === null
-    ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more. ${keepText}. ${rejoinText}`
-    : `another data directory (instance ${present}) has replaced this one (${instanceId}) as ${nodeId} ` +
+function lostPlaceRefusal(
+  { nodeId, clusterId, instanceId }: Hello,
+  present: string | null,
+): MembershipRefusal {
+  const text =
+    present === null
+      ? `${nodeId} was removed from cluster ${clusterId}: this data directory must not be used any more. ${keepText}. ${rejoinText}`
+      : `another data directory (instance ${present}) has replaced this one (${instanceId}) as ${nodeId} ` +
         `of cluster ${clusterId}: this one must not be used any more. Keep only the process with the new ` +
         `directory, or stop that process, move this directory aside and start again. ${keepText}`;
+  return new MembershipRefusal(text, present === null ? "removed" : "wrong_directory");
 }
 
 /**
@@ -129,7 +138,7 @@ function lostPlaceText({ nodeId, clusterId, instanceId }: Hello, present: string
 function otherCluster(
   { own, map, founderCount }: Standing,
   strangers: readonly Hello[],
-): string | null {
+): MembershipRefusal | null {
   const [first] = strangers;
   const known = new Set(map?.nodes.map(({ id }) => id) ?? own.founders.keys());
   const isMajority = strangers.length * 2 > founderCount;
@@ -141,8 +150,13 @@ function otherCluster(
     `${strangers.map(({ nodeId }) => nodeId).join(", ")} of --initial-cluster to cluster ${first.clusterId}`;
   const { length } = furtherIds(own, map);
   const move = length > 0 ? "Stop all its processes, and move the whole" : "Move the";
-  return known.size === 1 + length
-    ? `${what}: ${own.nodeId} was once started alone. ${move} directory aside to let it join the others; ` +
+  const text =
+    known.size === 1 + length
+      ? `${what}: ${own.nodeId} was once started alone. ${move} directory aside to let it join the others; ` +
         "its keys stay in that directory only. Or start it without --initial-cluster to keep it as a cluster of its own"
-    : `${what}: correct --initial-cluster, or start with the --data directory of that cluster`;
+      : `${what}: correct --initial-cluster, or start with the --data directory of that cluster`;
+  return new MembershipRefusal(
+    text,
+    known.size === 1 && length === 0 ? "wrong_directory" : "other",
+  );
 }

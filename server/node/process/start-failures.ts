@@ -29,8 +29,6 @@ const lastingCodes: readonly StoreFailureCode[] = [
   // systemd makes most paths read-only for a hardened service.
   "read_only",
 ];
-/** Errors of the system that say nothing about the file that could not be read. */
-const passingErrors = /\b(EIO|EMFILE|ENFILE|ENOMEM|ESTALE|ETIMEDOUT|ENOTCONN)\b/;
 /** Directories that are empty on a new system. */
 const emptyByDefault = ["/srv", "/opt", "/mnt", "/media", "/home"];
 
@@ -46,12 +44,19 @@ export function isLasting(error: unknown, config: Config): boolean {
     const { tlsDir, httpTlsDir, clusterSecretFile, bootstrapTokenFile, backupKeyFile } = config;
     const paths = [tlsDir, httpTlsDir, clusterSecretFile, bootstrapTokenFile, backupKeyFile];
     const isLate = [...paths, config.auditLog].some((path) => path !== null && isUnmounted(path));
-    return !isLate && !passingErrors.test(messagesOf(error));
+    return !isLate && !error.isPassing;
   }
   // A port below 1024 needs a privilege. Two names of one host pass the check of the settings.
   const { code, port } = listenErrorIn(error) ?? {};
   const isOwn = code === "EADDRINUSE" && listenersAt(port, config).length > 1;
   return error instanceof MembershipRefusal || code === "EACCES" || isOwn;
+}
+
+/** Returns whether the remedy for an error may be to move the files of this node aside. */
+export function mayAdviseMove(error: unknown): boolean {
+  return error instanceof StoreFailure
+    ? error.code === "corrupt" || error.code === "other_format"
+    : error instanceof MembershipRefusal && error.code !== "other";
 }
 
 /** Returns a failure of the start with the setting or the file that has caused it. */
@@ -159,10 +164,6 @@ function isDangling(path: string): boolean {
   } catch {
     return false;
   }
-}
-
-function messagesOf(error: unknown): string {
-  return error instanceof Error ? `${error.message} ${messagesOf(error.cause)}` : "";
 }
 
 /** Returns whether a directory seems to be on a file system that is not mounted yet. */

@@ -1,6 +1,7 @@
 import type { MultiRaftEvents } from "../../../cluster/multiraft/options.ts";
 import type { LeadershipPlan } from "../../../cluster/multiraft/leadership.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
+import { ReceiverBusy } from "../../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { Log } from "../../base/runtime/log.ts";
@@ -9,9 +10,6 @@ import type { Forwarder } from "../../routing/forwarder.ts";
 import type { LeaseLimit } from "../../routing/lease-limit.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { ClusterNodeOptions } from "./node-options.ts";
-
-/** The refusals of a node that receives other snapshots. Large ones take many minutes. */
-const receiverIsBusy = /are being received already|already receives a snapshot/;
 
 /** The parts of a node that handle the events of its Raft groups. */
 export interface RaftListeners extends Pick<NodeCore, "signals" | "leaders"> {
@@ -151,7 +149,7 @@ function reportedEvents({
       if (error === null) {
         failures.succeeded(work);
         log.debug({ shard, operation }, "snapshot transfer ended");
-      } else if (receiverIsBusy.test(error.message)) {
+      } else if (error instanceof ReceiverBusy) {
         log.debug({ shard, problem: error.message }, "a snapshot waits for other transfers");
       } else {
         const fields = { shard, operation, problem: error.message };
