@@ -44,16 +44,10 @@ async function start(
       loginCaFile: issuer.caFile,
     }),
   });
-  const verifier = await openVerifier(
-    settings,
-    {},
-    {
-      log: { debug: write, info: write, warn: write, error: write, fatal: write },
-      wallClock,
-      onChecked: (result) => seen.results.push(result),
-      onFetched: () => (seen.fetches += 1),
-    },
-  );
+  const log = { debug: write, info: write, warn: write, error: write, fatal: write };
+  const onChecked = (result: string) => seen.results.push(result);
+  const onFetched = () => (seen.fetches += 1);
+  const verifier = await openVerifier(settings, {}, { log, wallClock, onChecked, onFetched });
   const confirm = () => Promise.resolve((seen.questions += 1) > 0);
   const access = new MemoryAccess({ verifier, wallClock, confirm });
   const output = { write: (line: string) => void audited.push(line), flush: async () => {} };
