@@ -539,17 +539,17 @@ const accessCommands: readonly CommandDescription[] = [
     load: async () => (await import("./access.ts")).addLogin,
   },
   {
-    usage: "login ls [user]",
+    usage: "login list [user]",
     summary: "list the login rules of a user, or of all users",
     group: "Users",
-    examples: ["flotilla login ls"],
+    examples: ["flotilla login list"],
     load: async () => (await import("./access.ts")).listLogins,
   },
   {
-    usage: "login rm <user> <id>",
+    usage: "login delete <user> <id>",
     summary: "delete a login rule; its watches and waits end at once",
     group: "Users",
-    examples: ["flotilla login rm shop 1"],
+    examples: ["flotilla login delete shop 1"],
     load: async () => (await import("./access.ts")).deleteLogin,
   },
   {

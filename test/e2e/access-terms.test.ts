@@ -45,7 +45,7 @@ test("Login rules and limits", async (context) => {
       await must("login add bob corp sub=bob");
       assert.match(await must("user limit ann --operations 9 --bytes 2MiB"), /9 op.*, 2.0 MiB/);
       assert.match(await must("user limit bob --operations 5"), /5 operations\/s, unlimited bytes/);
-      assert.match(await must("login ls"), /ann +3 +corp +groups=platform sub=cn=ann\nbob +4 /);
+      assert.match(await must("login list"), /ann +3 +corp +groups=platform sub=cn=ann\nbob +4 /);
       assert.match(await must("user show ann"), /limit on each node: 9 [^]*groups=platform/);
       assert.match(await must("user list"), /bob +0 +1 +5 operations/);
     });
@@ -69,7 +69,7 @@ test("Login rules and limits", async (context) => {
     assert.match(await must("backup full"), / 0 kept answers, 2 users/);
     states.set("full", await users());
     await untilArchived(writerTo(url, {}));
-    await must("login rm bob 4");
+    await must("login delete bob 4");
     await must("user limit bob --remove");
     await must("user limit ann --bytes 1KiB");
     states.set("live --at latest", await users());

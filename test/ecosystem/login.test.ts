@@ -106,7 +106,7 @@ test("programs log in with a projected token, and outlive its renewal", { skip }
   const second = await issue("checkout", `--audience=${audience}`);
   await allow(second);
   await project(file("pod"), second);
-  await manage("login", "rm", "checkout", firstRule);
+  await manage("login", "delete", "checkout", firstRule);
   await assert.rejects(read(first), { code: "unauthenticated" });
   await allSee("shop/seen/after");
   await client.enqueue("shop/jobs/", "job");
