@@ -42,7 +42,12 @@ jobs:
 
   build:
     if: github.ref_type == 'tag'
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, artifact: release, options: "" }
+          - { runner: ubuntu-24.04-arm, artifact: release-arm64, options: --only-native }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     outputs:
       image: ${{ steps.release.outputs.image }}
@@ -54,13 +59,17 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
       - id: release
+        env: { OPTIONS: "${{ matrix.options }}" }
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/flotilla
           echo "image=$image" >>"$GITHUB_OUTPUT"
           npm run release -- --tag "$GITHUB_REF_NAME" --out "$RUNNER_TEMP/release" \
-            --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --image "$image"
+            --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --image "$image" ${OPTIONS:+"$OPTIONS"}
       - uses: actions/upload-artifact@v4
-        with: { name: release, path: "${{ runner.temp }}/release", if-no-files-found: error }
+        with:
+          name: ${{ matrix.artifact }}
+          path: ${{ runner.temp }}/release
+          if-no-files-found: error
 
   publish:
     needs: [test, build]
@@ -76,14 +85,26 @@ jobs:
     steps:
       - uses: actions/download-artifact@v5
         with: { name: release }
-      - run: sha256sum --check SHA256SUMS
+      - uses: actions/download-artifact@v5
+        with: { name: release-arm64, path: arm64 }
+      - name: Join the files of both architectures
+        run: |
+          cat arm64/SHA256SUMS >>SHA256SUMS
+          mv arm64/flotilla* .
+          rm -r arm64
+          sha256sum --check SHA256SUMS
       - name: Push the image and the chart
         run: |
           version=${GITHUB_REF_NAME#v}
-          docker load --input "flotilla-image-$version.tar.gz"
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
-          docker tag "flotilla:$version" "$IMAGE:$version"
-          docker push "$IMAGE:$version"
+          push() {
+            docker load --input "$1"
+            docker tag "flotilla:$version" "$2"
+            docker push "$2"
+          }
+          push "flotilla-image-$version.tar.gz" "$IMAGE:$version-amd64"
+          push "flotilla-image-$version-arm64.tar.gz" "$IMAGE:$version-arm64"
+          docker buildx imagetools create --tag "$IMAGE:$version" "$IMAGE:$version"-{amd64,arm64}
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
           helm push "flotilla-chart-$version.tgz" "oci://${IMAGE%/*}/charts"
       - name: Create the release with all files

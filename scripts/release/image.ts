@@ -24,9 +24,13 @@ export async function startEngine({ source }: Release): Promise<AsyncDisposable>
 
 /**
  * Builds the image `flotilla:VERSION`, and returns the path of its archive. `client` is the program
- * `docker`.
+ * `docker`, and `arch` the architecture of this machine.
  */
-export async function buildImage(release: Release, client = docker): Promise<string> {
+export async function buildImage(
+  release: Release,
+  client = docker,
+  arch = process.arch,
+): Promise<string> {
   const { source, out, version, commit, repository } = release;
   const dockerfile = readFileSync(join(source, "Dockerfile"), "utf8");
   const [, base = ""] = /^ARG NODE_IMAGE=(.*)/m.exec(dockerfile) ?? [];
@@ -38,7 +42,8 @@ export async function buildImage(release: Release, client = docker): Promise<str
     console.warn(`  ${base} cannot be pulled. Do not publish this image.`);
     await run(source, "scripts/container-engine.sh", "image", base);
   }
-  const archive = join(out, `flotilla-image-${version}${isReplaced ? "-do-not-publish" : ""}.tar`);
+  const name = `flotilla-image-${version}${arch === "x64" ? "" : `-${arch}`}`;
+  const archive = join(out, `${name}${isReplaced ? "-do-not-publish" : ""}.tar`);
   const options = [
     `--tag=flotilla:${version}`,
     `--build-arg=COMMIT=${commit}`,

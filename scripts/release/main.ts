@@ -10,7 +10,13 @@ import { writeChecksums } from "./checksums.ts";
 import { buildDebianPackage, tryDebianPackage } from "./debian.ts";
 import { installDependencies, writeDependencyList } from "./dependency-list.ts";
 import { buildImage, startEngine, tryImage } from "./image.ts";
-import { buildNpmPackages, tryClientPackage, tryGitUrl, tryServerPackage } from "./npm-packages.ts";
+import {
+  buildNpmPackages,
+  nameRepository,
+  tryClientPackage,
+  tryGitUrl,
+  tryServerPackage,
+} from "./npm-packages.ts";
 import { run } from "./programs.ts";
 import { buildWheel, tryWheel } from "./python.ts";
 import type { Release } from "./release.ts";
@@ -25,6 +31,8 @@ const help = `npm run release -- [options]: builds and tries the files of a rele
   --repository URL
                the repository's address; npm publishes with provenance only if it is right
   --image NAME where you will push the image, for the chart  (flotilla)
+  --only-native
+               only the Debian package and the image, which depend on the architecture
 
 It needs Linux, git, dpkg, Docker and micromamba, and publishes nothing.`;
 
@@ -48,12 +56,11 @@ async function prepare(): Promise<Release> {
   return { version, commit, source, out, scratch };
 }
 
-async function buildAndTry(release: Release): Promise<void> {
-  await using _engine = await startEngine(release);
+/** Builds and tries the files that are the same for all architectures. */
+async function buildPortable(release: Release): Promise<void> {
   const chart = await step("Packing the chart", () => buildChart(release));
   const wheel = await step("Building the client for Python", () => buildWheel(release));
-  await step("Installing the locked dependencies", () => installDependencies(release));
-  await step("Listing them", () => writeDependencyList(release));
+  await step("Listing the dependencies", () => writeDependencyList(release));
   await step("Building the npm packages", () => buildNpmPackages(release));
   {
     await using cluster = await step("Trying the server", () => tryServerPackage(release));
@@ -62,6 +69,12 @@ async function buildAndTry(release: Release): Promise<void> {
     await step("Trying the chart", () => tryChart(release, chart, cluster.etcdUrl));
   }
   await step("Trying the git URL", () => tryGitUrl(release));
+}
+
+async function buildAndTry(release: Release, isOnlyNative: boolean): Promise<void> {
+  await using _engine = await startEngine(release);
+  await step("Installing the locked dependencies", () => installDependencies(release));
+  await (isOnlyNative ? nameRepository(release) : buildPortable(release));
   const debian = await step("Building the Debian package", () => buildDebianPackage(release));
   await step("Trying it", () => tryDebianPackage(release, debian));
   const image = await step("Building the image", () => buildImage(release));
@@ -76,6 +89,7 @@ await runProgram(async () => {
       tag: { type: "string" },
       repository: { type: "string" },
       image: { type: "string" },
+      "only-native": { type: "boolean", default: false },
       help: { type: "boolean" },
     },
   });
@@ -93,7 +107,7 @@ await runProgram(async () => {
     throw new Error(`${folder} exists. Delete it, or choose another folder with --out`);
   }
   console.log(`Flotilla ${version}, commit ${commit}`);
-  await buildAndTry(release);
+  await buildAndTry(release, values["only-native"]);
   // The folder appears only now, so it never has files that have failed their check.
   await cp(release.out, folder, { recursive: true });
   console.log([`${folder}:`, ...(await readdir(folder))].join("\n  "));

@@ -72,9 +72,23 @@ test("the workflow pushes the image that the chart names, and attaches all files
     await writeFile(join(release.out, name), name);
   }
   await writeChecksums(release.out);
+  const arm = join(release.out, "arm64");
+  await mkdir(arm);
+  await writeFile(join(arm, "flotilla_1.2.3_arm64.deb"), "arm64");
+  await writeChecksums(arm);
   const IMAGE = /^image=(.*)/.exec(await readFile(outputs, "utf8"))?.[1];
   const calls = await callsOf("publish", release, { IMAGE, GITHUB_ACTOR: "a", GH_TOKEN: "t" });
-  assert.equal(/^docker push (.*)/m.exec(calls)?.[1], `${image.repository}:1.2.3`);
+  const tag = `${image.repository}:1.2.3`;
+  assert.deepEqual(calls.match(/^docker (?!login).*/gm), [
+    "docker load --input flotilla-image-1.2.3.tar.gz",
+    `docker tag flotilla:1.2.3 ${tag}-amd64`,
+    `docker push ${tag}-amd64`,
+    "docker load --input flotilla-image-1.2.3-arm64.tar.gz",
+    `docker tag flotilla:1.2.3 ${tag}-arm64`,
+    `docker push ${tag}-arm64`,
+    `docker buildx imagetools create --tag ${tag} ${tag}-amd64 ${tag}-arm64`,
+  ]);
+  assert.match(calls, /^flotilla_1\.2\.3_arm64\.deb: OK$/m);
   assert.match(calls, /^helm push flotilla-chart-1\.2\.3\.tgz oci:\/\/[^/]+\/owner\/charts$/m);
   const attached = /^gh release create .*/m.exec(calls)?.[0].match(/(?<= \.\/)\S+/g);
   assert.deepEqual(attached?.sort(), (await readdir(release.out)).sort());
@@ -107,14 +121,15 @@ test("an image is for publishing only if its base was pulled, whatever its diges
   const release = await releaseWith(context, "Dockerfile");
   await writeScript(join(release.source, "scripts/container-engine.sh"), "");
   const docker = join(release.scratch, "docker");
-  for (const [pullStatus, name] of [
-    [0, "flotilla-image-1.2.3.tar.gz"],
-    [1, "flotilla-image-1.2.3-do-not-publish.tar.gz"],
-  ]) {
+  for (const [pullStatus, arch, name] of [
+    [0, "x64", "flotilla-image-1.2.3.tar.gz"],
+    [0, "arm64", "flotilla-image-1.2.3-arm64.tar.gz"],
+    [1, "x64", "flotilla-image-1.2.3-do-not-publish.tar.gz"],
+  ] as const) {
     // As with the containerd store, every image has a digest.
     const answers = `pull) exit ${pullStatus};; inspect) echo 1;; save) : >"\${2#--output=}";;`;
     await writeScript(docker, `case $1 in ${answers} esac`);
-    const archive = await buildImage(release, docker);
+    const archive = await buildImage(release, docker, arch);
     assert.equal(basename(archive), name);
     assert.ok(existsSync(archive));
   }
