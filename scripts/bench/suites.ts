@@ -90,7 +90,7 @@ export const suites: Readonly<Record<string, Suite>> = {
   },
   http: { about: "the HTTP layer compared with plain Fastify [--seconds N]", program: "http.ts" },
   teams: {
-    about: "a user above its limit, JWTs, and a flood of invalid ones [--rounds N --seconds N]",
+    about: "a user above its limit, JWTs, and invalid ones [--rounds N --seconds N --limit N]",
     program: "teams.ts",
   },
   disk: { about: "disk space for each key", program: "disk.ts" },

@@ -18,8 +18,9 @@ import { median } from "../table.ts";
 import { runWrk } from "../wrk.ts";
 
 const number = (value: number) => ({ type: "string", default: String(value) }) as const;
-const { values } = parseArgs({ options: { rounds: number(3), seconds: number(4) } });
-const [seconds, limit, administrator] = [Number(values.seconds), 500, randomUUID()];
+const flags = { rounds: number(3), seconds: number(4), limit: number(200) };
+const { values } = parseArgs({ options: flags });
+const [seconds, limit, administrator] = [+values.seconds, +values.limit, randomUUID()];
 const folder = await mkdtemp(join(tmpdir(), "flotilla-teams-"));
 
 const { publicKey, privateKey } = await generateKeyPair("RS256");
@@ -37,7 +38,6 @@ const sign = (paddingBytes: number): Promise<string> =>
     .setProtectedHeader({ alg: "RS256", kid: "1" })
     .setExpirationTime("1h")
     .sign(privateKey);
-
 await writeFile(join(folder, "ca"), authority.certificate);
 await writeFile(join(folder, "token"), administrator);
 const basePort = await freePorts(2);
@@ -51,14 +51,13 @@ const cluster = new LocalCluster({
 });
 const url = `http://127.0.0.1:${basePort}`;
 
-async function manage(method: string, path: string, document: object): Promise<string> {
+async function manage(method: string, path: string, json: object): Promise<string> {
   const headers = { authorization: `Bearer ${administrator}`, "content-type": "application/json" };
-  const body = JSON.stringify(document);
-  const response = await fetch(`${url}/v1/${path}`, { method, headers, body });
-  if (!response.ok) {
-    throw new Error(`${method} ${path}: ${await response.text()}`);
+  const answer = await fetch(`${url}/v1/${path}`, { method, headers, body: JSON.stringify(json) });
+  if (!answer.ok) {
+    throw new Error(`${method} ${path}: ${await answer.text()}`);
   }
-  return ((await response.json()) as { token?: string }).token ?? "";
+  return ((await answer.json()) as { token?: string }).token ?? "";
 }
 
 async function addUser(name: string): Promise<string> {
@@ -85,7 +84,7 @@ function request()
   return plain()
 end`;
   // A node may hold a refusal for 250 ms, which must not slow the sender.
-  const connections = rate === null ? 32 : Math.ceil(rate * 0.3);
+  const connections = rate !== null && workload === "write" ? Math.ceil(rate * 0.3) : 32;
   const options = {
     ...{ workload, urls: [url], seconds: time, prefix: "k", keys: 100, valueBytes: 100 },
     ...{ connections, directory: await mkdtemp(`${folder}/`) },
@@ -156,6 +155,7 @@ try {
   await manage("POST", "users/calm/logins", { issuer: "own", claims });
   await load(calm, "write", null);
   await load(jwt, "mixed", null);
+  await floods(calm, users).then(() => figures.clear());
   for (let round = 0; round < Number(values.rounds); round++) {
     await floods(calm, users);
     await logins(calm, jwt, round % 2 === 1);
