@@ -69,12 +69,12 @@ async function addUser(name: string): Promise<string> {
 async function load(token: string, workload: Workload, rate: number | null, time = seconds) {
   const [head, tail] = `Bearer ${token}`.split("#");
   const lua = `
-local ffi = require("ffi")
-ffi.cdef("int clock_gettime(int, long*);")
-local clock, due, plain = ffi.new("long[2]"), 0, request
+local ffi = require("ffi"); ffi.cdef("int clock_gettime(int, long*);")
+local clock, due, plain = ffi.new("long[2]"), nil, request
 ${rate === null ? "local " : ""}function delay()
   ffi.C.clock_gettime(1, clock)
   local now = tonumber(clock[0]) * 1e3 + tonumber(clock[1]) / 1e6
+  due = due or now + ${workload === "mixed" ? 500 : 0} -- Lets the node accept the connections.
   due = math.max(due + 1000 / ${rate ?? 1}, now - 10)
   return math.max(0, math.floor(due - now))
 end
