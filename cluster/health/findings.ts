@@ -204,7 +204,7 @@ export const rules = {
     find: ofFacts(({ damagedFiles }, id) =>
       when(damagedFiles > 0, [
         `${id} has damaged files (${damagedFiles}) whose repair has not begun, so it cannot serve some keys.`,
-        `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names.`,
+        `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names. If ${id} has the only copy, no repair will come: save the intact keys as in docs/damaged-disks.md.`,
       ]),
     ),
   },

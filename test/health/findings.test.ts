@@ -443,6 +443,7 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
       ),
     },
     "warning repair_blocked replicas_differed disk_damaged",
+    /only copy, no repair will come.*damaged-disks/,
   ],
   "two releases": [
     { facts: factsOf('flotilla_build_info{version="9",commit="c",node_version="v"} 1') },
