@@ -158,6 +158,22 @@ test("all claims of a rule must match exactly, in a list one member", async (con
   }
 });
 
+test("a rule names a nested claim with dots, and a name may contain dots", async (context) => {
+  const { issuer, rule, etcd } = await start(context);
+  rule("shop", { "kubernetes.io.pod.labels": "a" });
+  const user = async (claims: object) => etcd(await issuer.sign({ sub: "x", ...claims }));
+  const nested = { "kubernetes.io": { pod: { labels: ["a", "b"] } } };
+  assert.equal(await user(nested), "shop");
+  for (const claims of [
+    { ...nested, "kubernetes.io.pod.labels": "b" },
+    { "kubernetes.io": { pod: { labels: { a: "a" } } } },
+    { "kubernetes.io": { pod: [{ labels: "a" }] } },
+    { "kubernetes.io": { pod: null }, labels: "a" },
+  ]) {
+    assert.equal(await user(claims), "unauthenticated");
+  }
+});
+
 test("a JWT of 13 KB fits beside a long key, and as a password", async (context) => {
   const { issuer, serve, http } = await start(context);
   const { url } = await serve();
@@ -346,6 +362,22 @@ test("the keys of Kubernetes come from the API server, with the newest token", a
     start(context, () => ({ loginKubernetes: true })),
     /runs in no pod/,
   );
+});
+
+test("the rules of both names apply if Kubernetes is also an OIDC issuer", async (context) => {
+  const { issuer, verifier, seen, rule, etcd } = await start(context, ({ url, ...files }) => ({
+    loginIssuer: new Map([["corp", url]]),
+    loginCaFile: files.caFile,
+    loginKubernetes: true,
+    loginKubernetesUrl: url,
+    loginKubernetesDir: files.folder,
+  }));
+  await writeFile(join(issuer.folder, "token"), "own");
+  verifier.tick();
+  await until("both fetches", () => seen.fetches === 2);
+  rule("root", { sub: "bob" }, "kubernetes");
+  assert.equal(await etcd(await issuer.sign()), "shop");
+  assert.equal(await etcd(await issuer.sign({ sub: "bob" })), "root");
 });
 
 test("an issuer needs https, an audience, and a name and a URL of its own", () => {

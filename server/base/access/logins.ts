@@ -1,6 +1,6 @@
 import type { AccessState, LoginRule, User } from "../../../storage/access/access.ts";
 import { ServiceError } from "../api/errors.ts";
-import type { Login } from "../api/principal.ts";
+import type { Claims, Login } from "../api/principal.ts";
 
 /** The reason why a JWT is not accepted. It is for the log, and never contains the JWT. */
 export interface LoginRefusal {
@@ -41,14 +41,28 @@ export function matchesOf(
   { users }: AccessState,
   login: Login,
 ): readonly { readonly user: User; readonly rule: LoginRule }[] {
-  const has = ({ name, value }: LoginRule["claims"][number]): boolean => {
-    const claim = login.claims.get(name);
-    return typeof claim === "object" ? claim.has(value) : claim === value;
-  };
+  const matches = ({ issuer, claims }: LoginRule): boolean =>
+    (issuer === login.issuer || issuer === login.alias) &&
+    claims.every(({ name, value }) => hasClaim(login.claims, name, value));
   return [...users.values()].flatMap((user) => {
-    const rule = user.logins?.find((it) => it.issuer === login.issuer && it.claims.every(has));
+    const rule = user.logins?.find(matches);
     return rule === undefined ? [] : [{ user, rule }];
   });
+}
+
+/** A dot leads into an object, unless it is part of a name, as in `kubernetes.io.namespace`. */
+function hasClaim(claims: Claims, name: string, value: string): boolean {
+  const claim = claims.get(name);
+  if (claim !== undefined) {
+    return claim instanceof Set ? claim.has(value) : claim === value;
+  }
+  for (let at = name.lastIndexOf("."); at > 0; at = name.lastIndexOf(".", at - 1)) {
+    const inner = claims.get(name.slice(0, at));
+    if (inner instanceof Map) {
+      return hasClaim(inner, name.slice(at + 1), value);
+    }
+  }
+  return false;
 }
 
 /** Returns why a verified login gives no rights. */

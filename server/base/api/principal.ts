@@ -26,13 +26,17 @@ export interface Principal {
   readonly rights: Rights;
 }
 
+/** The claims that rules can match, as text. A list is a set, and an object is a map. */
+export type Claims = Map<string, string | Set<string> | Claims>;
+
 /** The verified content of a JWT. */
 export interface Login {
   /** Name of the issuer in the settings. */
   readonly issuer: string;
+  /** The second name of the issuer, if it is both that of Kubernetes and an OIDC issuer. */
+  readonly alias: string | undefined;
   readonly subject: string | null;
-  /** The claims that rules can match, as text. A list is a set. */
-  readonly claims: ReadonlyMap<string, string | ReadonlySet<string>>;
+  readonly claims: Claims;
   readonly expiresAtMs: number;
   /** The expiry plus the tolerance for clocks that differ. */
   readonly validUntilMs: number;

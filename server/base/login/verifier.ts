@@ -4,7 +4,7 @@ import { decodeJwt, decodeProtectedHeader, errors, type JWTPayload, jwtVerify } 
 import type { IssuerFacts } from "../../../cluster/health/state.ts";
 import { formatAddress } from "../../../cluster/transport/probe.ts";
 import type { LoginRefusal, LoginVerifier } from "../access/logins.ts";
-import type { Login } from "../api/principal.ts";
+import type { Claims, Login } from "../api/principal.ts";
 import { kubernetesIssuer, type LoginSettings } from "../config/login.ts";
 import { blame, labelOf, WrongSetting } from "../config/paths.ts";
 import type { Environment } from "../config/variables.ts";
@@ -215,7 +215,9 @@ export class Verifier implements LoginVerifier {
       });
       const expiresAtMs = Math.min(1000 * Math.floor(payload.exp ?? 0), dateMsMax);
       const times = { expiresAtMs, validUntilMs: expiresAtMs + toleranceMs };
-      return { issuer, subject: subjectOf(payload), claims: claimsOf(payload), isSigned, ...times };
+      const twin = this.#issuers.find((it) => it.iss === payload.iss && it.source.name !== issuer);
+      const names = { issuer, alias: twin?.source.name, subject: subjectOf(payload) };
+      return { ...names, claims: claimsOf(payload), isSigned, ...times };
     } catch (error) {
       return { ...this.#refusalOf(error), issuer };
     }
@@ -261,16 +263,18 @@ function subjectOf({ sub }: JWTPayload): string | null {
   return typeof sub === "string" ? sub.slice(0, 512) : null;
 }
 
-function claimsOf(payload: JWTPayload): Login["claims"] {
+function claimsOf(payload: object): Claims {
   // The text of any other number may differ from the one that the issuer has written.
   const isExact = (it: unknown) =>
     typeof it === "string" || typeof it === "boolean" || Number.isSafeInteger(it);
-  const claims = new Map<string, string | ReadonlySet<string>>();
+  const claims: Claims = new Map();
   for (const [name, value] of Object.entries(payload)) {
     if (Array.isArray(value)) {
       claims.set(name, new Set(value.filter(isExact).map(String)));
     } else if (isExact(value)) {
       claims.set(name, String(value));
+    } else if (typeof value === "object" && value !== null) {
+      claims.set(name, claimsOf(value as object));
     }
   }
   return claims;
