@@ -221,6 +221,7 @@ export class Caller {
     const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
     const signal = options.signal ?? undefined;
     const signals = signal === undefined ? [closing] : [signal, closing];
+    const waitEndMs = request.waitMs ? now() + request.waitMs : null;
     const rounds = new Rounds(this.endpoints);
     const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
     let mayCombine = this.#combines && request.mayCombine === true;
@@ -253,7 +254,8 @@ export class Caller {
       hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
       const name = hasKey ? idempotencyKey : null;
       const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
-      const outcome = await this.#attempt(place, request, how);
+      const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
+      const outcome = await this.#attempt(place, rest, how);
       if (outcome === null) {
         mayCombine = false;
         continue;
@@ -529,6 +531,12 @@ function timesOf({ waitMs = 0 }: ApiRequest, timeout: Duration) {
   const lastStartMs = (answerMs: number): number =>
     deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
   return { deadlineMs, lastStartMs };
+}
+
+/** A repeated request waits only for the rest of its time. Otherwise, the call would time out. */
+function restOf(request: ApiRequest, waitEndMs: number): ApiRequest {
+  const leftMs = Math.max(1, Math.ceil(waitEndMs - now()));
+  return { ...request, path: request.path.replace(/(?<=[?&]wait=)\d+(?=ms)/, String(leftMs)) };
 }
 
 async function inTime<T>(work: Promise<T>, signals: readonly AbortSignal[], deadlineMs: number) {

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout } from "node:timers/promises";
 import { tokenOf } from "../../client/cli/documents/credentials.ts";
 import { Flotilla, hasCode, NotDoneError, tokenFile, type WatchEvent } from "../../client/index.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -89,6 +89,25 @@ describe("The token of the client", () => {
       await using client = new Flotilla({ endpoints: url, token: () => `t${tokens.length}` });
       await assert.rejects(use(client), { code: "unauthenticated" });
       assert.deepEqual(tokens, ["Bearer t0", "Bearer t1"]);
+    });
+  }
+
+  const waits = {
+    read: (client: Flotilla) => client.get("a", { wait: "9s" }),
+    lock: (client: Flotilla) => client.lock("a", { wait: "9s" }),
+  };
+  for (const [name, use] of Object.entries(waits)) {
+    test(`is replaced in a waiting ${name}, which then waits only for the rest`, async (context) => {
+      const asked: number[] = [];
+      const expires: Step = (request, response) => {
+        asked.push(Number(/wait=(\d+)ms/.exec(request.url ?? "")?.[1]));
+        void setTimeout(20).then(() => refuses(401, "unauthenticated")(request, response));
+      };
+      const { url, tokens } = await startGuard(context, stored, expires);
+      await using client = new Flotilla({ endpoints: url, token: () => `t${tokens.length}` });
+      await client.put("a", "1");
+      await assert.rejects(use(client), { code: "unauthenticated" });
+      assert.ok(Number(asked[1]) < Number(asked[0]), String(asked));
     });
   }
 
