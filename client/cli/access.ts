@@ -127,6 +127,11 @@ export async function addLogin(input: Input, { caller }: Connection): Promise<vo
   );
   const { id, claims } = resultOf(loginSchema, rule);
   report(input, rule, `rule ${id}: a JWT of ${issuer} with ${claimsText(claims)} acts for ${user}`);
+  if (claims.some(({ value }) => value.includes("*"))) {
+    note(
+      "Values must match exactly: * is no wildcard. For many subjects, name a claim that they share.",
+    );
+  }
 }
 
 /** Lists the login rules of one user, or of all. */

@@ -319,6 +319,9 @@ function objectionToLogin({ issuer, claims }: Omit<LoginRule, "id">): string | n
   if (claims.some(({ name, value }) => name === "" || value === "")) {
     return "each claim of a login rule needs a name and a value";
   }
+  if (claims.some(({ name, value }) => /\p{Cc}/u.test(name + value))) {
+    return "a claim of a login rule has a control character, such as the CR of a Windows file";
+  }
   const bytes = claims.reduce((sum, { name, value }) => sum + Buffer.byteLength(name + value), 0);
   return bytes > loginBytes ? `the claims of a login rule have at most ${loginBytes} bytes` : null;
 }

@@ -290,6 +290,7 @@ describe("login rules and limits", () => {
     for (const change of [
       login("ann"),
       login("ann", "a="),
+      login("ann", "a=1\r"),
       login("ann", ...many(accessLimits.claimsOfLogin + 1)),
       login("ann", `a=${"é".repeat(accessLimits.loginBytes / 2)}`),
       limit("ann", 0),
