@@ -1,4 +1,4 @@
-import { generateKeyPairSync, type KeyObject } from "node:crypto";
+import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
 import type { RequestListener } from "node:http";
@@ -10,7 +10,7 @@ import { SignJWT } from "jose";
 import { certificate } from "../diagnosis/certificates.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-export function newKey(kid: string): { kid: string; jwk: object; privateKey: KeyObject } {
+export function newKey(kid: string | undefined) {
   const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
   return { kid, jwk: { ...publicKey.export({ format: "jwk" }), kid }, privateKey };
 }
@@ -26,7 +26,7 @@ export async function serveHttps(context: TestContext, listener: RequestListener
   const stop = (): void => server.close().closeAllConnections();
   context.after(stop);
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  return { url, cert, caFile, folder, stop };
+  return { url, cert, caFile, folder, stop, server };
 }
 
 /** Starts an issuer whose keys and answers a test can change. */
@@ -53,7 +53,7 @@ export async function startIssuer(context: TestContext, now: () => number) {
   const sign = (claims: object = {}, { kid, privateKey } = first): Promise<string> => {
     const iat = Math.floor(now() / 1000);
     return new SignJWT({ iss: server.url, aud: "test", sub: "ann", iat, exp: iat + 600, ...claims })
-      .setProtectedHeader({ alg: "ES256", kid })
+      .setProtectedHeader({ alg: "ES256", ...(kid !== undefined && { kid }) })
       .sign(privateKey);
   };
   return Object.assign(state, server, { sign });

@@ -1,10 +1,11 @@
-import { readFile } from "node:fs/promises";
+import { X509Certificate } from "node:crypto";
 import { get } from "node:https";
-import { createLocalJWKSet, type JSONWebKeySet, type JWK } from "jose";
+import { createLocalJWKSet, type JWK } from "jose";
+import { readText } from "../runtime/text-file.ts";
 import { systemTimers } from "../runtime/timers.ts";
 
 const refreshMs = 600_000;
-/** Minimum time between two fetches for unknown keys, and maximum time after a failed fetch. */
+/** Minimum time between two fetches for one cause, and maximum time after a failed fetch. */
 const pauseMs = 30_000;
 const keptMs = 86_400_000;
 const fetchMs = 5000;
@@ -24,10 +25,18 @@ export interface IssuerSource {
   readonly tokenFile: string | null;
 }
 
+/** A public key of an issuer. */
+export interface Key {
+  readonly kid: unknown;
+  /** Identifies the key, whatever its `kid` is. */
+  readonly number: string;
+  /** Rejects if the key is not for signatures with the algorithm of a header. */
+  readonly forHeader: ReturnType<typeof createLocalJWKSet>;
+}
+
 /** The result of a successful fetch. */
 export interface Keys {
-  readonly jwks: readonly JWK[];
-  readonly find: ReturnType<typeof createLocalJWKSet>;
+  readonly all: readonly Key[];
   /** The time of day at which the fetch began. */
   readonly atMs: number;
 }
@@ -41,11 +50,14 @@ export class LoginIssuer {
   failure: string | null = null;
   readonly #wallClock: () => number;
   readonly #onFetched: (failure: string | null, before: string | null) => void;
+  /** Each `iss` that the discovery has named within a day, and when it last did. */
+  readonly #namedAtMs = new Map<string, number>();
   #keys: Keys | null = null;
   #published: ReadonlySet<string> = new Set();
   #fetching: Promise<void> | null = null;
   #triedAtMs = -Infinity;
-  #askedAtMs = -Infinity;
+  /** Each cause has its own pause, so a damaged JWT does not delay the fetch of a new key. */
+  readonly #askedAtMs = { key: -Infinity, signature: -Infinity };
   #failures = 0;
   #waiting = 0;
 
@@ -65,10 +77,17 @@ export class LoginIssuer {
     return this.#keys !== null && this.#since(this.#keys.atMs) < keptMs ? this.#keys : null;
   }
 
-  /** Returns a function that tells whether the issuer still publishes these keys. */
-  follow(jwks: readonly JWK[]): () => boolean {
-    const numbers = jwks.map(numberOf);
-    return () => numbers.every((each) => this.#published.has(each));
+  /**
+   * Returns whether JWTs of this issuer may have this `iss`. After a change of its name, Kubernetes
+   * still accepts the old one, but its discovery has only the new one.
+   */
+  isNamed(iss: string): boolean {
+    return iss === this.iss || this.#namedAtMs.has(iss);
+  }
+
+  /** Returns a function that tells whether the issuer still publishes this key. */
+  follow({ number }: Key): () => boolean {
+    return () => this.#published.has(number);
   }
 
   /** Begins a fetch if one is due. */
@@ -79,10 +98,10 @@ export class LoginIssuer {
     }
   }
 
-  /** Fetches the keys for a JWT with an unknown one, unless it did so lately. Waits briefly. */
-  async ask(): Promise<void> {
-    if (this.#fetching === null && this.#since(this.#askedAtMs) >= pauseMs) {
-      this.#askedAtMs = this.#wallClock();
+  /** Fetches the keys for a JWT that none of them fits, unless it did so lately. Waits briefly. */
+  async ask(cause: "key" | "signature"): Promise<void> {
+    if (this.#fetching === null && this.#since(this.#askedAtMs[cause]) >= pauseMs) {
+      this.#askedAtMs[cause] = this.#wallClock();
       this.#fetching = this.#fetch();
     }
     const fetching = this.#fetching;
@@ -105,9 +124,14 @@ export class LoginIssuer {
   async #fetch(): Promise<void> {
     const [atMs, before] = [this.#wallClock(), this.failure];
     try {
-      const { iss, set } = await discover(this.source);
-      this.#keys = { find: createLocalJWKSet(set), jwks: set.keys, atMs };
-      this.#published = new Set(set.keys.map(numberOf));
+      const { iss, all } = await discover(this.source);
+      this.#keys = { all, atMs };
+      this.#published = new Set(all.map(({ number }) => number));
+      for (const [name, namedAtMs] of this.#namedAtMs.set(iss, atMs)) {
+        if (this.#since(namedAtMs) >= keptMs) {
+          this.#namedAtMs.delete(name);
+        }
+      }
       [this.iss, this.failure, this.#failures] = [iss, null, 0];
     } catch (error) {
       const { message, code } = error as NodeJS.ErrnoException;
@@ -119,15 +143,30 @@ export class LoginIssuer {
   }
 }
 
-/** Returns the number that identifies a public key, whatever its `kid` is. */
-function numberOf({ n, x }: JWK): string {
-  return String(n ?? x);
+/** Resolves to the certificates in a file. OpenSSL would skip whatever it cannot read. */
+export async function readAuthorities(path: string): Promise<string> {
+  const pem = /-----BEGIN (?:TRUSTED )?CERTIFICATE-----[^-]+-----END [A-Z ]+-----/g;
+  const blocks = (await readText(path)).replace(/\s*[\r\n]\s*/g, "\n").match(pem);
+  if (blocks === null) {
+    throw new Error(`${path} has no certificate in the format PEM`);
+  }
+  try {
+    return blocks.map((block) => new X509Certificate(block).toString()).join("");
+  } catch (cause) {
+    throw new Error(`${path} has a damaged certificate`, { cause });
+  }
+}
+
+/** Each key has a set of its own, because `jose` refuses to choose among several that fit. */
+function keyOf(jwk: JWK): Key {
+  const forHeader = createLocalJWKSet({ keys: [jwk] });
+  return { kid: jwk.kid, number: String(jwk.n ?? jwk.x), forHeader };
 }
 
 async function discover({ url, caFile, tokenFile }: IssuerSource) {
   // Kubernetes replaces both files while the pod runs.
-  const ca = caFile === null ? undefined : await readFile(caFile);
-  const token = tokenFile === null ? null : (await readFile(tokenFile, "utf8")).trim();
+  const ca = caFile === null ? undefined : await readAuthorities(caFile);
+  const token = tokenFile === null ? null : (await readText(tokenFile)).trim();
   const base = url.replace(/\/$/, "");
   const document = await getJson(`${base}/.well-known/openid-configuration`, ca, token);
   const iss = document["issuer"];
@@ -143,24 +182,35 @@ async function discover({ url, caFile, tokenFile }: IssuerSource) {
   if (!Array.isArray(keys) || keys.length === 0) {
     throw new Error(`${address} has no keys`);
   }
-  return { iss, set: { keys } as JSONWebKeySet };
+  return { iss, all: (keys as JWK[]).map(keyOf) };
 }
 
 /** Resolves to a JSON object. Follows no redirect, and limits the size and the time. */
-function getJson(url: string, ca: Buffer | undefined, token: string | null) {
+function getJson(url: string, ca: string | undefined, token: string | null) {
   const signal = AbortSignal.timeout(fetchMs);
   const headers = {
     connection: "close",
     "user-agent": "flotilla",
     ...(token !== null && { authorization: `Bearer ${token}` }),
   };
+  // The given authority is trusted even if it is an intermediate one.
+  const trust = { ca, allowPartialTrustChain: ca !== undefined };
+  // Clusters exempt their API server from a proxy with a range in NO_PROXY, which Node.js ignores.
+  const agent = token === null ? undefined : false;
   return new Promise<Readonly<Record<string, unknown>>>((resolve, reject) => {
     const fail = (reason: string): void => {
       reject(new Error(`${url}: ${signal.aborted ? `no answer in ${fetchMs / 1000} s` : reason}`));
       request.destroy();
     };
-    const onError = ({ message, code }: NodeJS.ErrnoException) => fail(message || String(code));
-    const request = get(url, { ca, headers, signal }, (response) => {
+    const setting = token === null ? "--login-ca-file" : "--login-kubernetes-dir";
+    const onError = ({ message, code = "" }: NodeJS.ErrnoException) =>
+      // Node.js would advise a flag of its own.
+      /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/.test(code)
+        ? fail(`${message.split(";")[0]}; check the authorities of ${setting}`)
+        : fail(message || code);
+    // A request ignores its signal during a handshake through a proxy.
+    signal.addEventListener("abort", () => fail(""));
+    const request = get(url, { ...trust, agent, headers, signal }, (response) => {
       const chunks: Buffer[] = [];
       let bytes = 0;
       response.on("error", onError).on("data", (chunk: Buffer) => {
@@ -172,7 +222,7 @@ function getJson(url: string, ca: Buffer | undefined, token: string | null) {
       });
       response.on("end", () => {
         try {
-          resolve({ ...(JSON.parse(Buffer.concat(chunks).toString()) as object) });
+          resolve({ ...(JSON.parse(new TextDecoder().decode(Buffer.concat(chunks))) as object) });
         } catch {
           fail("the answer is not JSON");
         }

@@ -1,4 +1,3 @@
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { decodeJwt, decodeProtectedHeader, errors, type JWTPayload, jwtVerify } from "jose";
 import type { IssuerFacts } from "../../../cluster/health/state.ts";
@@ -9,7 +8,7 @@ import { kubernetesIssuer, type LoginSettings } from "../config/login.ts";
 import { blame, labelOf, WrongSetting } from "../config/paths.ts";
 import type { Environment } from "../config/variables.ts";
 import type { Log } from "../runtime/log.ts";
-import { LoginIssuer, type IssuerSource, type Keys } from "./issuer.ts";
+import { LoginIssuer, type IssuerSource, type Key, type Keys, readAuthorities } from "./issuer.ts";
 
 const algorithms = "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 EdDSA Ed25519".split(" ");
 const toleranceMs = 30_000;
@@ -40,7 +39,7 @@ export async function openVerifier(
 ): Promise<Verifier> {
   const { loginCaFile: caFile, loginKubernetesDir: folder } = settings;
   if (caFile !== null) {
-    await readFile(caFile).catch(blame("loginCaFile"));
+    await readAuthorities(caFile).catch(blame("loginCaFile"));
   }
   const sources = [...settings.loginIssuer].map(([name, url]): IssuerSource => ({
     name,
@@ -127,27 +126,42 @@ export class Verifier implements LoginVerifier {
       return head;
     }
     const { iss, iat, kid } = head;
-    const issuer =
-      this.#issuers.find((it) => it.iss === iss) ?? this.#issuers.find((it) => it.iss === null);
-    const keysOf = (keys: Keys | null | undefined) =>
-      keys?.jwks.filter((key) => kid === undefined || key.kid === kid) ?? [];
-    const before = issuer?.keys;
-    if (keysOf(before).length === 0) {
-      await issuer?.ask();
+    // Only a fetch can tell whether Kubernetes has a new name.
+    const mayBeNamed = ({ iss: name, source, keys }: LoginIssuer) =>
+      name === null ||
+      (source.tokenFile !== null && keys?.all.some((key) => key.kid === kid) === true);
+    const issuer = this.#issuers.find((it) => it.isNamed(iss)) ?? this.#issuers.find(mayBeNamed);
+    const detail = `no issuer is ${JSON.stringify(iss.slice(0, 200))}`;
+    if (issuer === undefined) {
+      return { cause: "issuer", detail };
     }
-    if (issuer === undefined || (issuer.iss ?? iss) !== iss) {
-      return { cause: "issuer", detail: `no issuer is ${JSON.stringify(iss.slice(0, 200))}` };
-    }
-    const { keys, source, failure } = issuer;
-    if (keys !== null && keysOf(keys).length > 0) {
-      const isSigned = issuer.follow(keysOf(keys));
-      return this.#inTurn(token, client, () => this.#check(token, source.name, keys, isSigned));
-    }
+    const candidates = () => (issuer.isNamed(iss) ? keysOf(issuer.keys, kid) : []);
     // A key may be newer than the last fetch, but not newer than a JWT that it has signed.
-    const isSure = keys !== null && (keys !== before || 1000 * iat + toleranceMs < keys.atMs);
-    return isSure
-      ? { cause: "key", issuer: source.name, detail: "the issuer does not publish its key" }
-      : { cause: "no_keys", issuer: source.name, detail: failure ?? "its key is not fetched yet" };
+    const isNewer = ({ atMs }: Keys) => 1000 * iat + toleranceMs >= atMs;
+    const before = issuer.keys;
+    if (candidates().length === 0) {
+      await issuer.ask("key");
+    }
+    const [{ keys, source, failure }, tried] = [issuer, candidates()];
+    if (keys === null || tried.length === 0) {
+      if (keys === null || (keys === before && isNewer(keys))) {
+        const why = failure ?? "its key is not fetched yet";
+        return { cause: "no_keys", issuer: source.name, detail: why };
+      }
+      return issuer.isNamed(iss)
+        ? { cause: "key", issuer: source.name, detail: "the issuer does not publish its key" }
+        : { cause: "issuer", detail };
+    }
+    const check = (some: readonly Key[]) =>
+      this.#inTurn(token, client, () => this.#check(token, issuer, some));
+    const result = await check(tried);
+    if (!("cause" in result && result.cause === "signature" && keys === before && isNewer(keys))) {
+      return result;
+    }
+    // Some issuers give a new key the old `kid`, or none.
+    await issuer.ask("signature");
+    const added = candidates().filter((key) => tried.every(({ number }) => number !== key.number));
+    return added.length === 0 ? result : check(added);
   }
 
   accept(token: string, login: Login): void {
@@ -203,10 +217,21 @@ export class Verifier implements LoginVerifier {
     return checked;
   }
 
-  /** Never rejects. */
-  async #check(token: string, issuer: string, keys: Keys, isSigned: () => boolean) {
+  /** Returns the result for the key that has signed a JWT, if any has. Never rejects. */
+  async #check(token: string, issuer: LoginIssuer, [first, ...others]: readonly Key[]) {
+    let result = await this.#checkWith(token, issuer, first as Key);
+    for (const key of others) {
+      if ("cause" in result && result.cause === "signature") {
+        result = await this.#checkWith(token, issuer, key);
+      }
+    }
+    return result;
+  }
+
+  async #checkWith(token: string, signer: LoginIssuer, key: Key): Promise<Login | LoginRefusal> {
+    const [issuer, isSigned] = [signer.source.name, signer.follow(key)];
     try {
-      const { payload } = await jwtVerify(token, keys.find, {
+      const { payload } = await jwtVerify(token, ({ alg }) => key.forHeader({ alg }), {
         algorithms,
         audience: this.#audience,
         requiredClaims: ["exp"],
@@ -215,7 +240,7 @@ export class Verifier implements LoginVerifier {
       });
       const expiresAtMs = Math.min(1000 * Math.floor(payload.exp ?? 0), dateMsMax);
       const times = { expiresAtMs, validUntilMs: expiresAtMs + toleranceMs };
-      const twin = this.#issuers.find((it) => it.iss === payload.iss && it.source.name !== issuer);
+      const twin = this.#issuers.find((it) => it !== signer && it.isNamed(payload.iss ?? ""));
       const names = { issuer, alias: twin?.source.name, subject: subjectOf(payload) };
       return { ...names, claims: claimsOf(payload), isSigned, ...times };
     } catch (error) {
@@ -238,6 +263,12 @@ export class Verifier implements LoginVerifier {
     const detail = reason === "check_failed" ? late : `its claim ${claim} is ${reason}`;
     return { cause: "time", subject, detail };
   }
+}
+
+/** Returns the keys that may have signed a JWT. Both the JWT and a key may lack a `kid`. */
+function keysOf(keys: Keys | null, kid: unknown): readonly Key[] {
+  const fits = (key: Key) => kid === undefined || key.kid === undefined || key.kid === kid;
+  return keys?.all.filter(fits) ?? [];
 }
 
 /** Returns the fields that lead to the key of a JWT. They are not verified. */
