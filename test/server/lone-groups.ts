@@ -84,6 +84,7 @@ export class LoneGroups {
       onJobs: () => {},
       onMap: () => {},
       clock: () => this.nowMs,
+      wallClock: () => this.nowMs,
       schedule: (run) => this.#turns.push(run),
       after: (_delayMs, run) => {
         this.#planned.add(run);
