@@ -6,9 +6,9 @@ import { describe, test, type TestContext } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { costOf, groupsOf } from "./costs.ts";
 import { features } from "./features.ts";
-import { run } from "./ops/support/run.ts";
 import { runQueue } from "./queue.ts";
 import { limits } from "./support/limits.ts";
+import { run } from "./support/run.ts";
 import { temporaryDirectory } from "./support/temporary.ts";
 import { filesOf, nameOf, root, select, tierOf } from "./tiers.ts";
 

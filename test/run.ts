@@ -5,9 +5,9 @@ import { runProgram } from "../scripts/lib/program.ts";
 import { findBundle } from "../server/launcher/bundles.mjs";
 import { compileCacheFolder } from "../server/launcher/folders.mjs";
 import { costOf, type Group, groupsOf, recordUsages, type Usage } from "./costs.ts";
-import { run as runCommand } from "./ops/support/run.ts";
 import { type Job, runQueue } from "./queue.ts";
 import { runFiles } from "./run-files.ts";
+import { run as runCommand } from "./support/run.ts";
 import { filesOf, nameOf, root, select, type Tier, tierOf, tiers } from "./tiers.ts";
 
 const usageText = `usage: node test/run.ts quick|gate|full [FEATURE|FOLDER|FILE]... [options]

@@ -12,9 +12,9 @@ import { promisify } from "node:util";
 import { inSources } from "../scripts/bench/profile-summary.ts";
 import { findBundle } from "../server/launcher/bundles.mjs";
 import { compileCacheFolder } from "../server/launcher/folders.mjs";
+import { launcher } from "./support/command.ts";
 
 const run = promisify(execFile);
-const launcher = join(import.meta.dirname, "../client/cli/flotilla.mjs");
 const folder = mkdtempSync(join(tmpdir(), "flotilla-start-"));
 after(() => rmSync(folder, { recursive: true, force: true }));
 

@@ -6,12 +6,12 @@ import { setTimeout as delay } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
 import { Flotilla } from "../../client/index.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { flotillaWith } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { accounts, startBucket, target, totalOf, transfer } from "./drill.ts";
 import { withoutSeaweed } from "./seaweed.ts";
-import { flotillaWith } from "./shell.ts";
 
 const loadMs = 1000 * Number(process.env["FLOTILLA_DRILL_SECONDS"] ?? 300);
 const fileBytes = 2 ** 21;

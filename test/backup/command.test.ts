@@ -4,30 +4,25 @@ import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { createServer, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { encodeFailure } from "../../storage/backup/records.ts";
+import { contextsIn, launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { listen } from "../support/sockets.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleStream } from "./sample.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const stream = await buffer(sampleStream(40, 100_000));
 
 /** Starts a server that answers like a node. Returns a shell in which `flotilla` uses it. */
 async function shellWith(context: TestContext, answer: (response: ServerResponse) => void) {
   const server = createServer((_request, response) => answer(response));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
+  const FLOTILLA_ENDPOINTS = await listen(context, server);
   const cwd = await temporaryDirectory(context);
-  const env = {
-    FLOTILLA_ENDPOINTS: `127.0.0.1:${(server.address() as AddressInfo).port}`,
-    FLOTILLA_CONTEXTS: join(cwd, "contexts.json"),
-  };
+  const env = { FLOTILLA_ENDPOINTS, ...contextsIn(cwd) };
   const flotilla = (words: string, before = "") => {
     const line = `${before} exec "$0" "$1" ${words}`;
     const child = spawn("/bin/sh", ["-c", line, process.execPath, launcher], { cwd, env });

@@ -1,23 +1,22 @@
 import assert from "node:assert/strict";
-import { execFile, spawn, spawnSync } from "node:child_process";
-import { on, once } from "node:events";
+import { spawn, spawnSync } from "node:child_process";
+import { on } from "node:events";
 import { writeFile } from "node:fs/promises";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Etcd3 } from "etcd3";
 import { readPassword } from "../../client/cli/documents/credentials.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { contextsIn, runFlotilla } from "../support/command.ts";
+import { until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { listen } from "../support/sockets.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { recordsOf } from "./sample.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const base64 = (bytes: string | Uint8Array) => Buffer.from(bytes).toString("base64");
 const skip = spawnSync("etcd", ["--version"]).error !== undefined && "needs `etcd`";
 const leaseId = "9007199254740993";
@@ -47,11 +46,7 @@ async function startEtcd(context: TestContext) {
   };
   const put = (key: string | Uint8Array, value: string, lease = "0") =>
     call("kv/put", { key: base64(key), value: base64(value), lease });
-  await eventually(
-    "etcd serves",
-    limits.settleMs,
-    async () => (await fetch(`${url}/health`)).ok || null,
-  );
+  await until("etcd serves", async () => (await fetch(`${url}/health`)).ok);
   await put("twice", "first");
   await Promise.all(Array.from({ length: 40 }, (_, at) => put(`key/${at}`, `value ${at}`)));
   await Promise.all([leaseId, "7"].map((ID) => call("lease/grant", { ID, TTL: 3600 })));
@@ -71,27 +66,17 @@ async function interfering(context: TestContext, url: string, action: () => Prom
     response.writeHead(answer.status).end(await answer.text());
   };
   const server = createServer((request, response) => void pass(request, response));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return listen(context, server);
 }
 
 function commandFor({ urls, directory }: TestCluster) {
-  const env = { ...process.env, FLOTILLA_CONTEXTS: join(directory, "contexts.json") };
-  return (code: number, ...words: string[]) =>
-    new Promise<string>((resolve, reject) => {
-      const all = [
-        launcher,
-        ...words,
-        "--endpoints",
-        urls.join(),
-        "--timeout",
-        `${limits.settleMs}ms`,
-      ];
-      execFile(process.execPath, all, { env }, (error, stdout, stderr) =>
-        (error?.code ?? 0) === code ? resolve(stdout + stderr) : reject(new Error(stdout + stderr)),
-      );
-    });
+  const env = { ...process.env, ...contextsIn(directory) };
+  const flags = ["--endpoints", urls.join(), "--timeout", `${limits.settleMs}ms`];
+  return async (expected: number, ...words: string[]) => {
+    const { code, stdout, stderr } = await runFlotilla([...words, ...flags], { env });
+    assert.equal(code, expected, stdout + stderr);
+    return stdout + stderr;
+  };
 }
 
 /** Returns the namespaces of a backup, with their keys in the form of etcd's gateway. */

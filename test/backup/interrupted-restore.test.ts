@@ -1,17 +1,13 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { createServer, request } from "node:http";
-import type { AddressInfo } from "node:net";
-import { join } from "node:path";
-import { text } from "node:stream/consumers";
+import { createServer } from "node:http";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
+import { environmentIn, flotillaWith, launchFlotilla } from "../support/command.ts";
 import { limits } from "../support/limits.ts";
+import { forward, passOn } from "../support/proxy.ts";
+import { listen } from "../support/sockets.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { root } from "../tiers.ts";
-import { flotillaWith } from "./shell.ts";
 
 test("an interrupted restore says what it has left, and its advice helps", async (context) => {
   const cwd = await temporaryDirectory(context);
@@ -24,28 +20,17 @@ test("an interrupted restore says what it has left, and its advice helps", async
 
   /** Sends a signal to the command while it waits for the answer to a request with this path. */
   async function interrupt(line: string, path: RegExp, signal: NodeJS.Signals): Promise<string> {
-    const proxy = createServer((asked, answer) => {
-      if (path.test(asked.url ?? "")) {
-        return void child.kill(signal);
-      }
-      const { method, headers } = asked;
-      const passed = request(url + asked.url, { method, headers }, (given) =>
-        given.pipe(answer.writeHead(given.statusCode ?? 500, given.headers)),
-      );
-      asked.pipe(passed);
-    }).listen(0, "127.0.0.1");
-    await once(proxy, "listening");
-    const endpoint = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
-    const words = [join(root, "client/cli/flotilla.mjs"), "-e", endpoint, ...line.split(" ")];
-    const env = {
-      FLOTILLA_CONTEXTS: join(cwd, "contexts.json"),
-      FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
-    };
-    const child = spawn(process.execPath, words, { cwd, env });
-    const [said, ended] = await Promise.all([text(child.stderr), once(child, "close")]);
+    const proxy = createServer((asked, answer) =>
+      path.test(asked.url ?? "")
+        ? command.child.kill(signal)
+        : void forward(url, asked, answer).then(passOn(answer)),
+    );
+    const words = ["-e", await listen(context, proxy), ...line.split(" ")];
+    const command = launchFlotilla(context, words, { cwd, env: environmentIn(cwd) });
+    const ended = await command.ended;
     proxy.close().closeAllConnections();
-    assert.deepEqual(ended, [null, signal], said);
-    return said;
+    assert.deepEqual(ended, [null, signal], command.stderr);
+    return command.stderr;
   }
 
   await client.namespaces.create("shop");

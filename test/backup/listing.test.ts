@@ -7,9 +7,9 @@ import { takeInventory } from "../../storage/backup/inventory.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { binaryFiles } from "../diagnosis/files.ts";
+import { flotillaWith } from "../support/command.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { storeSample } from "./sample.ts";
-import { flotillaWith } from "./shell.ts";
 
 const key = { secret: Buffer.alloc(32, 1), source: "key" };
 

@@ -8,10 +8,10 @@ import type { BackupRecord } from "../../storage/backup/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { proxyAddress, startProxy, whyNoProxy } from "../ops/support/proxies.ts";
 import { startCluster } from "../support/cluster.ts";
+import { flotillaWith } from "../support/command.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { sampleRecords } from "./sample.ts";
-import { flotillaWith } from "./shell.ts";
 import { encodeRecords } from "./streams.ts";
 
 const skip = (await whyNoProxy("nginx")) ?? false;

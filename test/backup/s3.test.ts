@@ -1,10 +1,7 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import {
   CreateBucketCommand,
   ListMultipartUploadsCommand,
@@ -20,14 +17,13 @@ import { createS3Client } from "../../storage/backup/s3-client.ts";
 import { S3Target } from "../../storage/backup/s3-target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { startCluster } from "../support/cluster.ts";
+import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { raceWriters, recordsOf, sampleRecords, sampleStream, streamWith } from "./sample.ts";
 import { credentials, startGateway, startSeaweed, withoutSeaweed } from "./seaweed.ts";
-
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
-const run = promisify(execFile);
 
 /** Replaces all settings of the AWS library, so that it knows nothing but the test's server. */
 function configure(folder: string, settings: Readonly<Record<string, string>>): void {
@@ -148,7 +144,7 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     const { urls } = await startCluster(inner, { nodes: 1, shards: 2 });
     await using cluster = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
     const command = [launcher, `--endpoints=${urls.join()}`, "restore", target.name];
-    const restore = (...flags: string[]) => run(process.execPath, [...command, ...flags]);
+    const restore = (...flags: string[]) => runWell(process.execPath, [...command, ...flags]);
     await assert.rejects(restore(), /encrypted backup: give its key file/);
     await assert.rejects(restore("--key-file", wrongFile), /wrong is the wrong key/);
     await restore("--key-file", keyFile);

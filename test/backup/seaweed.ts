@@ -2,11 +2,11 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer, request, type IncomingMessage } from "node:http";
-import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { freePorts } from "../support/cluster.ts";
+import { listen } from "../support/sockets.ts";
 
 /** The reason to skip tests that need an S3 server, or false. */
 export const withoutSeaweed =
@@ -81,9 +81,7 @@ export async function startGateway(context: TestContext, port: number): Promise<
     });
     incoming.pipe(forwarded.on("error", drop));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const url = `http://${await listen(context, server)}`;
   const gateway: Gateway = { url, requests: [], decide: () => "pass" };
   return gateway;
 }

@@ -9,13 +9,13 @@ import { test, type TestContext } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
+import { flotillaWith, launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { accounts, startBucket, target, totalOf, transfer } from "./drill.ts";
 import { withoutSeaweed } from "./seaweed.ts";
-import { flotillaWith } from "./shell.ts";
 
 const loadMs = 1000 * Number(process.env["FLOTILLA_DRILL_SECONDS"] ?? 900);
 /** Keys that never change, so that every shard of the standby always has some. */
@@ -25,13 +25,7 @@ type Side = Awaited<ReturnType<typeof startCluster>>;
 
 /** Runs `flotilla restore --follow` as a service does: it starts again whenever it has ended. */
 function startService(context: TestContext, urls: readonly string[], env: Record<string, string>) {
-  const words = [
-    "client/cli/flotilla.mjs",
-    "restore",
-    target,
-    "--follow",
-    `--endpoints=${urls.join()}`,
-  ];
+  const words = [launcher, "restore", target, "--follow", `--endpoints=${urls.join()}`];
   const service = { said: "", exits: 0, isStopped: false, kill: (): boolean => false };
   const run = async (): Promise<void> => {
     for (; !service.isStopped; await delay(1000)) {

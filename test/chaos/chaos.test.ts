@@ -1,11 +1,10 @@
 // Runs alone, because its clients and faults use all processors.
 import assert from "node:assert/strict";
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { changesOf } from "../checkers/watch-streams.ts";
 import { seed } from "../support/seed.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { drawPlan, type FaultKind } from "./plan.ts";
 import { readRecord, type RunRecord, writeRecord } from "./record.ts";
 import { ChaosRun } from "./run.ts";
@@ -17,8 +16,7 @@ const kinds: readonly FaultKind[] = process.platform === "linux" ? ["kill", "par
 
 test("killed and disconnected processes keep all guarantees, and the checks find each planted violation in the record", async (context) => {
   context.diagnostic(`seed ${seed}; SEED=${seed} does the same to another cluster`);
-  const directory = await mkdtemp(join(tmpdir(), "flotilla-chaos-test-"));
-  context.after(() => rm(directory, { recursive: true, force: true }));
+  const directory = await temporaryDirectory(context);
   const record = await ChaosRun.record(drawPlan(seed, kinds, seconds), directory, (what) =>
     context.diagnostic(what),
   );

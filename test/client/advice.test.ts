@@ -1,18 +1,15 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { once } from "node:events";
-import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { shardNames } from "../../cluster/health/text.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { shardNames as serverShardNames } from "../../server/control/recovery/census/last-copy.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { commandSource } from "../support/command.ts";
+import { run } from "../support/run.ts";
+import { listen } from "../support/sockets.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
-const main = join(import.meta.dirname, "../../client/cli/main.ts");
 const voters = ["n1", "n2", "n3"];
 
 /** Starts a stand-in for n1 that describes a cluster, and returns a runner of commands. */
@@ -47,20 +44,13 @@ async function start(
     response.writeHead(document === undefined ? 404 : 200);
     response.end(JSON.stringify(document ?? { code: "no_such_route", detail: "no such route" }));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const address: string = `127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const cwd = await mkdtemp(join(tmpdir(), "flotilla-advice-"));
-  context.after(async () => {
-    server.close();
-    await rm(cwd, { recursive: true });
-  });
-  return (...args: string[]) =>
-    new Promise<string>((resolve) => {
-      const all = [main, ...args, "--endpoints", address, "--timeout", "1m"];
-      execFile(process.execPath, all, { cwd, env: { HOME: cwd } }, (error, stdout, stderr) =>
-        resolve(`${stdout}${stderr}exit ${error?.code ?? 0}`),
-      );
-    });
+  const address: string = await listen(context, server);
+  const cwd = await temporaryDirectory(context);
+  return async (...args: string[]) => {
+    const all = [commandSource, ...args, "--endpoints", address, "--timeout", "1m"];
+    const { code, stdout, stderr } = await run(process.execPath, all, { cwd, env: { HOME: cwd } });
+    return `${stdout}${stderr}exit ${code}`;
+  };
 }
 
 test("status and doctor name the nodes that hold back an upgrade, and advise no backup", async (context) => {

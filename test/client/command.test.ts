@@ -1,47 +1,22 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
-import { once } from "node:events";
-import { mkdtemp, rm, stat, symlink, writeFile } from "node:fs/promises";
+import { stat, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
-import { tmpdir } from "node:os";
-import { delimiter, dirname, join } from "node:path";
+import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { commands } from "../../client/cli/commands.ts";
 import { lookWhileCalm } from "../support/calm.ts";
 import { getJson } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { runFlotilla } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
-
-interface Ended {
-  readonly code: number;
-  readonly stdout: string;
-  readonly stderr: string;
-}
+import { listen } from "../support/sockets.ts";
+import { startShell } from "./input/shell.ts";
 
 test("The command", async (context) => {
   const started = await startCluster(context, { nodes: 4, replicationFactor: 1 });
   const { urls } = started;
-  const folder = await mkdtemp(join(tmpdir(), "flotilla-command-"));
-  context.after(() => rm(folder, { recursive: true, force: true }));
-  await symlink(launcher, join(folder, "flotilla"));
-  const env = {
-    ...process.env,
-    PATH: [folder, dirname(process.execPath), process.env["PATH"]].join(delimiter),
-    FLOTILLA_ENDPOINTS: urls.join(","),
-    FLOTILLA_CONTEXTS: join(folder, "contexts.json"),
-  };
-  const run = (line: string): Promise<Ended> =>
-    new Promise((resolve) => {
-      const options = { cwd: folder, env, timeout: limits.jobMs };
-      execFile("sh", ["-c", line], options, (error, stdout, stderr) => {
-        resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr });
-      });
-    });
+  const { folder, run } = await startShell(context, urls.join(), ["sh"], limits.jobMs);
 
   const state = { method: "POST", body: '{"version": 4, "serial": 1}' };
   await fetch(`${urls[0]}/v1/terraform/team-a/network`, state);
@@ -155,12 +130,7 @@ test("flotilla status says why a node does not answer", async (context) => {
     response.writeHead(503, { "content-type": "application/problem+json" });
     response.end(JSON.stringify({ code: "starting", detail: "this node is starting" }));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close());
-  const { port } = server.address() as AddressInfo;
-  const args = [launcher, "status", "--endpoints", `127.0.0.1:${port}`, "--timeout", "3s"];
-  const stderr = await new Promise<string>((resolve) => {
-    execFile(process.execPath, args, (_error, _stdout, printed) => resolve(printed));
-  });
+  const words = ["status", "--endpoints", await listen(context, server), "--timeout", "3s"];
+  const { stderr } = await runFlotilla(words);
   assert.match(stderr, /this node is starting/);
 });

@@ -2,12 +2,12 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { launcher } from "../support/command.ts";
+import { until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import {
   answers,
@@ -18,11 +18,6 @@ import {
   startScriptedNode,
   type Step,
 } from "./scripted-node.ts";
-
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
-
-const until = (what: string, holds: () => boolean | Promise<boolean>) =>
-  eventually(what, limits.settleMs, async () => (await holds()) || null);
 
 /** Sends an empty state, and keeps the connection open. */
 const staysOpen: Step = (_request, response) => {

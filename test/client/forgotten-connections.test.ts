@@ -1,12 +1,12 @@
 // Runs alone, because the client gives up an attempt after two seconds.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer, type ServerResponse } from "node:http";
-import type { AddressInfo, Socket } from "node:net";
+import type { Socket } from "node:net";
 import { Readable } from "node:stream";
 import { describe, test, type TestContext } from "node:test";
 import * as browser from "../../client/browser.ts";
 import { Flotilla } from "../../client/index.ts";
+import { listen } from "../support/sockets.ts";
 
 const idleCount = 20;
 
@@ -32,9 +32,7 @@ async function startBehindNat(context: TestContext, resets = false, crowdStatus 
     }
   });
   server.on("connection", (socket) => sockets.add(socket));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return Object.assign(node, { url: `127.0.0.1:${(server.address() as AddressInfo).port}` });
+  return Object.assign(node, { url: await listen(context, server) });
 }
 
 function openConnections(client: Flotilla) {

@@ -1,18 +1,16 @@
 import assert from "node:assert/strict";
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { listProcesses, listWithPs } from "../../client/cli/guard/process-table.ts";
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
-import { eventually } from "../support/eventually.ts";
-import { limits } from "../support/limits.ts";
+import { launcher } from "../support/command.ts";
+import { until } from "../support/eventually.ts";
+import { launch as launchProgram } from "../support/run.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const skip = process.platform !== "linux";
 
 /**
@@ -26,9 +24,6 @@ const stubborn = `
   setsid sh -c "$child" &
   (env -i setsid sh -c "$child" &)
   until [ -f end ]; do sleep 0.05; done`;
-
-const until = (what: string, holds: () => boolean | Promise<boolean>) =>
-  eventually(what, limits.settleMs, async () => (await holds()) || null);
 
 function running(pids: readonly number[]): number[] {
   return listProcesses().flatMap(({ pid }) => (pids.includes(pid) ? [pid] : []));
@@ -53,12 +48,9 @@ async function setUp(context: TestContext) {
     rmSync(cwd, { recursive: true, force: true });
   });
   const launch = (program: string, args: readonly string[]) => {
-    const child = spawn(program, args, { cwd, env, detached: true });
-    const output = { stdout: "", stderr: "" };
-    child.stdout.on("data", (data: Buffer) => (output.stdout += String(data)));
-    child.stderr.on("data", (data: Buffer) => (output.stderr += String(data)));
-    stops.push(() => child.kill("SIGKILL"));
-    return { child, output, ended: once(child, "close") };
+    const launched = launchProgram(context, program, args, { cwd, env, detached: true });
+    stops.push(launched.kill);
+    return launched;
   };
   const start = (words: string, script: string, nodeOptions: readonly string[] = []) =>
     launch(process.execPath, [
@@ -91,12 +83,12 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
 
   test("after the command has ended by itself", async (context) => {
     const { start, children, touch } = await setUp(context);
-    const { ended, output } = start("lock L --ttl 1h", `${stubborn}; exit 7`);
+    const command = start("lock L --ttl 1h", `${stubborn}; exit 7`);
     const pids = await children();
     touch("end");
-    assert.deepEqual(await ended, [7, null]);
+    assert.deepEqual(await command.ended, [7, null]);
     assert.deepEqual(running(pids), []);
-    assert.match(output.stderr, /ending what the command has left/);
+    assert.match(command.stderr, /ending what the command has left/);
   });
 
   test("after SIGKILL for the process group of flotilla", async (context) => {
@@ -109,13 +101,13 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
 
   test("after SIGKILL for the guard", async (context) => {
     const { start, children } = await setUp(context);
-    const { child, ended, output } = start("lock L --ttl 1h", stubborn);
+    const command = start("lock L --ttl 1h", stubborn);
     const pids = await children();
-    const guard = listProcesses().find(({ parent }) => parent === child.pid);
+    const guard = listProcesses().find(({ parent }) => parent === command.child.pid);
     process.kill(Number(guard?.pid), "SIGKILL");
-    assert.deepEqual(await ended, [1, null]);
+    assert.deepEqual(await command.ended, [1, null]);
     assert.deepEqual(running(pids), []);
-    assert.match(output.stderr, /guard process was killed/);
+    assert.match(command.stderr, /guard process was killed/);
   });
 
   for (const signal of ["SIGTERM", "SIGKILL"] as const) {
@@ -189,13 +181,13 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const { server, client, start, children, read } = await setUp(context);
     await client.enqueue("{q}/", "job");
     const script = `echo run >> log; [ -f pids ] && exit 0; trap 'exit 0' TERM; ${stubborn}`;
-    const { ended, output } = start("work {q}/ --ttl 4s --count 1", script);
+    const command = start("work {q}/ --ttl 4s --count 1", script);
     const pids = await children();
     server.service.advance(60_000);
-    assert.deepEqual(await ended, [0, null]);
+    assert.deepEqual(await command.ended, [0, null]);
     assert.deepEqual(running(pids), []);
     assert.equal(read("log"), "run\nrun\n");
-    assert.match(output.stderr, /claim was lost.*\n1 job done\n$/);
+    assert.match(command.stderr, /claim was lost.*\n1 job done\n$/);
     assert.equal(await client.deletePrefix("{q}/"), 0);
   });
 
@@ -203,13 +195,13 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const { server, client, start, read, touch } = await setUp(context);
     await client.enqueue("{q}/", "job");
     const script = "echo run >> log; until [ -f end ]; do sleep 0.05; done";
-    const { ended, output } = start("work {q}/ --ttl 1h --count 1", script);
+    const command = start("work {q}/ --ttl 1h --count 1", script);
     await until("the job runs", () => read("log") !== "");
     server.service.advance(2 * 3_600_000);
     touch("end");
-    assert.deepEqual(await ended, [0, null]);
+    assert.deepEqual(await command.ended, [0, null]);
     assert.equal(read("log"), "run\nrun\n");
-    assert.match(output.stderr, /\n1 job done\n$/);
+    assert.match(command.stderr, /\n1 job done\n$/);
   });
 
   test("work finishes its job after SIGTERM, and gives it back after SIGHUP", async (context) => {
@@ -220,15 +212,15 @@ describe("The command", { skip, concurrency: 2 }, () => {
     first.child.kill("SIGHUP");
     assert.deepEqual(await first.ended, [null, "SIGHUP"]);
     assert.deepEqual(running(pids), []);
-    assert.match(first.output.stderr, /\n0 jobs done\n$/);
+    assert.match(first.stderr, /\n0 jobs done\n$/);
 
     const second = start("work {q}/", "cat > log; until [ -f end ]; do sleep 0.05; done");
     await until("the job runs again", () => read("log") === "job");
     second.child.kill("SIGTERM");
-    await until("the signal has arrived", () => second.output.stderr.includes("waiting"));
+    await until("the signal has arrived", () => second.stderr.includes("waiting"));
     touch("end");
     assert.deepEqual(await second.ended, [0, null]);
-    assert.match(second.output.stderr, /\n1 job done\n$/);
+    assert.match(second.stderr, /\n1 job done\n$/);
   });
 
   // This test must be the last one. The command waits only a second for the holder of the lock,

@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { listen } from "../support/sockets.ts";
 
 /** Starts the leader n1 and the reader r1, which have no keys, and a client that knows both. */
 async function start(context: TestContext, given: string) {
@@ -29,10 +28,8 @@ async function start(context: TestContext, given: string) {
       asked.push(...(document === undefined ? [id] : []));
       response.writeHead(document === undefined ? 404 : 200);
       response.end(JSON.stringify(document ?? { code: "not_found", status: 404, detail: "none" }));
-    }).listen(0, "127.0.0.1");
-    await once(server, "listening");
-    context.after(() => server.close().closeAllConnections());
-    addresses.set(id, `127.0.0.1:${(server.address() as AddressInfo).port}`);
+    });
+    addresses.set(id, await listen(context, server));
   }
   const client = new Flotilla({ endpoints: addresses.get(given) ?? "", timeout: limits.settleMs });
   context.after(() => client.close());

@@ -2,7 +2,6 @@ import assert from "node:assert/strict";
 import { mkdir, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { runWell } from "../ops/support/run.ts";
 import { startServer } from "../server/support.ts";
 import { limits } from "../support/limits.ts";
 import {
@@ -15,6 +14,7 @@ import {
   timeoutMs,
   triesAll,
 } from "../support/packages.ts";
+import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { examplesOf, moduleOf } from "./examples.ts";
 

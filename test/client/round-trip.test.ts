@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import fc from "fast-check";
 import { Flotilla } from "../../client/index.ts";
 import { fuzzParameters } from "../support/seed.ts";
+import { listen } from "../support/sockets.ts";
 
 type Parsed = ReturnType<typeof JSON.parse>;
 
@@ -44,11 +44,7 @@ test("JSON that is read and stored again", async (context) => {
     );
   };
   const node = createServer((request, response) => void answer(request, response));
-  await new Promise<void>((resolve) => node.listen(0, "127.0.0.1", resolve));
-  context.after(() => void node.close());
-  await using client = new Flotilla({
-    endpoints: `127.0.0.1:${(node.address() as AddressInfo).port}`,
-  });
+  await using client = new Flotilla({ endpoints: await listen(context, node) });
   const updated = async (text: string | Buffer, change: (old: Parsed) => unknown) => {
     [stored, written] = [text, {}];
     await client.updateJson("k", change);

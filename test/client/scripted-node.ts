@@ -1,6 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import type { TestContext } from "node:test";
+import { listen } from "../support/sockets.ts";
 
 /** Answers one request, or breaks the connection. */
 export type Step = (request: IncomingMessage, response: ServerResponse) => void;
@@ -33,12 +33,7 @@ export async function startScriptedNode(
     request.resume();
     step?.(request, response);
   });
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  context.after(() => {
-    server.closeAllConnections();
-    server.close();
-  });
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, keys };
+  return { url: `http://${await listen(context, server)}`, keys };
 }
 
 /** Closes the connection after the request has arrived. */

@@ -6,9 +6,9 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, test, type TestContext } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { run } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits, notInGate } from "../support/limits.ts";
+import { run } from "../support/run.ts";
 import { assertNothingLeft, processesUsing, temporaryDirectory } from "../support/temporary.ts";
 
 const entry = new URL("../../client/testing.ts", import.meta.url);

@@ -3,9 +3,9 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { build } from "esbuild";
-import { run } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
 import { emptyProject, npm, root, shellWith } from "../support/packages.ts";
+import { run } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const tools = [

@@ -3,21 +3,19 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer, text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import fc from "fast-check";
 import { Flotilla, type Entry } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
+import { commandSource } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { seed } from "../support/seed.ts";
+import { listen } from "../support/sockets.ts";
 import { answers, isSilent, refuses, startScriptedNode } from "./scripted-node.ts";
-
-const main = fileURLToPath(new URL("../../client/cli/main.ts", import.meta.url));
 
 function start(url: string, words: readonly string[]) {
   const env = {
@@ -25,7 +23,7 @@ function start(url: string, words: readonly string[]) {
     FLOTILLA_TIMEOUT: "60s",
     FLOTILLA_CONTEXTS: "/nonexistent/contexts",
   };
-  const child = spawn(process.execPath, [main, ...words, "--endpoints", url], { env });
+  const child = spawn(process.execPath, [commandSource, ...words, "--endpoints", url], { env });
   child.stdin.on("error", () => {});
   const ended = Promise.all([once(child, "close"), text(child.stdout), text(child.stderr)]);
   return {
@@ -132,9 +130,7 @@ async function startProxy(
           .end(answered));
   };
   const server = createServer((request, response) => void pass(request, response));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `http://${await listen(context, server)}`;
 }
 
 test("export and import", async (context) => {
@@ -361,7 +357,7 @@ test("an export into a closed pipe does not wait for the page that it has reques
   const items = ["a", "b", "c"].map((key) => ({ key, value: "v".repeat(70_000) }));
   const page = answers(200, { items, more: true, next_cursor: "next" });
   const { url, keys } = await startScriptedNode(context, page, isSilent);
-  const child = spawn(process.execPath, [main, "export", "--endpoints", url]);
+  const child = spawn(process.execPath, [commandSource, "export", "--endpoints", url]);
   child.stdout.destroy();
   const [[code], stderr] = await Promise.all([once(child, "close"), text(child.stderr)]);
   assert.deepEqual([code, stderr], [0, ""]);

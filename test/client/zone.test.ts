@@ -1,11 +1,10 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { listen } from "../support/sockets.ts";
 
 /** n1 leads the only shard, and n3 has a replica of it. n2 has none. */
 const zones = { n1: "eu", n2: "us", n3: "us" };
@@ -33,10 +32,8 @@ async function start(context: TestContext, zone: string) {
       }
       response.writeHead(document === undefined ? 404 : 200);
       response.end(JSON.stringify(document ?? { code: "not_found", status: 404, detail: "none" }));
-    }).listen(0, "127.0.0.1");
-    await once(server, "listening");
-    context.after(() => server.close().closeAllConnections());
-    const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+    });
+    const address = await listen(context, server);
     nodes.push({ node_id: id, http_address: address, zone: itsZone, state: "active" });
   }
   const endpoints = nodes[0]?.["http_address"] ?? "";

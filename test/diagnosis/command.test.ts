@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
-import { createServer, request } from "node:http";
-import type { AddressInfo } from "node:net";
+import { createServer } from "node:http";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
@@ -10,6 +9,8 @@ import { startShell } from "../client/input/shell.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { forward, passOn } from "../support/proxy.ts";
+import { listen } from "../support/sockets.ts";
 
 const bytes = (text: string) => new Uint8Array(Buffer.from(text, "latin1"));
 const base64 = (text: string) => Buffer.from(text, "latin1").toString("base64url");
@@ -18,21 +19,16 @@ const base64 = (text: string) => Buffer.from(text, "latin1").toString("base64url
 async function startProxy(context: TestContext, target: string, bytesMax: number) {
   const counts = { refused: 0 };
   const server = createServer((incoming, response) => {
-    const { url = "", method, headers } = incoming;
+    const { url = "", headers } = incoming;
     const isLarge = Number(headers["content-length"]) > bytesMax;
     counts.refused += Number(isLarge);
     if (isLarge || url.startsWith("/v1/cluster")) {
       response.writeHead(isLarge ? 413 : 404).end("<html>");
       return;
     }
-    const onward = request(target + url, { method, headers }, (answer) => {
-      answer.pipe(response.writeHead(answer.statusCode ?? 500, answer.headers));
-    });
-    incoming.pipe(onward);
+    void forward(target, incoming, response).then(passOn(response));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, counts };
+  return { url: `http://${await listen(context, server)}`, counts };
 }
 
 test("With unusual input,", async (context) => {

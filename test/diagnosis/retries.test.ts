@@ -1,13 +1,12 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:https";
-import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { Flotilla, OutcomeUnknownError } from "../../client/index.ts";
 import { problemOf } from "../../server/protocols/http/forms/problem.ts";
 import { diskFull } from "../../server/routing/failures.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { answers, refuses, startScriptedNode, type Step } from "../client/scripted-node.ts";
+import { listen } from "../support/sockets.ts";
 import { certificate } from "./certificates.ts";
 
 /** A call that is repeated for this long fails its test. */
@@ -25,9 +24,7 @@ async function scripted(context: TestContext, ...script: Step[]) {
 
 async function tlsNode(context: TestContext, options: object = {}): Promise<string> {
   const server = createServer({ cert: own.cert, key: own.key, ...options }, answers(200, {}));
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return listen(context, server);
 }
 
 test("a full disk is not retryable, and the client reports it at once", limit, async (context) => {

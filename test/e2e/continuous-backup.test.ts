@@ -1,7 +1,5 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
 import {
   cp,
   mkdir,
@@ -20,8 +18,8 @@ import { setTimeout as delay } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
 import { Flotilla } from "../../client/index.ts";
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
-import { flotillaWith } from "../backup/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { contextsIn, flotillaWith, launchFlotilla } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits, notInGate } from "../support/limits.ts";
 import { root } from "../tiers.ts";
@@ -293,22 +291,19 @@ function startFollower(
   source: Awaited<ReturnType<typeof startSource>>,
   ...options: string[]
 ) {
-  const words = ["client/cli/flotilla.mjs", "restore", source.target, "--follow", ...options];
-  const env = { ...source.env, FLOTILLA_CONTEXTS: join(source.folder, "contexts.json") };
-  const child = spawn(process.execPath, [...words, "--output=json"], { cwd: root, env });
-  context.after(() => child.kill("SIGKILL"));
-  let said = "";
-  [child.stdout, child.stderr].forEach((it) => it.on("data", (text) => (said += String(text))));
+  const words = ["restore", source.target, "--follow", ...options, "--output=json"];
+  const env = { ...source.env, ...contextsIn(source.folder) };
+  const command = launchFlotilla(context, words, { cwd: root, env });
   const catchesUp = async () => {
     const at = new Date().toISOString();
     await source.client.put("mark", at);
     await eventually("the standby catches up", limits.settleMs, async () => {
-      const newest = [...said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
-      return newest > at ? true : Promise.reject(new Error(said));
+      const newest = [...command.said.matchAll(/"point_at":"(.*?)"/g)].at(-1)?.[1] ?? "";
+      return newest > at ? true : Promise.reject(new Error(command.said));
     });
   };
-  const ended = once(child, "close").then(([code]) => `${said}exit code ${code}`);
-  return { catchesUp, ended, kill: () => (child.kill("SIGKILL"), ended) };
+  const ended = command.ended.then(([code]) => `${command.said}exit code ${code}`);
+  return { catchesUp, ended, kill: () => (command.kill(), ended) };
 }
 
 test("a standby follows through restarts and a gap, and is promoted", async (context) => {

@@ -1,8 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { join } from "node:path";
 import { test } from "node:test";
-import { root } from "../tiers.ts";
+import { launcher } from "../support/command.ts";
 
 /** Behaves like Node.js 22.18, whose `execve` passes no variables by default. */
 const oldExecve = `const { execve } = process;
@@ -10,7 +9,7 @@ const oldExecve = `const { execve } = process;
 
 test("`flotilla start` hands its environment to the node, also on Node.js 22.18", () => {
   const preload = `--import=data:text/javascript,${encodeURIComponent(oldExecve)}`;
-  const words = [preload, join(root, "client/cli/flotilla.mjs"), "start", "--print-config"];
+  const words = [preload, launcher, "start", "--print-config"];
   const env = { ...process.env, FLOTILLA_ZONE: "from-variable" };
   assert.match(execFileSync(process.execPath, words, { env, encoding: "utf8" }), /from-variable/);
 });

@@ -5,9 +5,9 @@ import { fileURLToPath } from "node:url";
 import { test } from "node:test";
 import openapiTS, { astToString } from "openapi-typescript";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
-import { runWell } from "../ops/support/run.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 /** Both programs store, read and list a key, and acquire a lock. Then they print what they got. */

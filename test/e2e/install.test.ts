@@ -7,10 +7,9 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { nodeFlags } from "../../scripts/lib/local-cluster.ts";
-import { run, runWell } from "../ops/support/run.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import {
   emptyProject,
@@ -21,6 +20,7 @@ import {
   shellWith,
   triesAll,
 } from "../support/packages.ts";
+import { run, runWell } from "../support/run.ts";
 import { assertNothingLeft, temporaryDirectory } from "../support/temporary.ts";
 
 const npmScripts = /npm (start|run|ci)\b/;
@@ -116,20 +116,12 @@ async function tryEverything(context: TestContext, flotilla: Installation): Prom
   const dev = serve(context, flotilla, ["dev", "--nodes=1", "--shards=1", ...devPorts]);
   const ports = [`--http-port=${port}`, `--peer-port=${port + 1}`];
   const node = serve(context, flotilla, ["start", "--data=data", "--shards=1", ...ports]);
-  await eventually(
-    "the welcome of dev",
-    limits.settleMs,
-    async () => dev().includes("More:") || null,
-  );
+  await until("the welcome of dev", async () => dev().includes("More:"));
   assert.match(dev(), /Kill a node: +flotilla dev kill n1\n/);
   assert.equal(await invoke(flotilla, "dev", "kill", "n1"), "n1: done\n");
 
   const url = `http://127.0.0.1:${port}`;
-  await eventually(
-    "a node",
-    limits.settleMs,
-    async () => (node() !== "" && (await isReady(url))) || null,
-  );
+  await until("a node", async () => node() !== "" && (await isReady(url)));
   await invoke(flotilla, "put", "greeting", "hello", "--endpoints", url);
   assert.match(await invoke(flotilla, "get", "greeting", "--endpoints", url), /^hello\n?$/);
   await tryPages(url);
@@ -160,7 +152,7 @@ async function tryBundle(
     const node = spawn(program, args, { env: { TMPDIR: temporary }, stdio: "ignore" });
     const [ended, url] = [once(node, "exit"), `http://127.0.0.1:${port}`];
     try {
-      await eventually("a node", limits.settleMs, async () => (await isReady(url)) || null);
+      await until("a node", () => isReady(url));
       await invoke(flotilla, "put", "key", "value", "--endpoints", url);
     } finally {
       node.kill("SIGKILL");

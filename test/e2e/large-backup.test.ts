@@ -1,28 +1,19 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
-import { limits } from "../support/limits.ts";
+import { runOn } from "../support/command.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const MiB = 1024 * 1024;
 const [film, model] = [randomBytes(3 * MiB + 17), randomBytes(MiB + 1)];
 const alone = { nodes: 1, replicationFactor: 1 };
 
-async function run({ urls, directory }: TestCluster, ...words: string[]): Promise<string> {
-  const env = {
-    ...process.env,
-    FLOTILLA_ENDPOINTS: urls.join(","),
-    FLOTILLA_CONTEXTS: join(directory, "contexts.json"),
-    FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
-  };
-  const ended = await promisify(execFile)(process.execPath, [launcher, ...words], { env });
-  return ended.stdout + ended.stderr;
+async function run(cluster: TestCluster, ...words: string[]): Promise<string> {
+  const { code, stdout, stderr } = await runOn(cluster, words);
+  assert.equal(code, 0, stderr);
+  return stdout + stderr;
 }
 
 async function send({ urls }: TestCluster, method: string, path: string, body?: Buffer) {

@@ -1,18 +1,18 @@
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { hash, randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { promisify } from "node:util";
 import { Client } from "../support/client.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { onSmallDisk, whyNoSmallDisk } from "../support/small-disk.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 
 const MiB = 1024 * 1024;
 /** Larger than the buffers of a connection, so that a download cannot end before it is read. */
@@ -20,9 +20,7 @@ const value = randomBytes(12 * MiB + 5);
 const sha256 = hash("sha256", value);
 const quiet = ["--silent", "--show-error", "--noproxy", "*"];
 
-async function curl(...args: string[]): Promise<string> {
-  return (await promisify(execFile)("curl", [...quiet, ...args])).stdout;
-}
+const curl = (...args: string[]) => runWell("curl", [...quiet, ...args]);
 
 /** Starts curl. The test controls its speed through the pipes. */
 function startCurl(context: TestContext, ...args: string[]) {
@@ -34,8 +32,7 @@ function startCurl(context: TestContext, ...args: string[]) {
 }
 
 async function scratchFile(context: TestContext, bytes: Buffer): Promise<string> {
-  const directory = await mkdtemp(join(tmpdir(), "flotilla-curl-"));
-  context.after(() => rm(directory, { recursive: true }));
+  const directory = await temporaryDirectory(context);
   await writeFile(join(directory, "file"), bytes);
   return join(directory, "file");
 }

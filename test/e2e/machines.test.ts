@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import type { ClusterBody } from "../../cluster/health/cluster-body.ts";
-import { flotillaWith } from "../backup/shell.ts";
 import { startCluster } from "../support/cluster.ts";
+import { flotillaWith } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 

@@ -3,8 +3,8 @@ import { cp, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { flotillaWith } from "../backup/shell.ts";
 import { startCluster } from "../support/cluster.ts";
+import { flotillaWith } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 

@@ -1,7 +1,7 @@
 import { symlink } from "node:fs/promises";
 import { join } from "node:path";
-import { run, runWell } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { run, runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 
 /** The commit of a release, and its highest feature level. */

@@ -1,15 +1,12 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { Flotilla, FlotillaError } from "../../client/index.ts";
 import { clusterSeenBy, getJson, keyOfEachShard } from "../support/cluster-view.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { commandSource } from "../support/command.ts";
+import { eventually, until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-
-const commandFile = fileURLToPath(new URL("../../client/cli/main.ts", import.meta.url));
+import { runWell } from "../support/run.ts";
 
 test("a reader serves reads by itself, and writers do not wait while it is frozen", async (context) => {
   const basePort = await freePorts(4);
@@ -45,10 +42,9 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
   }
   cluster.resume(id);
   await servesItself("19");
-  await eventually(
+  await until(
     "a forwarded read",
-    limits.settleMs,
-    async () => (await read("/v1/kv/a?max_staleness=0ms")).by === "n1" || null,
+    async () => (await read("/v1/kv/a?max_staleness=0ms")).by === "n1",
   );
   // Without the voter, lists and readiness need the reader's own replica of every shard.
   for (const key of (await keyOfEachShard(url)).values()) {
@@ -74,17 +70,13 @@ test("a reader serves reads by itself, and writers do not wait while it is froze
   await assert.rejects(client.get("a", { maxStaleness: 0, timeout: "500ms" }), FlotillaError);
   assert.equal((await client.list({ maxStaleness: "1h" }).next()).value?.key, "a");
   const command = (...words: string[]) =>
-    promisify(execFile)(process.execPath, [commandFile, ...words, `--endpoints=${url}`]);
-  assert.equal((await command("get", "a", "--max-staleness=1h")).stdout, "19");
+    runWell(process.execPath, [commandSource, ...words, `--endpoints=${url}`]);
+  assert.equal(await command("get", "a", "--max-staleness=1h"), "19");
   await assert.rejects(command("ls", "--max-staleness=soon"), /--max-staleness/);
   const mirror = await client.mirror({ prefix: "" });
   assert.equal(mirror.get("a")?.text(), "19");
   await cluster.restart("n1");
   await cluster.ready(limits.settleMs);
   await put("last");
-  await eventually(
-    "the missed change",
-    limits.settleMs,
-    async () => mirror.get("a")?.text() === "last" || null,
-  );
+  await until("the missed change", async () => mirror.get("a")?.text() === "last");
 });

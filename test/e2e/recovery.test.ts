@@ -1,16 +1,14 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { runFlotilla } from "../support/command.ts";
+import { eventually, until } from "../support/eventually.ts";
 import { limits, notInGate } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const keys = Array.from({ length: 24 }, (_, at) => `key-${at}`);
 
 /** An operator who uses one node. */
@@ -23,22 +21,11 @@ function operatorOf(url: string, token: string) {
       const response = await request(path, init);
       return [503, 504].includes(response.status) ? null : response;
     });
-  const flotilla = (...args: string[]) =>
-    new Promise<{ isOk: boolean; text: string }>((resolve) => {
-      const all = [
-        launcher,
-        ...args,
-        "--endpoints",
-        url,
-        "--token",
-        token,
-        "--timeout",
-        `${limits.settleMs}ms`,
-      ];
-      execFile(process.execPath, all, (error, stdout, stderr) =>
-        resolve({ isOk: error === null, text: stdout + stderr }),
-      );
-    });
+  const flotilla = async (...args: string[]) => {
+    const flags = ["--endpoints", url, "--token", token, "--timeout", `${limits.settleMs}ms`];
+    const { code, stdout, stderr } = await runFlotilla([...args, ...flags]);
+    return { isOk: code === 0, text: stdout + stderr };
+  };
   const write = async (key: string): Promise<bigint> => {
     const response = await served(`/v1/kv/${key}`, { method: "PUT", body: key });
     assert.ok(response.ok, await response.text());
@@ -58,17 +45,13 @@ function operatorOf(url: string, token: string) {
     }
   };
   /** Waits until every node in turn could be stopped, which needs all replicas. */
-  const redundant = (nodes: readonly { readonly id: string }[]): Promise<void> =>
+  const redundant = (nodes: readonly { readonly id: string }[]) =>
     until("the redundancy is back", async () => {
       const query = nodes.map(({ id }) => `id=${id}`).join("&");
       const answer = await (await request(`/v1/nodes/can-stop?${query}`)).json();
       return (answer as { can_stop_alone?: string[] }).can_stop_alone?.length === nodes.length;
     });
   return { request, flotilla, write, recover, checkKeys, redundant };
-}
-
-async function until(what: string, isSo: () => boolean | Promise<boolean>): Promise<void> {
-  await eventually(what, limits.settleMs, async () => (await isSo()) || null);
 }
 
 test("two of three machines are lost, return, and are replaced", async (context) => {

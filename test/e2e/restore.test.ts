@@ -1,18 +1,16 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { cp, readdir, readFile, truncate } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Flotilla } from "../../client/index.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records.ts";
 import { startCluster, type TestCluster } from "../support/cluster.ts";
+import { runOn } from "../support/command.ts";
 import { limits, notInGate } from "../support/limits.ts";
 import { readEvents, type SseEvent } from "../support/sse.ts";
 
-const launcher = fileURLToPath(new URL("../../client/cli/flotilla.mjs", import.meta.url));
 const counters = Array.from({ length: 16 }, (_, at) => `counter/${at}`);
 const chanceKeys = Array.from({ length: 100 }, (_, at) => `chance/${at}`);
 
@@ -36,19 +34,8 @@ class Site {
     return this.token === "" ? {} : { authorization: `Bearer ${this.token}` };
   }
 
-  run(...words: string[]): Promise<{ code: number; stdout: string; stderr: string }> {
-    const env = {
-      ...process.env,
-      FLOTILLA_ENDPOINTS: this.started.urls.join(","),
-      FLOTILLA_CONTEXTS: join(this.started.directory, "contexts.json"),
-      FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
-      ...(this.token === "" ? {} : { FLOTILLA_TOKEN: this.token }),
-    };
-    return new Promise((resolve) => {
-      execFile(process.execPath, [launcher, ...words], { env }, (error, stdout, stderr) =>
-        resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr }),
-      );
-    });
+  run(...words: string[]) {
+    return runOn(this.started, words, this.token === "" ? {} : { FLOTILLA_TOKEN: this.token });
   }
 
   async succeed(...words: string[]) {

@@ -10,6 +10,7 @@ import { readKeyFile } from "../../storage/backup/encryption.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { startCluster } from "../support/cluster.ts";
+import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -32,7 +33,7 @@ test("a cluster takes backups through an outage of its target and the loss of a 
   await using client = new Flotilla({ endpoints: urls });
   await client.put("greeting", "hello");
   const flotilla = (...args: string[]) =>
-    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+    run(launcher, `--endpoints=${urls.join()}`, ...args).stdout;
 
   await eventually(
     "a failure",
@@ -71,7 +72,7 @@ test("a cluster takes backups through an outage of its target and the loss of a 
 test("a cluster without a schedule shows the age of a manual backup", async (context) => {
   const { urls, directory } = await startCluster(context, { nodes: 1, shards: 1 });
   const flotilla = (...args: string[]) =>
-    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+    run(launcher, `--endpoints=${urls.join()}`, ...args).stdout;
   assert.match(flotilla("status"), /No backup yet.*\n.*Run `flotilla backup/);
   const good = { target: "/b", taken_at: "2020-01-01T00:00:00Z", size_bytes: 1, key_count: 1 };
   const changes = [
@@ -97,7 +98,7 @@ test("a manual backup does not hide the age of the last verified one", async (co
   const { urls } = await startCluster(context, { nodes: 1, shards: 1, flags });
   await using client = new Flotilla({ endpoints: urls });
   const flotilla = (...args: string[]) =>
-    run("client/cli/flotilla.mjs", `--endpoints=${urls.join()}`, ...args).stdout;
+    run(launcher, `--endpoints=${urls.join()}`, ...args).stdout;
   const lastBackup = async () => (await client.backupStatus()).lastBackup;
   const { target } = await eventually("a backup", limits.settleMs, lastBackup);
   flotilla("backup", join(folder, "by-hand"));

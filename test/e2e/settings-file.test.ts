@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
@@ -9,31 +8,26 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
 import { newCertificates } from "../support/certificates.ts";
+import { launchFlotilla } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const command = join(import.meta.dirname, "../../client/cli/flotilla.mjs");
 const limit = { timeout: limits.jobMs };
 
 /** Runs `flotilla start` with a settings file in `folder`. */
 async function start(context: TestContext, folder: string, lines: readonly string[], env = {}) {
   const path = join(folder, "flotilla.conf");
   await writeFile(path, lines.join("\n"));
-  const child = spawn(process.execPath, [command, "start", "--config", path], { env });
-  context.after(() => child.kill("SIGKILL"));
-  const run = { child, output: "", closed: once(child, "close") };
-  for (const stream of [child.stdout, child.stderr]) {
-    stream.setEncoding("utf8").on("data", (text: string) => (run.output += text));
-  }
-  context.after(() => context.diagnostic(run.output));
+  const run = launchFlotilla(context, ["start", "--config", path], { env });
+  context.after(() => context.diagnostic(run.said));
   return run;
 }
 
 test("flotilla start exits with 2 for a wrong settings file", limit, async (context) => {
   const run = await start(context, await temporaryDirectory(context), ["FLOTILLA_SHARD=1"]);
-  assert.deepEqual(await run.closed, [2, null]);
-  assert.match(run.output, /flotilla\.conf:1: .* did you mean FLOTILLA_SHARDS\?/);
+  assert.deepEqual(await run.ended, [2, null]);
+  assert.match(run.said, /flotilla\.conf:1: .* did you mean FLOTILLA_SHARDS\?/);
 });
 
 test(
@@ -80,10 +74,10 @@ test(
       );
     }
     run.child.kill("SIGTERM");
-    assert.deepEqual(await run.closed, [0, null]);
-    assert.match(run.output, /stopping.*SIGTERM/);
-    assert.match(run.output, /FLOTILLA_ZOEN .* did you mean FLOTILLA_ZONE\?/);
-    assert.doesNotMatch(run.output, /hush/);
+    assert.deepEqual(await run.ended, [0, null]);
+    assert.match(run.said, /stopping.*SIGTERM/);
+    assert.match(run.said, /FLOTILLA_ZOEN .* did you mean FLOTILLA_ZONE\?/);
+    assert.doesNotMatch(run.said, /hush/);
     assert.ok(existsSync(join(folder, "data", "flotilla.json")));
   },
 );

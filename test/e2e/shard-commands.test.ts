@@ -1,20 +1,14 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
-import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/eventually.ts";
+import { commandSource, environmentIn } from "../support/command.ts";
+import { until } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-import { root } from "../tiers.ts";
+import { launch } from "../support/run.ts";
 
 /** Waits until a condition holds. */
-function until(what: string, holds: () => boolean | Promise<boolean>): Promise<true> {
-  return eventually(what, limits.settleMs, async () => (await holds()) || null);
-}
-
 test("the commands for shards and replicas", async (context) => {
   // A node measures its shards every 200 ticks. The election timeout keeps its usual second.
   const flags = ["--shard-bytes-warning=1MiB", "--tick-ms=10", "--election-ticks=100"];
@@ -25,25 +19,15 @@ test("the commands for shards and replicas", async (context) => {
     flags,
   });
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
-  const contexts = join(directory, "contexts.json");
-  const env = {
-    ...process.env,
-    FLOTILLA_TIMEOUT: `${limits.settleMs}ms`,
-    FLOTILLA_CONTEXTS: contexts,
-  };
+  const env = { ...process.env, ...environmentIn(directory) };
   const start = (line: string) => {
-    const args = [join(root, "client/cli/main.ts"), ...line.split(" "), "-e", urls.join()];
-    const child = spawn(process.execPath, args, { cwd: directory, env, timeout: limits.jobMs });
-    const output = { text: "" };
-    [child.stdout, child.stderr].forEach((each) =>
-      each.on("data", (c) => (output.text += String(c))),
-    );
-    return { child, output, closed: once(child, "close") };
+    const args = [commandSource, ...line.split(" "), "-e", urls.join()];
+    return launch(context, process.execPath, args, { cwd: directory, env, timeout: limits.jobMs });
   };
   const expect = async (line: string, code: number, pattern: RegExp): Promise<void> => {
-    const { output, closed } = start(line);
-    assert.deepEqual(await closed, [code, null], `${line}\n${output.text}`);
-    assert.match(output.text, pattern, `${line}\n${output.text}`);
+    const command = start(line);
+    assert.deepEqual(await command.ended, [code, null], `${line}\n${command.said}`);
+    assert.match(command.said, pattern, `${line}\n${command.said}`);
   };
 
   await context.test("a plan, a wrong request and a misplaced dryRun start no job", async () => {
@@ -60,11 +44,11 @@ test("the commands for shards and replicas", async (context) => {
     const held = await client.announceAll("group", "10m", async (ttl) => {
       await Promise.all([..."abcdefghijklmnop"].map((key) => client.put(key, "x", { ttl })));
     });
-    const { child, output, closed } = start("shards add 1");
-    await until("the job waits", () => /job 1 waits: .*TTL group/.test(output.text));
-    child.kill("SIGINT");
-    assert.deepEqual(await closed, [null, "SIGINT"]);
-    assert.match(output.text, /Job 1 continues without this command/);
+    const command = start("shards add 1");
+    await until("the job waits", () => /job 1 waits: .*TTL group/.test(command.said));
+    command.child.kill("SIGINT");
+    assert.deepEqual(await command.ended, [null, "SIGINT"]);
+    assert.match(command.said, /Job 1 continues without this command/);
     await expect("jobs", 0, /^1\s+add_shards\s+running\s+0 of 1\s.*add 1 shard$/m);
     await expect("cancel 1", 0, /job 1 is cancelled: 0 of 1 arc moves/);
     await held[Symbol.asyncDispose]();

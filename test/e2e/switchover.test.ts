@@ -1,10 +1,7 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
 import { cp, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
@@ -13,11 +10,12 @@ import { setTimeout as delay } from "node:timers/promises";
 import { Etcd3 } from "etcd3";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
 import { accounts } from "../backup/drill.ts";
-import { flotillaWith } from "../backup/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
+import { contextsIn, flotillaWith, launchFlotilla } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
+import { listen } from "../support/sockets.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 
@@ -60,23 +58,11 @@ async function startPair(
     assert.equal(code, expected, `${words.join(" ")}\n${stdout}${stderr}`);
     return stdout + stderr;
   };
-  const launch = (side: Side, ...words: string[]) => {
-    const env = { FLOTILLA_CONTEXTS: join(folder, "contexts.json") };
-    const all = ["client/cli/flotilla.mjs", ...words, `--endpoints=${side.all}`];
-    const child = spawn(process.execPath, all, { cwd: root, env });
-    context.after(() => child.kill("SIGKILL"));
-    const command = { said: "", kill: () => child.kill("SIGKILL"), ended: once(child, "close") };
-    [child.stdout, child.stderr].forEach((it) =>
-      it.on("data", (text) => (command.said += String(text))),
-    );
-    const says = (text: string) =>
-      eventually(
-        text,
-        limits.jobMs,
-        async () => command.said.includes(text) || Promise.reject(new Error(command.said)),
-      );
-    return Object.assign(command, { says });
-  };
+  const launch = (side: Side, ...words: string[]) =>
+    launchFlotilla(context, [...words, `--endpoints=${side.all}`], {
+      cwd: root,
+      env: contextsIn(folder),
+    });
   /** Resolves when the target has the present state of a cluster. */
   const archived = ({ client }: Side, at = new Date(Date.now() + 5)) =>
     eventually("a newer point", limits.jobMs, async () => {
@@ -117,9 +103,7 @@ async function startProxy(
     };
     pass().catch(() => response.destroy());
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => (server.closeAllConnections(), server.close()));
-  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return listen(context, server);
 }
 
 async function takesWrites({ url }: { url: string }): Promise<boolean> {
@@ -383,9 +367,7 @@ test("a switchover can be repeated after it has turned access control on", async
       response.writeHead(401, { "content-type": "application/problem+json" });
       response.end(JSON.stringify(problem));
     });
-    await once(server.listen(0, "127.0.0.1"), "listening");
-    inner.after(() => (server.closeAllConnections(), server.close()));
-    const to = `--to=127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const to = `--to=${await listen(inner, server)}`;
     await flotilla(1, source, "switchover", to, "--to-token=other");
     assert.deepEqual([...tokens], ["Bearer other"]);
   });

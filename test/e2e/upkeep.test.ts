@@ -10,11 +10,11 @@ import { readManifest } from "../../storage/directory/level-manifest.ts";
 import { tablePath } from "../../storage/directory/table-checker.ts";
 import { buildDiskShim } from "../storage/disk-shim.ts";
 import { startCluster } from "../support/cluster.ts";
+import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const commandPath = join(import.meta.dirname, "../../client/cli/flotilla.mjs");
 const MB = 1_000_000;
 const scrubQuickly = ["--scrub-interval", "1s", "--scrub-bytes-per-second", "64MiB"];
 
@@ -131,7 +131,7 @@ test("a lone node starts with a damaged table, and saves its intact keys", async
   await cluster.restart("n1");
   await cluster.ready(limits.settleMs);
   const run = (...words: readonly string[]) =>
-    spawnSync(process.execPath, [commandPath, "--endpoints", urls.join(), ...words], {
+    spawnSync(process.execPath, [launcher, "--endpoints", urls.join(), ...words], {
       encoding: "utf8",
     });
   const { status, stdout, stderr } = run("export", "--stale");
@@ -175,7 +175,7 @@ test("a node that starts with damage keeps its replica while the others are away
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   await fill(client, "key/", 200);
   const run = (...words: readonly string[]) =>
-    spawnSync(process.execPath, [commandPath, "--endpoints", urls[0] ?? "", ...words], {
+    spawnSync(process.execPath, [launcher, "--endpoints", urls[0] ?? "", ...words], {
       encoding: "utf8",
     });
   const startAloneWith = async (harm: (table: string) => Promise<void>): Promise<void> => {

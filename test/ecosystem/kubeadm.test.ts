@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import { run } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { run } from "../support/run.ts";
+import { listen } from "../support/sockets.ts";
 import { pathOf, Programs, whyMissing } from "./support/programs.ts";
 import { startFlotilla } from "./support/servers.ts";
 
@@ -49,11 +48,7 @@ test("kubeadm accepts a namespace as its external etcd", { skip }, async (t) => 
   };
 
   const old = createServer((_, response) => response.end('{"etcdserver":"3.5.16"}'));
-  await once(old.listen(0, "127.0.0.1"), "listening");
-  t.after(() => old.close());
-  const [complaint = ""] = await complaintsAbout(
-    `127.0.0.1:${(old.address() as AddressInfo).port}`,
-  );
+  const [complaint = ""] = await complaintsAbout(await listen(t, old));
   assert.match(complaint, /only supports external etcd version/);
   t.diagnostic(complaint);
   assert.deepEqual(await complaintsAbout((await startFlotilla(t, 1)).endpoints.join()), []);

@@ -5,9 +5,9 @@ import { chown, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { whyNoProgram } from "../ops/support/debian-program.ts";
-import { runWell } from "../ops/support/run.ts";
 import { freePorts } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { Programs } from "./support/programs.ts";
 import { startFlotilla } from "./support/servers.ts";
 

@@ -4,9 +4,9 @@ import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { run } from "../ops/support/run.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { run } from "../support/run.ts";
 import { pathOf, Programs, type Started, whyMissing } from "./support/programs.ts";
 
 const token = "the-first-token-of-this-test-cluster";

@@ -1,17 +1,14 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
 import { freePorts } from "../support/cluster.ts";
+import { listen } from "../support/sockets.ts";
 import { pathOf, Programs, whyMissing } from "./support/programs.ts";
 import { etcdctl, startFlotilla } from "./support/servers.ts";
 
 async function startBackend(context: TestContext, name: string): Promise<string> {
-  const server = createServer((_, response) => response.end(name)).listen(0, "127.0.0.1");
-  context.after(() => server.close().closeAllConnections());
-  await once(server, "listening");
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const server = createServer((_, response) => response.end(name));
+  return `http://${await listen(context, server)}`;
 }
 
 const skip = whyMissing("traefik") || whyMissing("etcd", "etcdctl");

@@ -1,5 +1,4 @@
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
@@ -9,10 +8,10 @@ import type { Finding } from "../../cluster/health/verdict.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 import { lookWhileCalm, untilFindings } from "../support/calm.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
+import { commandSource, contextsIn } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
-
-const main = join(import.meta.dirname, "../../client/cli/main.ts");
+import { run } from "../support/run.ts";
 
 /** A real cluster, and the ways in which an operator looks at it. Requests go to n1. */
 export class Stage {
@@ -57,19 +56,13 @@ export class Stage {
     }
   }
 
-  run(line: string, id = "n1"): Promise<{ code: number; out: string; error: string }> {
+  async run(line: string, id = "n1"): Promise<{ code: number; out: string; error: string }> {
     const cwd = this.started.directory;
-    const env = { ...process.env, FLOTILLA_CONTEXTS: join(cwd, "contexts.json") };
-    const args = [main, "-e", this.node(id).url, ...line.split(" ")];
-    return new Promise((resolve) => {
-      execFile(
-        process.execPath,
-        args,
-        { cwd, env, timeout: limits.jobMs + limits.stepMs },
-        (failure, out, error) =>
-          resolve({ code: failure === null ? 0 : Number(failure.code ?? -1), out, error }),
-      );
-    });
+    const env = { ...process.env, ...contextsIn(cwd) };
+    const args = [commandSource, "-e", this.node(id).url, ...line.split(" ")];
+    const options = { cwd, env, timeoutMs: limits.jobMs + limits.stepMs };
+    const { code, stdout, stderr } = await run(process.execPath, args, options);
+    return { code, out: stdout, error: stderr };
   }
 
   /** Runs a command that must succeed, and returns its output. */

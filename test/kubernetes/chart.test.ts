@@ -14,8 +14,8 @@ import { readConfig, settingsTable } from "../../server/base/config/config.ts";
 import { variableOf } from "../../server/base/config/setting-kinds.ts";
 import { whyMissing } from "../ecosystem/support/programs.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { runWell } from "../ops/support/run.ts";
 import { allValues, helm, helmPath } from "./helm.ts";
 import { chart } from "./release.ts";
 

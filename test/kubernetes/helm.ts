@@ -1,7 +1,7 @@
 import { join } from "node:path";
 import { pathOf } from "../ecosystem/support/programs.ts";
-import { runWell } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 
 export const helmPath = pathOf("kubernetes-helm", "helm");
 

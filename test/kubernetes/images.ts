@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { leaveEngine, whyNoContainers } from "../ops/support/compose-cluster.ts";
-import { runWell } from "../ops/support/run.ts";
+import { runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 import { limits } from "../support/limits.ts";
 

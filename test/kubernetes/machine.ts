@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { ApiServer } from "../ecosystem/support/api-server.ts";
 import { pathOf, Programs } from "../ecosystem/support/programs.ts";
 import { startEtcd } from "../ecosystem/support/servers.ts";
-import { runWell } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { tags } from "./images.ts";
 
 /** Where Debian has the plugins for the networks of pods. */

@@ -2,9 +2,9 @@ import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { type Api, httpsApi } from "../../deploy/helm/flotilla/guard/api.ts";
 import { pathOf, type Programs } from "../ecosystem/support/programs.ts";
-import { runWell } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 import { previousCommit } from "./images.ts";
 

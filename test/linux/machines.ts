@@ -9,9 +9,9 @@ import { homedir, tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { pipeline } from "node:stream";
 import { setTimeout as delay } from "node:timers/promises";
-import { type Ended, run, runWell } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { type Ended, run, runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 
 const debian = [

@@ -1,6 +1,5 @@
 // Runs alone, because nodes that stall do not blame their links for delays.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -12,22 +11,26 @@ import { untilFindings } from "../support/calm.ts";
 import { Client } from "../support/client.ts";
 import { clusterSeenBy, getJson } from "../support/cluster-view.ts";
 import { startCluster } from "../support/cluster.ts";
+import { commandSource } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { needsFirewalls, startBehindFirewalls } from "../support/firewalls.ts";
 import { limits } from "../support/limits.ts";
+import { run } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { flap, rules } from "./faults.ts";
 
-const main = join(import.meta.dirname, "../../client/cli/main.ts");
-
 /** Returns the problems that `flotilla status` shows with the address of one node. */
-function problemsAt(url: string): Promise<readonly Finding[]> {
-  return new Promise<string>((resolve) => {
-    execFile(process.execPath, [main, "-e", url, "status", "-o", "json"], (_, out) => resolve(out));
-  }).then((out) => {
-    const { findings } = JSON.parse(out) as { findings: Finding[] };
-    return findings.filter(({ severity }) => severity === "problem");
-  });
+async function problemsAt(url: string): Promise<readonly Finding[]> {
+  const { stdout } = await run(process.execPath, [
+    commandSource,
+    "-e",
+    url,
+    "status",
+    "-o",
+    "json",
+  ]);
+  const { findings } = JSON.parse(stdout) as { findings: Finding[] };
+  return findings.filter(({ severity }) => severity === "problem");
 }
 
 /** Writes through a node until the test ends. */

@@ -8,10 +8,10 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { stringify } from "yaml";
 import { limits } from "../support/limits.ts";
+import { run } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { whyNoProgram } from "./support/debian-program.ts";
 import { readRuleFile, rules, rulesFolder } from "./support/rules.ts";
-import { run } from "./support/run.ts";
 
 interface Series {
   readonly series: string;

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { run, runWell } from "../ops/support/run.ts";
+import { run, runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 import { prepare, programsOf } from "./support.ts";

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { delimiter, join } from "node:path";
 import { test } from "node:test";
-import { run } from "../ops/support/run.ts";
+import { launcher } from "../support/command.ts";
+import { run } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-import { root } from "../tiers.ts";
 import { check, prepare, programsOf, source } from "./support.ts";
 
 const testsMs = process.env["FLOTILLA_TEST_PYTHON"] === "full" ? 1_800_000 : 600_000;
@@ -16,7 +16,7 @@ const waiting = ["tests/test_claims.py", "tests/test_processes.py", "tests/test_
 const killing = "tests/test_with_kills.py";
 
 // The tools of scripts/install-python.sh come first, but only for this test.
-process.env["TEST_COMMAND"] = join(root, "client/cli/flotilla.mjs");
+process.env["TEST_COMMAND"] = launcher;
 process.env["PATH"] = [programsOf("python"), process.env["PATH"]].join(delimiter);
 
 const modules = ["flit_core", "httpx", "mypy", "pip", "pytest"];

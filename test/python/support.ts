@@ -1,18 +1,17 @@
 // Installs the wheel of client/python outside the checkout, and starts the nodes for its tests.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { once } from "node:events";
 import { cp, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
-import { run, runWell } from "../ops/support/run.ts";
 import { newCertificates } from "../support/certificates.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { run, runWell } from "../support/run.ts";
+import { listen } from "../support/sockets.ts";
 import { root } from "../tiers.ts";
 
 /** The folder of the Python client. */
@@ -65,9 +64,7 @@ async function serveControl(context: TestContext, cluster: LocalCluster): Promis
       (error: unknown) => response.writeHead(500).end(String(error)),
     );
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => void server.close());
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return `http://${await listen(context, server)}`;
 }
 
 /** Starts a node with TLS and a token, and lets the command save a context for it. */

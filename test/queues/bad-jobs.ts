@@ -7,13 +7,13 @@ import { setTimeout as delay } from "node:timers/promises";
 import { Flotilla } from "../../client/index.ts";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
 import { programsOf, source } from "../python/support.ts";
+import { commandSource } from "../support/command.ts";
 import { limits } from "../support/limits.ts";
 import { random } from "../support/seed.ts";
-import { root } from "../tiers.ts";
 
 const worker = join(import.meta.dirname, "bad-jobs-worker");
 const policy = "--ttl 5s --attempts 3 --backoff 100ms --failed failed/ --concurrency 2".split(" ");
-const flotilla = [process.execPath, join(root, "client/cli/main.ts")];
+const flotilla = [process.execPath, commandSource];
 const commands = {
   typescript: [process.execPath, `${worker}.ts`],
   python: ["python3", "-B", `${worker}.py`, "blocking"],

@@ -3,7 +3,7 @@ import { readdirSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { flotillaWith } from "../backup/shell.ts";
+import { flotillaWith } from "../support/command.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { type RecordedBackup, stateOf } from "./backup.ts";
 import { Checkout } from "./checkout.ts";

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { promisify } from "node:util";
 import type { InjectOptions } from "fastify";
@@ -11,6 +10,7 @@ import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig, readConfig } from "../../server/base/config/config.ts";
 import { deprecationWarnings } from "../../server/base/config/deprecated.ts";
 import { startServer, type TestServer } from "../server/support.ts";
+import { launcher } from "../support/command.ts";
 import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 
@@ -196,9 +196,8 @@ test("flotilla with the flags of a node and without a command runs the node", li
   for (const line of ["--help", "--key k.pem", "--verbose status", "--output=json get --data"]) {
     assert.equal(startsNode(line.split(" ")), false, line);
   }
-  const command = join(import.meta.dirname, "../../client/cli/flotilla.mjs");
   const run = (words: string[], env = {}) =>
-    promisify(execFile)(process.execPath, [command, ...words], { env });
+    promisify(execFile)(process.execPath, [launcher, ...words], { env });
   assert.match((await run(["--node-id", "n2", "--print-config"])).stdout, /^node-id = n2 /);
   await assert.rejects(run([], { FLOTILLA_NODE_ID: "not valid" }), /FLOTILLA_NODE_ID .* must be/);
   await assert.rejects(run([]), /Usage: flotilla/);

@@ -1,6 +1,4 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -10,8 +8,8 @@ import { writeBackup } from "../../storage/backup/write.ts";
 import { isDelayed } from "../../storage/commands/job-state.ts";
 import { startShell } from "../client/input/shell.ts";
 import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
-import { eventually } from "../support/eventually.ts";
 import { limits, notInGate } from "../support/limits.ts";
+import { launch } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { recordBackup, stateOf } from "./backup.ts";
 import { Checkout } from "./checkout.ts";
@@ -61,19 +59,12 @@ test(
           await withNode(async (url) => {
             await untilArchived(writerTo(url, {}));
             const words = [command, ...`restore live --follow ${options}`.split(" ")];
-            const follower = spawn(process.execPath, words, { cwd: folder });
-            const exited = once(follower, "exit");
-            let output = "";
-            [follower.stdout, follower.stderr].forEach((it) =>
-              it.on("data", (text) => (output += text)),
-            );
+            const follower = launch(context, process.execPath, words, { cwd: folder });
             try {
-              await eventually("the standby follows", limits.settleMs, async () =>
-                /has the state/.exec(output),
-              );
+              await follower.says("has the state", limits.settleMs);
             } finally {
-              follower.kill();
-              await exited;
+              follower.child.kill();
+              await follower.ended;
             }
             const headers = { "idempotency-key": "once" };
             assert.ok((await fetch(`${url}/v1/kv/a`, { method: "PUT", body: "1", headers })).ok);

@@ -4,9 +4,9 @@ import type { TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Flotilla } from "../../client/index.ts";
 import { olderRelease, unpackRelease } from "../e2e/previous-release.ts";
-import { run } from "../ops/support/run.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { run } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 const keys = Array.from({ length: 24 }, (_, at) => `count/${at}`);

@@ -10,8 +10,8 @@ import { buildImage } from "../../scripts/release/image.ts";
 import { nameRepository } from "../../scripts/release/npm-packages.ts";
 import type { Release } from "../../scripts/release/release.ts";
 import { pathOf, whyMissing } from "../ecosystem/support/programs.ts";
-import { run, runWell } from "../ops/support/run.ts";
 import { limits } from "../support/limits.ts";
+import { run, runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 

@@ -12,10 +12,10 @@ import { TrialCluster } from "../chaos/trial.ts";
 import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { freePorts } from "../support/cluster.ts";
 import { clusterSeenBy } from "../support/cluster-view.ts";
+import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
-import { root } from "../tiers.ts";
 import type { Sample } from "./growth.ts";
 
 /** The node that survives every recovery. Its process lives long enough to show a leak. */
@@ -205,7 +205,6 @@ export class Stage {
 
   /** Runs the command `flotilla` until it succeeds. Faults may interrupt it. */
   async command(argsOf: () => readonly string[]): Promise<void> {
-    const launcher = join(root, "client/cli/flotilla.mjs");
     await this.until("the success of a command", async () => {
       const args = argsOf();
       const all = [launcher, ...args, "--endpoints", this.trial.urls.join()];

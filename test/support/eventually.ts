@@ -1,5 +1,6 @@
 import { AssertionError } from "node:assert";
 import { setTimeout as delay } from "node:timers/promises";
+import { limits } from "./limits.ts";
 
 /**
  * Waits for the state that `what` names: calls `ask` until its result is not null, and rejects
@@ -30,4 +31,9 @@ export async function eventually<T>(
     await delay(50);
   }
   throw new Error(`${what} did not happen within ${timeoutMs} ms${lastError}`);
+}
+
+/** Waits until a condition holds, for as long as a cluster may take to settle. */
+export function until(what: string, holds: () => boolean | Promise<boolean>): Promise<true> {
+  return eventually(what, limits.settleMs, async () => (await holds()) || null);
 }

@@ -2,8 +2,8 @@ import { existsSync } from "node:fs";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { runWell } from "../ops/support/run.ts";
 import { limits } from "./limits.ts";
+import { runWell } from "./run.ts";
 
 export const root = fileURLToPath(new URL("../..", import.meta.url));
 

@@ -9,6 +9,7 @@ import { NodeTransport } from "../../client/node-transport.ts";
 import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
+import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -41,7 +42,7 @@ async function start(t: TestContext, name: string, listening: Partial<LocalClust
   const command = (...words: string[]) =>
     run(process.execPath, [
       resolver,
-      join(root, "client/cli/flotilla.mjs"),
+      launcher,
       ...words,
       `--endpoints=${endpoints.join()}`,
       `--ca=${caFile}`,

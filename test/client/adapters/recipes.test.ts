@@ -4,10 +4,11 @@ import { readFile, symlink, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
 import { delimiter, join } from "node:path";
 import { test } from "node:test";
-import { run, runWell } from "../../ops/support/run.ts";
 import { startCluster } from "../../support/cluster.ts";
+import { launcher } from "../../support/command.ts";
 import { limits } from "../../support/limits.ts";
 import { emptyProject, npm, root, shellWith } from "../../support/packages.ts";
+import { run, runWell } from "../../support/run.ts";
 import { temporaryDirectory } from "../../support/temporary.ts";
 import { examplesOf, moduleOf } from "../examples.ts";
 
@@ -15,7 +16,7 @@ const name = "flotilla-client";
 const page = new URL("../../../docs/recipes.md", import.meta.url);
 const env = {
   ...shellWith(),
-  FLOTILLA_COMMAND: join(root, "client/cli/flotilla.mjs"),
+  FLOTILLA_COMMAND: launcher,
   SESSION_SECRET: "s".repeat(32),
 };
 

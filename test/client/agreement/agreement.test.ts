@@ -6,8 +6,9 @@ import { writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
 import { delimiter, join } from "node:path";
 import { test } from "node:test";
-import { run, runWell } from "../../ops/support/run.ts";
+import { launcher } from "../../support/command.ts";
 import { limits } from "../../support/limits.ts";
+import { run, runWell } from "../../support/run.ts";
 import { root } from "../../tiers.ts";
 import { groups, type Accepted, type Outcome } from "./cases.ts";
 import type { Result, Trial } from "./probe.ts";
@@ -83,7 +84,7 @@ async function probe(stage: Stage, trials: readonly Planned[]): Promise<Record<s
 
 async function runCommand(stage: Stage, { id, dir, given, env }: Trial): Promise<Result> {
   const options = Object.entries(given).map(([name, text]) => `--${name}=${text}`);
-  const args = [join(root, "client/cli/flotilla.mjs"), "get", id, ...options];
+  const args = [launcher, "get", id, ...options];
   // A command that wrongly looks for a local node finds a server of the test.
   const own = {
     FLOTILLA_HTTP_PORT: `${stage.ports["plain"]}`,

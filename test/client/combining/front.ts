@@ -1,8 +1,8 @@
-import { createServer, type IncomingMessage, request, type ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import type { TestContext } from "node:test";
 import { Flotilla, type FlotillaOptions } from "../../../client/index.ts";
 import { startServer } from "../../server/support.ts";
+import { forward, passOn, startProxy } from "../../support/proxy.ts";
 
 /** Handles a request about keys. `pass` sends it to the node, and resolves to the node's answer. */
 type Rule = (
@@ -13,10 +13,7 @@ type Rule = (
 const realTimeout = setTimeout;
 
 /** Passes the answer on as it arrives. */
-export const forwards: Rule = async (response, pass) => {
-  const answer = await pass();
-  answer.pipe(response.writeHead(answer.statusCode ?? 0, answer.headers));
-};
+export const forwards: Rule = (response, pass) => pass().then(passOn(response));
 
 /**
  * Keeps the attempts of calls from timing out, however slow the machine is. The clock advances only
@@ -50,29 +47,14 @@ export async function startFront(
   stopClock(context);
   const rules = { combined: forwards, single: forwards };
   const paths: string[] = [];
-  const proxy = createServer((incoming, response) => {
-    const { url: path = "", method, headers } = incoming;
-    if (path.startsWith("/v1/cluster")) {
-      // The client must not find a way around the proxy.
-      response.writeHead(404).end();
-      return;
-    }
-    paths.push(path);
-    const pass = () =>
-      new Promise<IncomingMessage>((resolve) => {
-        const onward = request({ host: "127.0.0.1", port, path, method, headers }, resolve);
-        response.on("close", () => response.writableEnded || onward.destroy());
-        incoming.pipe(onward.on("error", () => response.destroy()));
-      });
-    void (path === "/v1/combined" ? rules.combined : rules.single)(response, pass);
+  const url = await startProxy(context, (incoming, response) => {
+    paths.push(incoming.url ?? "");
+    const pass = () => forward(`http://127.0.0.1:${port}`, incoming, response);
+    return (incoming.url === "/v1/combined" ? rules.combined : rules.single)(response, pass);
   });
-  await new Promise<void>((resolve) => proxy.listen(0, "127.0.0.1", resolve));
-  const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
   const client = new Flotilla({ endpoints: url, timeout: "2m", ...options });
   context.after(async () => {
     await client.close();
-    proxy.closeAllConnections();
-    proxy.close();
     await server.close();
   });
   const combined = () => paths.filter((path) => path === "/v1/combined").length;

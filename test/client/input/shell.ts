@@ -1,64 +1,47 @@
-import { execFile } from "node:child_process";
-import { once } from "node:events";
 import { symlink } from "node:fs/promises";
-import { createServer, request, type IncomingMessage } from "node:http";
-import type { AddressInfo } from "node:net";
+import type { IncomingMessage } from "node:http";
 import { delimiter, dirname, join } from "node:path";
 import type { TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
+import { contextsIn, launcher } from "../../support/command.ts";
 import { limits } from "../../support/limits.ts";
+import { forward, passOn, startProxy } from "../../support/proxy.ts";
+import { run } from "../../support/run.ts";
 import { temporaryDirectory } from "../../support/temporary.ts";
 
-const launcher = fileURLToPath(new URL("../../../client/cli/flotilla.mjs", import.meta.url));
-
 /** Returns an empty folder, and a function that runs a line with `flotilla` in it. */
-export async function startShell(context: TestContext, endpoints: string) {
+export async function startShell(
+  context: TestContext,
+  endpoints: string,
+  [shell = "", ...flags]: readonly string[] = ["bash", "-o", "pipefail"],
+  timeoutMs: number = limits.settleMs,
+) {
   const folder = await temporaryDirectory(context);
   await symlink(launcher, join(folder, "flotilla"));
   const env = {
     ...process.env,
     PATH: [folder, dirname(process.execPath), process.env["PATH"]].join(delimiter),
     FLOTILLA_ENDPOINTS: endpoints,
-    FLOTILLA_CONTEXTS: join(folder, "contexts.json"),
+    ...contextsIn(folder),
   };
-  const run = (line: string) =>
-    new Promise<{ code: number; stdout: string; stderr: string }>((resolve) => {
-      const options = { cwd: folder, env, timeout: limits.settleMs };
-      execFile("bash", ["-o", "pipefail", "-c", line], options, (error, stdout, stderr) => {
-        resolve({ code: error === null ? 0 : Number(error.code ?? -1), stdout, stderr });
-      });
-    });
-  return { folder, run };
+  const options = { cwd: folder, env, timeoutMs };
+  return { folder, run: (line: string) => run(shell, [...flags, "-c", line], options) };
 }
 
-/**
- * Starts a proxy that loses the answers for which `loses` returns true. It hides the addresses of
- * the nodes, so that the client cannot bypass it.
- */
-export async function startLossyProxy(
+/** Starts a proxy that loses the answers for which `loses` returns true. */
+export function startLossyProxy(
   context: TestContext,
   target: string,
   loses: (incoming: IncomingMessage) => boolean,
 ): Promise<string> {
-  const server = createServer((incoming, response) => {
-    if (incoming.url?.startsWith("/v1/cluster") === true) {
-      response.writeHead(404).end();
-      return;
+  return startProxy(context, async (incoming, response) => {
+    const answer = await forward(target, incoming, response);
+    if (loses(incoming)) {
+      answer.resume();
+      response.destroy();
+    } else {
+      passOn(response)(answer);
     }
-    const { method, headers } = incoming;
-    const onward = request(`${target}${incoming.url}`, { method, headers }, (answer) => {
-      if (loses(incoming)) {
-        answer.resume();
-        response.destroy();
-      } else {
-        answer.pipe(response.writeHead(answer.statusCode ?? 500, answer.headers));
-      }
-    });
-    incoming.pipe(onward.on("error", () => response.destroy()));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
 /** Selects the first request that is not a read. */

@@ -1,26 +1,19 @@
 import { once } from "node:events";
-import { createServer, request, type IncomingMessage } from "node:http";
-import type { AddressInfo } from "node:net";
+import { request, type IncomingMessage } from "node:http";
 import type { TestContext } from "node:test";
+import { startProxy } from "../../support/proxy.ts";
 
 /** A fault that strikes after 1.5 MiB of a body. `lose` drops the answer to a request instead. */
 export type Fault = "cut" | "stall" | "flip" | "lose";
 
 const faultAtBytes = 1.5 * 2 ** 20;
 
-/**
- * Starts a proxy before a node. Each upload or download takes the next of `faults`. The proxy hides
- * the addresses of the nodes, so that the client cannot bypass it.
- */
+/** Starts a proxy before a node. Each upload or download takes the next of `faults`. */
 export async function startFront(context: TestContext, target: string) {
   const faults: Fault[] = [];
   /** The requests of uploads and downloads. */
   const seen: IncomingMessage[] = [];
-  const server = createServer((incoming, response) => {
-    if (incoming.url?.startsWith("/v1/cluster") === true) {
-      response.writeHead(404).end();
-      return;
-    }
+  const url = await startProxy(context, (incoming, response) => {
     const { method, headers } = incoming;
     const isTransfer = "expect" in headers || "want-repr-digest" in headers;
     const fault = isTransfer ? faults.shift() : undefined;
@@ -52,7 +45,5 @@ export async function startFront(context: TestContext, target: string) {
     response.on("close", () => onward.destroy());
     pass(incoming, onward.on("error", end), fault).catch(end);
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  context.after(() => server.close().closeAllConnections());
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, faults, seen };
+  return { url, faults, seen };
 }

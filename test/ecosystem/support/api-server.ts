@@ -7,9 +7,9 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import { endChild } from "../../../scripts/lib/end-child.ts";
-import { runWell } from "../../ops/support/run.ts";
 import { freePorts } from "../../support/cluster.ts";
 import { limits } from "../../support/limits.ts";
+import { runWell } from "../../support/run.ts";
 import { pathOf, type Programs, type Started } from "./programs.ts";
 
 /** The fields of Kubernetes objects and lists that the tests look at. */

@@ -1,10 +1,10 @@
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import type { LocalCluster } from "../../../scripts/lib/local-cluster.ts";
-import { type Ended, run } from "../../ops/support/run.ts";
 import { freePorts, startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
+import { type Ended, run } from "../../support/run.ts";
 import { pathOf, type Programs } from "./programs.ts";
 
 /** A cluster whose nodes serve the namespace `default`. */

@@ -3,7 +3,7 @@ import { isReady } from "../../support/cluster-view.ts";
 import { freePorts } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
-import { run, runWell } from "./run.ts";
+import { run, runWell } from "../../support/run.ts";
 
 const root = fileURLToPath(new URL("../../../", import.meta.url));
 const engineScript = `${root}scripts/container-engine.sh`;

@@ -1,5 +1,5 @@
 import { limits } from "../../support/limits.ts";
-import { run } from "./run.ts";
+import { run } from "../../support/run.ts";
 
 /**
  * Returns the reason why a program cannot run on this machine, or null if it can. The program
