@@ -89,9 +89,17 @@ test("Login rules and limits", async (context) => {
   for (const [source, state] of states) {
     await context.test(`come back with restore ${source}`, () =>
       withNode(async () => {
-        await must(`restore ${source}`);
+        await must(`restore ${source} --keep-tokens`);
         assert.deepEqual(await users(), state);
       }),
     );
   }
+
+  await context.test("a restore without --keep-tokens revives no deleted rule", () =>
+    withNode(async () => {
+      assert.match(await must("restore full"), /login rules in the backup .* `flotilla login add`/);
+      assert.doesNotMatch(JSON.stringify(await users()), /corp/);
+      assert.match(await must("user show bob"), /5 operations/);
+    }),
+  );
 });

@@ -15,7 +15,7 @@ const revisionOption = {
   "--min-revision <number>": "continue the revisions and fencing tokens above this one",
 };
 const tokenOptions = {
-  "--keep-tokens": "make the tokens in the backup valid, even those revoked since",
+  "--keep-tokens": "keep the tokens and login rules, even those deleted since",
   "--recover-administrator": "create an administrator, and print its token",
 };
 

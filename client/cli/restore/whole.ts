@@ -101,15 +101,26 @@ export async function finishWhole(
     await showToken(input, token);
   }
   await post(caller, pathWith(`${paths.restores}/finish`, termsOf(input, run, token)), outline);
-  const hasTokens = decodeBlock(Buffer.from(outline)).some(
-    (it) => it.type === "user" && it.user.tokens.length > 0,
-  );
-  // Without an outline, a standby adds the users that it keeps.
-  if ((hasTokens || outline.length === 0) && !input.has("keepTokens")) {
-    const which = hasTokens ? "The tokens in the backup" : "Any tokens of the first cluster";
-    note(`${which} are not valid: create new ones with \`flotilla token create\`.`);
+  if (!input.has("keepTokens")) {
+    noteDropped(outline);
   }
   return token === null ? {} : { token };
+}
+
+function noteDropped(outline: Uint8Array): void {
+  const users = decodeBlock(Buffer.from(outline)).flatMap((it) =>
+    it.type === "user" ? [it.user] : [],
+  );
+  for (const [kind, command, exist] of [
+    ["tokens", "token create", users.some(({ tokens }) => tokens.length > 0)],
+    ["login rules", "login add", users.some(({ logins }) => logins !== undefined)],
+  ] as const) {
+    // Without an outline, a standby adds the users that it keeps.
+    if (exist || outline.length === 0) {
+      const which = exist ? `The ${kind} in the backup` : `Any ${kind} of the first cluster`;
+      note(`${which} are not valid: create new ones with \`flotilla ${command}\`.`);
+    }
+  }
 }
 
 /** Returns the parameters that decide about tokens and revisions. */

@@ -92,7 +92,7 @@ export function accessOf(
   const roles = outline.flatMap((each) => (each.type === "role" ? [each.role] : []));
   const users = outline
     .flatMap((each) => (each.type === "user" ? [each.user] : []))
-    .map((user): User => (keepsTokens ? user : { ...user, tokens: [] }));
+    .map((user): User => (keepsTokens ? user : withoutCredentials(user)));
   const numbered = users.flatMap(({ tokens, logins = [] }) => [...tokens, ...logins]);
   if (numbered.some(({ id }) => id > revisionMax)) {
     throw new ServiceError("bad_request", "the id of a token or of a login rule is too high");
@@ -135,6 +135,11 @@ export function requireTerms(
   if (outline.some((each) => each.type === "user" && hasTerms(each.user))) {
     requireFeature(map, "user_terms", "a user with login rules or a limit");
   }
+}
+
+/** Drops the tokens and login rules of a user, because some may have been deleted since. */
+function withoutCredentials({ logins: _, ...user }: User): User {
+  return { ...user, tokens: [] };
 }
 
 function freeName(users: readonly User[], present: AccessState): string {

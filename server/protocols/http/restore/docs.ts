@@ -89,7 +89,7 @@ export function restoreForms(config: Config) {
   };
   const finish = {
     ...load,
-    keep_tokens: switchParameter("Make the tokens in the backup valid, even those revoked since."),
+    keep_tokens: switchParameter("Keep the tokens and login rules, even those deleted since."),
     administrator_hash: administratorHash,
     min_revision: minRevision,
   };
