@@ -2,9 +2,11 @@ import { shareClass } from "./copies.ts";
 import { randomName } from "./encoding.ts";
 import type { Caller } from "./caller.ts";
 import { checkOperations } from "./calls/checks.ts";
+import { pause } from "./calls/ending.ts";
 import { isText, lockKey } from "./calls/key-names.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { optionalText } from "./calls/queues.ts";
+import { limitedPauseMs } from "./calls/rounds.ts";
 import { runTransaction } from "./calls/transaction.ts";
 import { checkSeparator, lacksSeparator } from "./calls/warnings.ts";
 import {
@@ -125,7 +127,7 @@ export class Job extends Lock {
   /**
    * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code
    * `lock_lost` if another worker may have the job now. The keys of `writes` are those of the view
-   * that has taken the job.
+   * that has taken the job. They wait for the user's rate limit until `signal` is aborted.
    */
   async finish(writes: readonly Operation[] = []): Promise<void> {
     checkOperations("writes", writes);
@@ -137,7 +139,9 @@ export class Job extends Lock {
     if (writes.length > 0) {
       const whole = new Scope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
-      await runTransaction(this.#caller, json, { fence: this }, true);
+      await pastLimit([this.signal], () =>
+        runTransaction(this.#caller, json, { fence: this }, true),
+      );
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       const path = queuePath(lockKey(this), { token: this.token });
@@ -166,6 +170,22 @@ export class Job extends Lock {
     } finally {
       // If the report is lost, the claim must expire. A release would not count as an attempt.
       this.end();
+    }
+  }
+}
+
+/** Repeats a call that the user's rate limit has refused, so that the limit costs no job. */
+async function pastLimit(signals: readonly AbortSignal[], call: () => Promise<unknown>) {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      const isOver = signals.some(({ aborted }) => aborted);
+      if (isOver || !(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
+        throw error;
+      }
+      // An administrator may raise the limit long before the time that the node has named.
+      await pause(limitedPauseMs(0, Infinity), signals);
     }
   }
 }
@@ -244,7 +264,8 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
   // The job renews its claim while a large value is loaded.
   const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
   try {
-    await load(caller, entry, options);
+    const signals = [job.signal, options.signal ?? caller.closing];
+    await pastLimit(signals, () => load(caller, entry, options));
     return job;
   } catch (error) {
     await job.release().catch(() => {});

@@ -81,15 +81,30 @@ test("a user meets one limit on all ports of a node", async (context) => {
     assert.equal(range.kvs, undefined);
   });
 
+  await context.test("a leader resigns at once, and other transactions wait", async () => {
+    const deleting = (name: string, timeout: string) => {
+      const key = Buffer.from(name);
+      const compare = [{ key, target: 1, create_revision: 0 }];
+      const frame = frameOf("TxnRequest", {
+        compare,
+        success: [{ request_delete_range: { key } }],
+      });
+      return callOnce(session, "KV/Txn", frame, { token: shop, "grpc-timeout": timeout });
+    };
+    assert.equal(await deleting("election/694d7a1b2c3d4e5f", "5S"), "0 OK");
+    assert.notEqual(await deleting("orders/7", "200m"), "0 OK");
+  });
+
   await context.test("waiting calls hold up neither renewals nor other users", async () => {
     const before = await counted("limited");
-    const waiting = Array.from({ length: 80 }, (_, at) => etcdPut(shop, `waited/${at}`));
-    const areWaiting = async () => (await counted("limited")) === before + 80 || null;
-    await eventually("80 calls wait", limits.stepMs, areWaiting);
+    const waiting = Array.from({ length: 600 }, (_, at) => etcdPut(shop, `waited/${at}`));
+    const areWaiting = async () => (await counted("limited")) === before + 600 || null;
+    await eventually("more calls wait than a connection has streams", limits.stepMs, areWaiting);
     const ok = await etcdPut(other, "other");
     const renewal = await json(shop, "POST", `${etcd}/v3/lease/keepalive`, { ID: 7 });
     assert.equal(renewal.result.TTL, "60");
-    assert.equal(await status(shop, "POST", `${etcd}/v3/lease/revoke`, { ID: 7 }), 200);
+    const revocation = frameOf("LeaseRequest", { ID: 7 });
+    assert.equal(await callOnce(session, "Lease/LeaseRevoke", revocation, { token: shop }), ok);
     const unlock = { key: btoa("mutex/694d7a1b2c3d4e5f") };
     assert.equal(await status(shop, "POST", `${etcd}/v3/kv/deleterange`, unlock), 200);
     assert.equal(await status(shop, "PUT", "locks/l", holder), 200);

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
+import { Flotilla } from "../../client/index.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { Usage } from "../../server/base/budget/usage.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
@@ -130,6 +131,54 @@ test("a user over its limit keeps and ends what it holds, and gets no more", asy
   assert.equal((await other("DELETE", "ttl-groups/h")).json().deleted, false);
   pass(250);
   assert.equal((await shop("GET", "kv/a")).statusCode, 404, "free requests leave no debt");
+});
+
+test("a user over its limit renews its announced keys, but not without bound", async (context) => {
+  const { shop, pass } = await scene(context, 1);
+  await shop("PUT", "kv/a?ttl=1m", "here");
+  assert.equal((await shop("POST", "kv/a?op=touch&ttl=1m")).statusCode, 200);
+  const touches = '{"method":"POST","path":"/v1/kv/a?op=touch&ttl=1m"}\n'.repeat(102);
+  const { body } = await shop("POST", "combined", touches, asText);
+  assert.equal(body.match(/"part":\d+,"status":429/g)?.length, 3);
+  pass(10);
+  assert.equal((await shop("POST", "kv/a?op=touch&ttl=1m")).statusCode, 200);
+});
+
+test("a job that is finished with writes waits for the limit as long as it is held", async (context) => {
+  const { server, other, access, meter, limit } = await scene(context, 1);
+  await other("PUT", "kv/{q}/1", "job");
+  const { url } = await server.listen();
+  const options = { endpoints: url, token: access.tokenOf("shop"), timeout: limits.stepMs };
+  await using client = new Flotilla(options);
+  const job = await client.take("{q}/");
+  meter.add(1000, 0, 0, false);
+  const finished = job.finish([{ op: "put", key: "{q}done", value: "1" }]).catch(String);
+  await eventually("a refusal", limits.stepMs, async () => meter.counts.limited > 0 || null);
+  limit(null);
+  assert.equal(await finished, undefined);
+  assert.equal((await other("GET", "kv/{q}done")).statusCode, 200);
+});
+
+test("free requests that fail use the limit, and a flood of them is answered late", async (context) => {
+  const { shop, meter, server } = await scene(context, 2);
+  const holder = { owner: "me", ttl: "1m" };
+  await shop("POST", "locks/held", holder);
+  assert.equal((await shop("PUT", "locks/lost", holder)).statusCode, 412);
+  assert.equal((await shop("GET", "kv/a")).statusCode, 429);
+  await shop("POST", "combined", parts(99), asText);
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const statuses: number[] = [];
+  const renewals = ["lost", "held"].map(async (name) =>
+    statuses.push((await shop("PUT", `locks/${name}`, holder)).statusCode),
+  );
+  await renewals[1];
+  await setImmediate();
+  assert.deepEqual([statuses, meter.counts.limited], [[200], 101]);
+  assert.equal(server.keyspace.callLimits.load.requests, 0);
+  context.mock.timers.tick(250);
+  context.mock.timers.reset();
+  await renewals[0];
+  assert.deepEqual(statuses, [200, 412]);
 });
 
 test("a limited administrator can still administer", async (context) => {

@@ -12,7 +12,7 @@ from support import PATIENCE, begin_at, urls
 
 import flotilla
 from flotilla import Increment
-from flotilla._core import calls
+from flotilla._core import calls, claims
 from flotilla._core.errors import Miss
 from flotilla._core.steps import Send, Sleep
 
@@ -209,6 +209,17 @@ def test_a_limited_call_waits_on_its_node_and_ends_as_not_done():
     with pytest.raises(flotilla.NotDoneError) as raised:
         plan.send(limited(61_000))
     assert (raised.value.code, raised.value.retryable) == ("rate_limited", True)
+
+
+def test_a_job_with_writes_waits_for_the_limit_as_long_as_it_is_held():
+    claim = claims.Claim("jobs/1", "me", 7, 600, time.monotonic())
+    plan = claims.finish(calls.Cluster(["http://a"], 60), claim, [Increment("done")])
+    assert isinstance(next(plan), Send)
+    assert isinstance(plan.send(limited(61_000)), Sleep)
+    assert isinstance(next(plan), Send)
+    claim.loss = "it was not renewed in time"
+    with pytest.raises(flotilla.NotDoneError, match="rate_limited"):
+        plan.send(limited(61_000))
 
 
 @pytest.mark.parametrize(("tokens", "expected"), [("aaaaa", "a"), ("abbbb", "ab"), ("abcde", "ac")])

@@ -18,6 +18,8 @@ const sampleMs = 5000;
 const limitedForMs = 60_000;
 /** Number of refusals per second that one user gets without delay. */
 const quickRefusals = 100;
+/** Number of free touches per second, unless the limit of operations is higher. */
+const freeTouchesMin = 100;
 /** Maximum number of calls of one user that wait for their turn. */
 const waitersMax = 1000;
 /** Longest time after which a waiter looks again, because its limit may have changed. */
@@ -50,6 +52,7 @@ export class UserMeter {
   readonly #operations = new Bucket();
   readonly #bytes = new Bucket();
   readonly #refusals = new Bucket();
+  readonly #touches = new Bucket();
   #limit: UserLimit | undefined;
   #filledMs = 0;
   #limitedMs = -Infinity;
@@ -92,6 +95,16 @@ export class UserMeter {
       this.#operations.level -= 1;
     }
     return isAllowed;
+  }
+
+  /**
+   * Returns whether one more touch is free. A touch may renew an announced key, which must not
+   * expire because of the user's other work. It may also be ordinary work, so it has a bound.
+   */
+  takeTouch(): boolean {
+    const isFree = !this.#fill() || this.#touches.level >= 1;
+    this.#touches.level -= Number(isFree);
+    return isFree;
   }
 
   /** Takes the token for an operation that was counted as free, but has turned out not to be. */
@@ -180,7 +193,9 @@ export class UserMeter {
     }
     const nowMs = this.#options.clock();
     const elapsedMs = nowMs - this.#filledMs;
-    this.#operations.fill(limit?.operations ?? null, elapsedMs);
+    const operations = limit?.operations ?? null;
+    this.#operations.fill(operations, elapsedMs);
+    this.#touches.fill(operations && Math.max(freeTouchesMin, operations), elapsedMs);
     this.#bytes.fill(limit?.bytes ?? null, elapsedMs);
     this.#refusals.fill(quickRefusals, elapsedMs);
     this.#filledMs = nowMs;

@@ -10,6 +10,9 @@ import type { Slots } from "../../base/runtime/slots.ts";
 import { pause, systemTimers, type Timers } from "../../base/runtime/timers.ts";
 import { type CallLimits, requestBytes } from "./call-limits.ts";
 
+/** Delay of a free call's error in a flood. Clients give a renewal at least 250 ms. */
+const failureDelayMs = 200;
+
 /** The parts of a listener that all its calls use. */
 export interface CallOptions {
   readonly callLimits: CallLimits;
@@ -159,6 +162,25 @@ export class Call {
       return false;
     }
     return true;
+  }
+
+  /**
+   * Charges a free call that has failed by its client's fault, and so has renewed or ended nothing.
+   * In a flood, returns the pause that must precede the error.
+   */
+  chargeFailure(): Promise<void> | null {
+    const meter = this.#isFree ? this.#meter : null;
+    if (meter === null || meter.isWithinLimit) {
+      meter?.spend();
+      return null;
+    }
+    const { isFlooding } = meter;
+    meter.countLimited();
+    if (!isFlooding) {
+      return null;
+    }
+    this.stepAside();
+    return pause(this.#options.timers ?? systemTimers, failureDelayMs);
   }
 
   /** Charges further operations of the call. */

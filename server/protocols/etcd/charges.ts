@@ -1,4 +1,5 @@
-import type { deleteOf } from "./key-requests.ts";
+import { type Code, etcdErrorOf } from "./errors.ts";
+import type { DeleteMessage, TxnMessage } from "./key-requests.ts";
 import type { Method } from "./methods.ts";
 import type { Rpc } from "./rpc.ts";
 
@@ -6,6 +7,16 @@ import type { Rpc } from "./rpc.ts";
 const uncounted = new Set(["Status", "Alarm", "MemberList", "AuthStatus"]);
 /** The methods that renew or end something that a user holds. */
 const free = new Set(["LeaseKeepAlive", "LeaseRevoke", "Unlock", "Resign"]);
+/** The methods that are free with some messages. */
+const releases = new Map<string, (message: never) => boolean>([
+  ["DeleteRange", isUnlock],
+  ["Txn", isResignation],
+]);
+const clientsFaults = new Set<Code | undefined>([
+  "InvalidArgument",
+  "NotFound",
+  "PermissionDenied",
+]);
 /** The key of a lock ends with the id of its lease. The node's own ids are this long. */
 const lockKey = /\/[0-9a-f]{12,16}$/;
 
@@ -18,17 +29,41 @@ export function chargedMessage(rpc: Rpc, method: Method): Promise<object | null>
   if (rpc.call.principal.user === null || uncounted.has(method.name)) {
     return receive();
   }
-  if (method.name === "DeleteRange") {
-    return chargedDeletion(rpc, method);
-  }
-  return rpc.charge(free.has(method.name))?.then(receive) ?? receive();
+  const charged = () => rpc.charge(free.has(method.name))?.then(receive) ?? receive();
+  const isRelease = releases.get(method.name);
+  return isRelease !== undefined && rpc.call.userMeter?.hasLimit === true
+    ? rpc.isSmall().then((isSmall) => (isSmall ? chargedLate(rpc, method, isRelease) : charged()))
+    : charged();
+}
+
+/** Reads a message before it charges the call, because only the message shows if that is free. */
+async function chargedLate(
+  rpc: Rpc,
+  method: Method,
+  isRelease: (message: never) => boolean,
+): Promise<object> {
+  const message = await rpc.receiveOnly(method.requestType);
+  // The message was decoded with the type that the method declares.
+  await rpc.charge(isRelease(message as never));
+  rpc.call.countIn(rpc.input.receivedBytes);
+  return message;
 }
 
 /** The libraries of etcd release a lock by deleting its key. */
-async function chargedDeletion(rpc: Rpc, method: Method): Promise<object> {
-  const message = await rpc.receiveOnly(method.requestType);
-  const { key, range_end: end } = message as Parameters<typeof deleteOf>[0];
-  await rpc.charge(end.length === 0 && lockKey.test(Buffer.from(key).toString("latin1")));
-  rpc.call.countIn(key.length + end.length);
-  return message;
+function isUnlock({ key, range_end: end }: DeleteMessage): boolean {
+  return end.length === 0 && lockKey.test(Buffer.from(key).toString("latin1"));
+}
+
+/** Go's `Election.Resign` deletes the leader's key if a comparison holds. */
+function isResignation({ compare, success, failure }: TxnMessage): boolean {
+  const [deletion, ...others] = [...success, ...failure].map((it) => it.request_delete_range);
+  const isSingle =
+    compare.length === 1 && compare[0]?.range_end.length === 0 && others.length === 0;
+  return isSingle && !!deletion && isUnlock(deletion);
+}
+
+/** Charges a free call that has failed; see `Call.chargeFailure`. */
+export function chargeFailure(rpc: Rpc, thrown: unknown): Promise<void> | null {
+  const isClientsFault = rpc.outcome === null && clientsFaults.has(etcdErrorOf(thrown)?.code);
+  return isClientsFault ? rpc.call.chargeFailure() : null;
 }

@@ -10,7 +10,7 @@ import { ClientAccounts } from "../shared/client-accounts.ts";
 import { TrustedProxies } from "../shared/proxies.ts";
 import type { Call } from "../../data/keyspace/call.ts";
 import type { Namespace } from "../../data/keyspace/namespace-service.ts";
-import { chargedMessage } from "./charges.ts";
+import { chargedMessage, chargeFailure } from "./charges.ts";
 import { type PortConnection, type OpenCall, retire } from "./connection.ts";
 import {
   type EtcdError,
@@ -163,7 +163,7 @@ export class Dispatcher {
     const id = this.#idPrefix + ++this.#calls;
     const client = behind?.address ?? connection.remoteAddress;
     const caller = { id, client, account: behind?.account ?? connection.account, trace: "" };
-    const call = new PortCall(caller, this.#options, () => connection.countLasting(1));
+    const call = new PortCall(caller, this.#options, (change) => connection.countLasting(change));
     call.isLight = method?.name === "LeaseKeepAlive";
     // A refused client sends the next call at once. On a new connection, it has to wait for room.
     const rpc = new Rpc(wire, call, config, () => behind ?? retire(connection, noRoom));
@@ -200,7 +200,11 @@ export class Dispatcher {
     connection.calls.add(open);
     connection.calledMs = begunMs;
     wire.output.on("close", open.closed);
-    this.#admit(head, rpc, run).then(finished, (thrown: unknown) => {
+    this.#admit(head, rpc, run).then(finished, async (thrown: unknown) => {
+      const pause = chargeFailure(rpc, thrown);
+      if (pause !== null) {
+        await pause;
+      }
       this.#fail(rpc, thrown);
       finished();
     });

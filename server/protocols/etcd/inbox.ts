@@ -62,6 +62,16 @@ export class Inbox {
     }
   }
 
+  /** Waits for the beginning of the next message, and resolves to whether it is small. */
+  async isNextSmall(): Promise<boolean> {
+    const { reader } = this.#wire;
+    while (reader.announcedBytes === 0 && !(this.#hasEnded || this.#isClosed || this.#isPaused)) {
+      await new Promise<void>((resolve) => (this.#wake = resolve));
+    }
+    this.dueMs = Infinity;
+    return reader.announcedBytes <= smallBytes;
+  }
+
   /** Resolves to the next message, or to null when the client sends no more or after `close`. */
   async next(): Promise<Buffer | null> {
     const { reader } = this.#wire;

@@ -35,17 +35,18 @@ const crowdingBytes = 1024 * 1024;
 export class PortCall extends Call {
   /** Whether the call needs so little while it waits that only memory limits its kind. */
   isLight = false;
+  /** Tells the connection that the call has begun or ceased to keep its stream for long. */
+  readonly countLasting: (change: 1 | -1) => void;
   readonly #options: PortCallOptions;
   readonly #account: Account;
-  readonly #onLasting: () => void;
   #waiting: Share | null = null;
   #intake: Share | null = null;
 
-  constructor(caller: Caller, options: PortCallOptions, onLasting: () => void) {
+  constructor(caller: Caller, options: PortCallOptions, countLasting: (change: 1 | -1) => void) {
     super(caller, options);
     this.#options = options;
     this.#account = caller.account;
-    this.#onLasting = onLasting;
+    this.countLasting = countLasting;
   }
 
   override nextSlice(isShort = false): Promise<void> | null {
@@ -62,7 +63,7 @@ export class PortCall extends Call {
       super.becomeWatcher();
     }
     this.isLasting = true;
-    this.#onLasting();
+    this.countLasting(1);
   }
 
   /** Sets the bytes that the call holds while it waits. Returns false if the lobby is full. */

@@ -88,10 +88,22 @@ export class Rpc {
       throw noRoom;
     }
     const turn = call.waitIn(meter.line, meter.takeInLine, this.#waitMs);
-    if (turn !== null) {
-      call.stepAside();
+    if (turn === null) {
+      return null;
     }
-    return turn && this.#inbox.queue(turn).then(() => this.enter() ?? undefined);
+    call.stepAside();
+    // Otherwise, such calls would take all streams of a connection, and leave none for renewals.
+    call.countLasting(1);
+    return this.#inbox
+      .queue(turn)
+      .finally(() => call.countLasting(-1))
+      .then(() => this.enter() ?? undefined);
+  }
+
+  /** Resolves to whether the request is small, as soon as its first bytes show that. */
+  isSmall(): Promise<boolean> {
+    this.#inbox.dueMs = performance.now() + this.#patienceMs;
+    return this.#inbox.isNextSmall();
   }
 
   /** Resolves to the only message of a call that is not a stream. */

@@ -15,7 +15,7 @@ import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
-import { charge } from "./kit/charges.ts";
+import { charge, chargeFailure } from "./kit/charges.ts";
 import { Gate } from "./kit/gate.ts";
 import { BrowserGuard } from "../shared/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
@@ -157,7 +157,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   app.setValidatorCompiler(lazyValidation());
   readJsonStrictly(app, config.batchOperationsMax);
   app.decorateRequest("exchange");
-  app.setErrorHandler((error, request, reply) => answerProblem(error, request, reply, log));
+  app.setErrorHandler((error, request, reply) => answerError(error, request, reply, log));
   requireAccessRules(app);
   const allowed = answerMethodNotAllowed(app);
   // Requests to these routes are counted, and refused when the node has reached a limit. Health
@@ -188,6 +188,13 @@ export async function buildApp(options: AppOptions): Promise<App> {
   allowed.addRoutes();
   await app.ready();
   return { fastify: app };
+}
+
+function answerError(...[error, request, reply, log]: Parameters<typeof answerProblem>): void {
+  const answer = (): void => answerProblem(error, request, reply, log);
+  // Some errors come before the exchange exists.
+  const pause = chargeFailure(request.exchange as Exchange | null, error);
+  return pause === null ? answer() : void pause.then(answer);
 }
 
 function noSuchRoute({ method, url }: FastifyRequest): ServiceError {

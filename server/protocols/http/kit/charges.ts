@@ -1,6 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { Line } from "../../../base/budget/line.ts";
+import type { UserMeter } from "../../../base/budget/usage.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf } from "../forms/query.ts";
@@ -20,10 +21,12 @@ const free: Readonly<Record<string, RegExp>> = {
 
 type Head = Pick<IncomingMessage, "method" | "url">;
 
-function isFree({ method = "", url = "" }: Head, route: string): boolean {
-  return method === "POST"
-    ? route.startsWith("/v1/kv") && parameterOf(splitTarget(url).query, "op") === "acknowledge"
-    : free[method]?.test(route) === true;
+function passesFreely(meter: UserMeter, { method = "", url = "" }: Head, route: string): boolean {
+  if (method !== "POST") {
+    return free[method]?.test(route) === true;
+  }
+  const operation = route.startsWith("/v1/kv") && parameterOf(splitTarget(url).query, "op");
+  return operation === "acknowledge" || (operation === "touch" && meter.takeTouch());
 }
 
 /**
@@ -62,7 +65,7 @@ export function charge(
     );
   }
   const mayWait = meter.isFlooding && meter.hasRoom;
-  if (call.charge(meter, isFree(head, route))) {
+  if (call.charge(meter, passesFreely(meter, head, route))) {
     return null;
   }
   return mayWait
@@ -73,7 +76,15 @@ export function charge(
 /** Like `charge`, for a part of a combined request. It never waits. */
 export function chargePart(call: Call, head: Head): ServiceError | null {
   const meter = call.userMeter;
-  return meter === null || call.charge(meter, isFree(head, "/v1/kv")) ? null : meter.refusal();
+  return meter === null || call.charge(meter, passesFreely(meter, head, "/v1/kv"))
+    ? null
+    : meter.refusal();
+}
+
+/** Charges a free request that has failed; see `Call.chargeFailure`. */
+export function chargeFailure(call: Call | null, error: unknown): Promise<void> | null {
+  const isNodesFault = error instanceof ServiceError && error.status >= 500;
+  return isNodesFault ? null : (call?.chargeFailure() ?? null);
 }
 
 function disconnected(): ServiceError {

@@ -86,7 +86,6 @@ function keep({ keyspace }: RouteKit, wanted: { group: Uint8Array; ttlMs: number
   }
   return keyspace.execute({ type: "group_renew", ...wanted }, call).catch((error: unknown) => {
     if (error instanceof ServiceError && error.code === "no_ttl_group") {
-      meter.countLimited();
       throw meter.refusal();
     }
     throw error;

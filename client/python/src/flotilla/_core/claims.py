@@ -38,6 +38,7 @@ from .values import (
 #: A longer wait takes several requests, so that a frozen node is noticed.
 _WAIT_MAX = 10.0
 _LEAVE_SECONDS = 2.0
+_LIMITED_SECONDS = 0.5
 #: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
 _TRUSTED = 0.9
 
@@ -398,13 +399,25 @@ def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> 
     claim.is_finishing = True
     try:
         if operations := list(writes):
-            yield from txn(cluster, [Delete(claim.name), *operations], fence=claim)
+            yield from _commit(cluster, claim, [Delete(claim.name), *operations])
         else:
             query: Document = {"key64": key64(claim.name), "token": claim.token}
             yield from call(cluster, Request("DELETE", "/v1/queues", query, urgent=True).once(None))
         claim.is_over = claim.is_settled = True
     finally:
         claim.is_finishing = False
+
+
+def _commit(cluster: Cluster, claim: Claim, operations: list[Operation]) -> Plan[None]:
+    """Waits for the user's rate limit as long as the job is held, so that it does not run again."""
+    while True:
+        try:
+            yield from txn(cluster, operations, fence=claim)
+            return
+        except NotDoneError as error:
+            if error.code != "rate_limited" or claim.remaining == 0:
+                raise
+        yield Sleep(_LIMITED_SECONDS)
 
 
 JobState = Literal["waiting", "delayed", "failed"]
