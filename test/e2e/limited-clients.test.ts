@@ -4,9 +4,9 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { runWell } from "../ops/support/run.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
+import { runWell } from "../support/run.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { root } from "../tiers.ts";
 

@@ -319,7 +319,7 @@ test("a follower continues a standby whose keys were being deleted", async (cont
     Promise.reject(new Error("crash")),
   );
   await assert.rejects(
-    on(cluster, "n1", (_, call) => restorer.abandon(call, true)),
+    on(cluster, "n1", (_, call) => restorer.abandon(call)),
     /crash/,
   );
   crash.mock.restore();
@@ -425,7 +425,7 @@ test("a standby stays closed if a shard goes back into a restore before a remova
   const { scene, follower, cluster } = await Scene.start(numbered(40, "1"), { nodes: 5 });
   follower.kill();
   await holdBack(cluster);
-  await on(cluster, "n1", ({ restorer }, call) => restorer.abandon(call, true));
+  await on(cluster, "n1", ({ restorer }, call) => restorer.abandon(call));
   await reshape(cluster, { type: "remove", shard: ShardId(2) });
   await scene.write(numbered(30, "2"));
   const second = scene.follow();

@@ -1,1 +1,0 @@
-export { runWell } from "../../support/run.ts";
