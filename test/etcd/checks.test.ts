@@ -147,7 +147,7 @@ test("the filters and options of a watch keep their meaning", async () => {
   const wanted: boolean[][] = [];
   const add = (_id, it) => wanted.push([it.wantsPuts, it.wantsDeletions, it.wantsProgress]);
   const namespace = { watch: () => ({ room: null, has: () => false, add, close() {} }) };
-  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false }, input: {} };
+  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false, pace: () => null, countOperations() {} }, input: {} };
   await new EtcdWatchStream({ namespace, rpc }).run();
   assert.deepEqual(wanted, [
     [false, true, false],
@@ -209,7 +209,7 @@ test("each method passes its arguments on, and answers with the fields of etcd",
     ["maintenance/defragment", {}, ["swept"], {}],
     ["auth/status", {}, ["status", false], { enabled: true, authRevision: 7 }],
   ]) {
-    const call = { principal: { kind: "user", epoch: 6 } };
+    const call = { principal: { kind: "user", epoch: 6 }, countTransaction() {} };
     const calls: unknown[] = [];
     const namespace = { isFull: (bytes) => bytes === 700 };
     for (const name of [...Object.keys(results), "compact", "revoke", "swept"]) {
@@ -251,7 +251,7 @@ test("a watch has its range and its start, and each message has the fields of et
     },
   });
   const send = (_type, message) => sent.push(sentAs(responseType, message));
-  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false }, input: {}, send };
+  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false, pace: () => null, countOperations() {} }, input: {}, send };
   const header = (revision) => ({ revision });
   await new EtcdWatchStream({ namespace: { watch }, rpc, header }).run();
   assert.deepEqual(added, [1n, "ac", 6, true]);

@@ -10,7 +10,7 @@ const limit = { bytesMax: 100, refusal: () => new ServiceError("body_too_large",
 /** Reads a body of two parts. If `isAnswered`, the request is answered between them. */
 function bodiesRead(isAnswered: boolean): readonly string[] {
   const raw = new EventEmitter();
-  const exchange = { isOpen: true, part: () => ({ hold: () => null }) };
+  const exchange = { isOpen: true, countIn() {}, part: () => ({ hold: () => null }) };
   const request = { raw, headers: {}, exchange } as unknown as FastifyRequest;
   const bodies: string[] = [];
   readBody(request, limit, (error, body) => bodies.push(error?.message ?? String(body)));
