@@ -100,10 +100,26 @@ export class Administrator {
     // If the answer was lost, the token's id is still unknown. Making the same change again returns
     // the id.
     this.#token = { text, id: await this.#idOf("client", text) };
+    await this.#limitClients();
     while (!this.#isStopped && scenario.access === "changing") {
       await time.pause(random.next() * 600);
       await (random.chance(0.3) ? this.#replaceToken() : this.#revoke());
       await this.#changeTerms();
+    }
+  }
+
+  /** Lets the workloads of some seeds meet a limit. A cluster with old nodes refuses that. */
+  async #limitClients(): Promise<void> {
+    const { asking, scenario } = this.#options;
+    const operations = new Prng(scenario.seed ^ 0x1171).pick([null, 5, 20]);
+    if (operations !== null) {
+      const change = { type: "set_limit", user: "client", operations, bytes: null } as const;
+      await asking.ask(
+        asking.pickMachine(),
+        true,
+        (node, { principal }) => node.access.change(principal, change),
+        this.token,
+      );
     }
   }
 
