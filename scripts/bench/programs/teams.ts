@@ -18,7 +18,12 @@ import { median } from "../table.ts";
 import { runWrk } from "../wrk.ts";
 
 const number = (value: number) => ({ type: "string", default: String(value) }) as const;
-const flags = { rounds: number(3), seconds: number(4), limit: number(200) };
+const flags = {
+  rounds: number(3),
+  seconds: number(4),
+  limit: number(200),
+  connections: number(64),
+};
 const { values } = parseArgs({ options: flags });
 const [seconds, limit, administrator] = [+values.seconds, +values.limit, randomUUID()];
 const folder = await mkdtemp(join(tmpdir(), "flotilla-teams-"));
@@ -83,8 +88,7 @@ function request()
   headers.authorization, wrk.headers.authorization = token, token
   return plain()
 end`;
-  // A node may hold a refusal for 250 ms, which must not slow the sender.
-  const connections = rate !== null && workload === "write" ? Math.ceil(rate * 0.3) : 32;
+  const connections = workload === "write" ? +values.connections : 32;
   const options = {
     ...{ workload, urls: [url], seconds: time, prefix: "k", keys: 100, valueBytes: 100 },
     ...{ connections, directory: await mkdtemp(`${folder}/`) },
@@ -107,9 +111,11 @@ async function floods(calm: string, users: Readonly<Record<string, string>>): Pr
   const alone = await steady();
   record("no flood: other user's p99, ms", alone.p99Ms);
   for (const [name, token] of Object.entries(users)) {
-    const [flood, other] = await beside((time) => load(token, "write", 10 * limit, time), steady);
+    const rate = name.includes("unpaced") ? null : 10 * limit;
+    const [flood, other] = await beside((time) => load(token, "write", rate, time), steady);
     // The bucket is full at the start, which is worth one more second.
-    const served = (flood.requests - flood.errors - (name === "limit" ? limit : 0)) / (seconds + 2);
+    const served =
+      (flood.requests - flood.errors - (name === "no limit" ? 0 : limit)) / (seconds + 2);
     record(`${name}: sent / limit`, flood.requests / (seconds + 2) / limit);
     record(`${name}: served / limit`, served / limit);
     record(`${name}: other user's p99 / p99 without flood`, (other.p99Ms || NaN) / alone.p99Ms);
@@ -149,7 +155,8 @@ try {
   await cluster.ready(60_000);
   await manage("PUT", "roles/all", { grants: [{ prefix: "", permissions: ["read", "write"] }] });
   const [calm, jwt] = [await addUser("calm"), await sign(400)];
-  const users = { limit: await addUser("limited"), "no limit": await addUser("free") };
+  const limited = await addUser("limited");
+  const users = { limit: limited, "no limit": await addUser("free"), "limit, unpaced": limited };
   await manage("PUT", "users/limited/limit", { operations: limit });
   const claims = [{ name: "sub", value: "calm" }];
   await manage("POST", "users/calm/logins", { issuer: "own", claims });
