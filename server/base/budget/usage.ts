@@ -16,8 +16,11 @@ export interface UsageOptions {
 const sampleMs = 5000;
 /** Time for which a user counts as limited after its last limited request. */
 const limitedForMs = 60_000;
-/** Number of refusals per second that one user gets without delay. */
-const quickRefusals = 100;
+/**
+ * Number of refusals per second that one user gets without delay. A delay costs more than a
+ * refusal, and only helps against a client that would otherwise send faster.
+ */
+const quickRefusals = 2000;
 /** Number of free touches per second, unless the limit of operations is higher. */
 const freeTouchesMin = 100;
 /** Maximum number of calls of one user that wait for their turn. */

@@ -13,6 +13,12 @@ import { type CallLimits, requestBytes } from "./call-limits.ts";
 /** Delay of a free call's error in a flood. Clients give a renewal at least 250 ms. */
 const failureDelayMs = 200;
 
+/** One error serves all waits that give up, because a flood causes thousands in a second. */
+const noRoomInTime = new ServiceError(
+  "overloaded",
+  "this node had no room for the request in time",
+);
+
 /** The parts of a listener that all its calls use. */
 export interface CallOptions {
   readonly callLimits: CallLimits;
@@ -308,7 +314,7 @@ export class Call {
       const giveUp = (): void => {
         finish();
         line.leave(waiter);
-        reject(new ServiceError("overloaded", "this node had no room for the request in time"));
+        reject(noRoomInTime);
       };
       const { timers = systemTimers } = this.#options;
       const timer = waitMs === Infinity ? null : timers.after(waitMs, giveUp);
