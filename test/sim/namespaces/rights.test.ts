@@ -190,7 +190,7 @@ for (const at of [NodeId("n3"), r1]) {
       await outcomeOf((_, call, it) => it.checkScraper({ token: user, certified: null }, call)),
       await outcomeOf((_, call, it) => it.login(stranger, call)),
       await outcomeOf(async (_, call, it) => {
-        const found = await it.confirmed({ token: null, certified: stranger });
+        const found = await it.confirmed({ token: null, certified: stranger }, call);
         if (found instanceof ServiceError) {
           throw it.refuse(found, "Range", call, etcdErrors.denied);
         }

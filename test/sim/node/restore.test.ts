@@ -397,7 +397,7 @@ test("a backup that does not fit or breaks a rule is refused before anything cha
     String(await attempt(cluster, "n1", ({ restorer }, on) => restorer.begin(request, on)));
   const request = requestOf("run");
   const withRecord = (record: BackupRecord) =>
-    begin({ ...request, outline: request.outline.toSpliced(1, 0, record) });
+    begin({ ...request, keepsTokens: true, outline: request.outline.toSpliced(1, 0, record) });
   const user = { name: "bob", roles: [], tokens: [] };
   assert.match(
     await withRecord({ type: "user", user: { ...user, name: "a\nb" } }),
