@@ -237,7 +237,7 @@ function createToken(
   }
   const valid = user.tokens.filter((token) => isValidAt(token, atMs));
   if (valid.length >= accessLimits.tokensOfUser) {
-    const reason = `user ${name} has ${valid.length} valid tokens: delete one first`;
+    const reason = `user ${name} has ${valid.length} valid tokens: revoke one first`;
     return refused("limit", reason);
   }
   // The epoch makes the id unique, even after tokens were deleted.

@@ -130,7 +130,7 @@ export class ChainHolder {
       throw new Error("shard 0 has no majority");
     }
     if (isRestoring(meta.restore)) {
-      throw new Error("a restore is not complete");
+      throw new Error("it starts within seconds after a restore or promotion has ended");
     }
     const closure = awaitsFinal(meta.closure) ? meta.closure : null;
     this.#rounds.all += 1;
