@@ -305,7 +305,11 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   #map(): ClusterMap {
-    const [{ nodeId }, { map }] = [this.#core.env, this.#core.meta];
+    const [{ nodeId }, { map, newestMap }] = [this.#core.env, this.#core.meta];
+    if (newestMap === null) {
+      const advice = "if it has lost its data, ask another node";
+      throw new ServiceError("starting", `${nodeId} does not know the cluster map yet: ${advice}`);
+    }
     if (map === null) {
       throw refusal(`${nodeId} has no replica of shard 0: ask a node that has kept its data`);
     }

@@ -257,3 +257,12 @@ test("a recovery waits for a node that it has admitted with an empty directory",
   await cluster.pass(5000);
   assert.equal(await operator.get("n1", "a"), "kept");
 });
+
+test("a node without a cluster map lets the command try again", async () => {
+  const { cluster, operator } = await afterLoss(3, ["n2", "n3"]);
+  cluster.machine("n2").disk.wipe();
+  void cluster.machine("n2").start();
+  await cluster.pass(1000);
+  await assert.rejects(cluster.node("n2").recovery.plan(), { code: "starting" });
+  accepted(await operator.plan("n1"));
+});
