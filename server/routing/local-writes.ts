@@ -76,7 +76,12 @@ export class LocalWrites {
     const { queues, clock } = this.#options;
     const { shard, envelope, request, deadlineMs } = write;
     const waitMs = (): number => lockWaitMs(deadlineMs - clock());
-    const turn = queues.enter(shard, envelope.command, request, waitMs);
+    let turn: Turn | Promise<Turn>;
+    try {
+      turn = queues.enter(shard, envelope.command, request, waitMs);
+    } catch (error) {
+      return asDamaged(error);
+    }
     if (!(turn instanceof Promise)) {
       return this.#take(write, turn, hasWaited);
     }
@@ -97,10 +102,7 @@ export class LocalWrites {
       clearance = hasWaited && !write.isStillAllowed() ? clearance : this.#weigh(write, turn.end);
       return clearance;
     } catch (error) {
-      if (error instanceof DamagedRead) {
-        return { type: "damaged" };
-      }
-      throw error;
+      return asDamaged(error);
     } finally {
       if (clearance.type !== "admitted") {
         turn.end();
@@ -128,4 +130,12 @@ export class LocalWrites {
     };
     return { type: "admitted", weight, end };
   }
+}
+
+/** Returns the refusal of a write that needs damaged rows. Throws any other error again. */
+function asDamaged(error: unknown): Clearance {
+  if (error instanceof DamagedRead) {
+    return { type: "damaged" };
+  }
+  throw error;
 }
