@@ -147,7 +147,11 @@ test("the filters and options of a watch keep their meaning", async () => {
   const wanted: boolean[][] = [];
   const add = (_id, it) => wanted.push([it.wantsPuts, it.wantsDeletions, it.wantsProgress]);
   const namespace = { watch: () => ({ room: null, has: () => false, add, close() {} }) };
-  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false, pace: () => null, countOperations() {} }, input: {} };
+  const rpc = {
+    receive: () => requests.shift() ?? null,
+    call: { isOpen: false, pace: () => null, countOperations() {} },
+    input: {},
+  };
   await new EtcdWatchStream({ namespace, rpc }).run();
   assert.deepEqual(wanted, [
     [false, true, false],
@@ -251,7 +255,12 @@ test("a watch has its range and its start, and each message has the fields of et
     },
   });
   const send = (_type, message) => sent.push(sentAs(responseType, message));
-  const rpc = { receive: () => requests.shift() ?? null, call: { isOpen: false, pace: () => null, countOperations() {} }, input: {}, send };
+  const rpc = {
+    receive: () => requests.shift() ?? null,
+    call: { isOpen: false, pace: () => null, countOperations() {} },
+    input: {},
+    send,
+  };
   const header = (revision) => ({ revision });
   await new EtcdWatchStream({ namespace: { watch }, rpc, header }).run();
   assert.deepEqual(added, [1n, "ac", 6, true]);
