@@ -3,6 +3,7 @@ import type { KvOutput, KvRecord } from "../checkers/kv-model.ts";
 import type { Prng } from "../support/prng.ts";
 import type { Door, Doors, KvWrite } from "../workload/door.ts";
 import type { Ending } from "../workload/history.ts";
+import { adminToken } from "./access.ts";
 
 /** The requests for the work `register` and `ttl`. A namespace has no other work. */
 type KeyDoor = Pick<Door, "read" | "write" | "writeMortal" | "writeMember">;
@@ -25,6 +26,7 @@ export class EtcdDoors implements Doors {
     onSurprise: (what: string) => void,
   ) {
     const options = {
+      auth: { username: "admin", password: adminToken },
       faultHandling: { host: () => once, global: once },
       defaultCallOptions: () => ({ deadline: Date.now() + timeoutMs }),
     };

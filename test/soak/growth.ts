@@ -1,6 +1,7 @@
 /**
  * The name of each measure, and the rise that it may show without a leak. Buffers and the disk
- * need room, because the logs hold a changing number of large values.
+ * need room, because the logs hold a changing number of large values. The archive of continuous
+ * backup keeps at least a day, so its measure is its growth in a minute.
  */
 const measures = {
   heapMiB: { name: "MiB of heap", slack: 6 },
@@ -9,6 +10,7 @@ const measures = {
   openFiles: { name: "open files", slack: 8 },
   timers: { name: "timers", slack: 5 },
   diskMiB: { name: "MiB on disk", slack: 48 },
+  archiveKiB: { name: "KiB a minute into the archive", slack: 256 },
 } as const;
 type Measure = keyof typeof measures;
 const measureKeys = Object.keys(measures) as Measure[];

@@ -7,7 +7,15 @@ import { checkGrowth, describeTrends, type Sample } from "./growth.ts";
 import { afterLoss, type Loss } from "./loss.ts";
 
 describe("growth", () => {
-  const steady = { heapMiB: 90, buffersMiB: 9, ownMiB: 220, openFiles: 50, timers: 5, diskMiB: 30 };
+  const steady = {
+    heapMiB: 90,
+    buffersMiB: 9,
+    ownMiB: 220,
+    openFiles: 50,
+    timers: 5,
+    diskMiB: 30,
+    archiveKiB: 200,
+  };
   const series = (change: (minute: number) => Partial<Sample>, minutes = 60): Sample[] =>
     Array.from({ length: minutes / 2 }, (_, at) => {
       return { node: "n1", pid: 1, minute: 2 * at, ...steady, ...change(2 * at) };
@@ -21,6 +29,7 @@ describe("growth", () => {
       openFiles: 0.5,
       timers: 0.25,
       diskMiB: 2,
+      archiveKiB: 10,
     };
     for (const [measure, first] of Object.entries(steady)) {
       const rate = rates[measure as keyof typeof rates];

@@ -5,6 +5,7 @@ import { Ring } from "../../cluster/sharding/ring.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { getJson } from "../support/cluster-view.ts";
 import { limits } from "../support/limits.ts";
+import { adminToken } from "./access.ts";
 import { heritageEntries, putAll } from "./contents.ts";
 import type { Loss } from "./loss.ts";
 import { removeSurplusShards } from "./operations.ts";
@@ -98,7 +99,11 @@ async function loseNodes(stage: Stage, lost: readonly string[], movesArcs: boole
 
 /** Makes a plan and applies it. Makes a new plan if the survivor's log has changed in between. */
 async function recover(stage: Stage): Promise<RecoveryPlan> {
-  await using client = new Flotilla({ endpoints: stage.elderUrl, timeout: limits.settleMs });
+  await using client = new Flotilla({
+    endpoints: stage.elderUrl,
+    token: adminToken,
+    timeout: limits.settleMs,
+  });
   let plan: RecoveryPlan | null = null;
   return await stage.until("the recovery", async () => {
     const current = (plan ??= await client.planRecovery());

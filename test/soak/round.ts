@@ -83,6 +83,7 @@ export class Round {
     await workloads.progress();
     await this.#writeToEachShard();
     await workloads.stop();
+    await this.#awaitRestorePoint();
     const contents = await this.backUp();
     const added = workloads.native.jobs.filter((event) => event.type === "added");
     workloads.native.jobs.push(
@@ -137,6 +138,18 @@ export class Round {
 
   #isLasting(key: string): boolean {
     return key.includes(this.#mark) && !key.startsWith("mortal-");
+  }
+
+  /** Waits until continuous backup can restore all writes of this round. */
+  async #awaitRestorePoint(): Promise<void> {
+    const { stage } = this;
+    const endMs = Date.now();
+    await stage.until("a restore point after the last write", async () => {
+      const { continuous } = await stage.client.backupStatus();
+      const isCurrent = Number(continuous?.pointAt) > endMs;
+      return isCurrent || Promise.reject(new Error(JSON.stringify(continuous)));
+    });
+    stage.count("restore points");
   }
 
   async #writeToEachShard(): Promise<void> {

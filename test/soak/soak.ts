@@ -1,11 +1,13 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { inRounds } from "../chaos/plan.ts";
+import { addLimitedUser } from "./access.ts";
 import { heritageEntries, heritagePrefix, putAll, shortFormOf } from "./contents.ts";
 import { checkGrowth, describeSample, describeTrends, type Sample } from "./growth.ts";
 import * as operations from "./operations.ts";
 import { loseAndRecover } from "./recovery.ts";
 import { demand, type Heritage, Round } from "./round.ts";
 import { elder, namespace, type Stage } from "./stage.ts";
+import { featureCounts } from "./workloads.ts";
 
 /** The operations. The last two follow the others of their round, which all run at once. */
 const operationKinds = [
@@ -25,7 +27,7 @@ type OperationKind = (typeof operationKinds)[number];
 const growthMinutesMin = 45;
 
 /** Share of the time for which the cluster keeps the feature level of the previous release. */
-const heldShare = 0.75;
+const heldShare = 0.1;
 
 /** Runs rounds on one cluster until the time is over. */
 export class Soak {
@@ -55,13 +57,14 @@ export class Soak {
     // Rounds without faults are short. They fill the time that is too short for another one.
     do {
       await this.#play(new Set(["shards"]), heritage, false);
-    } while (stage.minute < minutes);
+    } while (stage.minute < minutes || stage.limitedToken === null);
 
     const list = (names: readonly string[]): string =>
       names.map((name) => `${stage.counts.get(name) ?? 0} ${name}`).join(", ");
     print(`\n${this.#rounds} rounds in ${stage.minute.toFixed(1)} minutes`);
     print(`requests: ${list(["done", "failed", "unknown", "undecided keys"])}`);
     print(`operations: ${list([...operationKinds, "real losses", "repeated commands"])}`);
+    print(`features: ${list([...featureCounts, "restore points"])}`);
     print(`faults: ${list(faults)}`);
     const trends = describeTrends(this.samples);
     trends.forEach((line) => print(`lowest of each third, ${line}`));
@@ -76,6 +79,10 @@ export class Soak {
   async #play(kinds: Set<OperationKind>, heritage: Heritage, hasFaults: boolean): Promise<void> {
     const stage = this.#stage;
     this.#rounds += 1;
+    if (stage.holding.size === 0 && stage.limitedToken === null) {
+      stage.limitedToken = await addLimitedUser(stage);
+      stage.note(`retries and a limit are in use from minute ${stage.minute.toFixed(1)} on`);
+    }
     stage.note(`round ${this.#rounds}: ${[...kinds].join(", ")}`);
     const round = await Round.start(stage, this.#rounds, heritage);
     this.round = round;

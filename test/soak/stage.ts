@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { mkdir, readdir, rm, stat } from "node:fs/promises";
+import { glob, mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -16,6 +16,7 @@ import { launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { Prng } from "../support/prng.ts";
+import { adminToken, fetchAsAdministrator } from "./access.ts";
 import type { Sample } from "./growth.ts";
 
 /** The node that survives every recovery. Its process lives long enough to show a leak. */
@@ -60,6 +61,8 @@ export class Stage {
   readonly holding: Set<string>;
   /** How often each operation and each fault has happened. */
   readonly counts = new Map<string, number>();
+  /** The token of the user with a limit. Null until the feature level allows limits and retries. */
+  limitedToken: string | null = null;
   readonly #probes: Processes["probes"];
   readonly #faults: Readonly<Record<"ending" | "other", Generator<FaultKind, never>>>;
   readonly #faultRandom: Prng;
@@ -67,6 +70,7 @@ export class Stage {
   readonly #exit = new AbortController();
   /** Time before which no fault ends a process. Starts are costly, so they get little time. */
   #sparedUntilMs = 0;
+  #lastArchive = { minute: 0, sizeMiB: 0 };
   #turn: Promise<unknown> = Promise.resolve();
 
   private constructor(options: StageOptions, trial: TrialCluster, processes: Processes) {
@@ -80,7 +84,11 @@ export class Stage {
     const order = this.random.fork();
     this.#faults = { ending: inRounds(ending, order.fork()), other: inRounds(other, order) };
     this.urls = [...trial.urls];
-    this.client = new Flotilla({ endpoints: trial.urls, timeout: limits.settleMs });
+    this.client = new Flotilla({
+      endpoints: trial.urls,
+      token: adminToken,
+      timeout: limits.settleMs,
+    });
     this.outdated = processes.outdated;
     this.holding = processes.holding;
     this.#probes = processes.probes;
@@ -95,6 +103,9 @@ export class Stage {
     if (oldFile === null) {
       print(`this copy lacks the commit ${previousRelease.commit}, so upgrades are mere restarts`);
     }
+    await mkdir(join(directory, "archive"));
+    await writeFile(join(directory, "token"), adminToken, { mode: 0o600 });
+    fetchAsAdministrator();
     const processes: Processes = {
       outdated: new Set(["n1", "n2", "n3"]),
       // All founders hold the level, because each may be absent for a while.
@@ -114,6 +125,10 @@ export class Stage {
       flagsOf: (id) => [
         "--memory-budget=512MiB",
         "--idle-when-removed",
+        `--bootstrap-token-file=${join(directory, "token")}`,
+        `--backup-target=${join(directory, "archive")}`,
+        ...["--backup-interval=1m", "--backup-keep=2"],
+        ...["--backup-continuous", "--backup-segment-interval=2s"],
         ...(processes.holding.has(id) ? [`--feature-level=${previousRelease.featureLevel}`] : []),
         ...(id === spareReader ? ["--role=reader"] : []),
       ],
@@ -207,7 +222,7 @@ export class Stage {
   async command(argsOf: () => readonly string[]): Promise<void> {
     await this.until("the success of a command", async () => {
       const args = argsOf();
-      const all = [launcher, ...args, "--endpoints", this.trial.urls.join()];
+      const all = [launcher, ...args, "--endpoints", this.trial.urls.join(), "--token", adminToken];
       const options = { signal: this.#exit.signal, timeout: limits.jobMs };
       try {
         return await promisify(execFile)(process.execPath, all, options);
@@ -251,6 +266,10 @@ export class Stage {
   /** Measures the resources of every member. */
   async sample(): Promise<readonly Sample[]> {
     this.#probes.clear();
+    const before = this.#lastArchive;
+    const sizeMiB = await sizeMiBOf(join(this.options.directory, "archive"));
+    this.#lastArchive = { minute: this.minute, sizeMiB };
+    const archiveKiB = (1024 * (sizeMiB - before.sizeMiB)) / (this.minute - before.minute);
     const samples = this.members.map(async ({ id: node, pid }) => {
       if (pid === null) {
         throw new Error(`${node} does not run`);
@@ -262,7 +281,7 @@ export class Stage {
       );
       const { ownMiB, openFiles } = usageOf(pid);
       const diskMiB = await sizeMiBOf(this.#dataOf(node));
-      return { node, pid, minute: this.minute, ...probe, ownMiB, openFiles, diskMiB };
+      return { node, pid, minute: this.minute, ...probe, ownMiB, openFiles, diskMiB, archiveKiB };
     });
     return Promise.all(samples);
   }
@@ -274,8 +293,8 @@ export class Stage {
 
 async function sizeMiBOf(directory: string): Promise<number> {
   let bytes = 0;
-  for (const name of await readdir(directory, { recursive: true })) {
-    // The node may have deleted the file meanwhile.
+  // The node may delete a folder or a file meanwhile. `glob` passes over such a folder.
+  for await (const name of glob("**", { cwd: directory })) {
     bytes += (await stat(join(directory, name)).catch(() => null))?.size ?? 0;
   }
   return bytes / 2 ** 20;

@@ -3,8 +3,10 @@ import { HttpDoors, realTime } from "../chaos/http-doors.ts";
 import { Client, type ClientScenario, pairOf } from "../workload/client.ts";
 import type { Door, Doors, KvWrite, Pair } from "../workload/door.ts";
 import { History } from "../workload/history.ts";
+import { exceedLimit } from "./access.ts";
 import { largeValueOf, shortFormOf } from "./contents.ts";
 import { EtcdDoors } from "./etcd-doors.ts";
+import { RetryQueue } from "./retry-queue.ts";
 import { namespace, type Stage } from "./stage.ts";
 
 /** Deadline of the clients' requests. */
@@ -27,6 +29,12 @@ const etcdWork: ClientScenario = {
   weights: { register: 8, counter: 0, text: 0, pair: 0, lock: 0, ttl: 1, retry: 0, queue: 0 },
 };
 
+/** The counts of the queue with retries and of the user with a limit. Each round must raise all. */
+export const featureCounts = [
+  ...["delayed jobs", "retried jobs", "requeued dead letters", "removed dead letters"],
+  ...["reads within the limit", "reads over the limit"],
+];
+
 /** The clients of one round. The name of each of their keys contains `mark`. */
 export class Workloads {
   readonly native = new History();
@@ -38,7 +46,8 @@ export class Workloads {
   readonly #doors: HttpDoors;
   readonly #etcdDoors: EtcdDoors;
   readonly #clients: readonly Client[];
-  readonly #loops: readonly Promise<void>[];
+  readonly #queue: RetryQueue | null = null;
+  readonly #loops: Promise<void>[];
   readonly #stopped = new AbortController();
   readonly #done = { transactions: 0, large: 0 };
   #renewals = 0;
@@ -69,6 +78,16 @@ export class Workloads {
       this.#repeat(1100, (count) => this.#transact(count, "b")),
       this.#repeat(4000, (count) => this.#useLargeValue(count)),
     ];
+    const token = stage.limitedToken;
+    if (token !== null) {
+      const queue = new RetryQueue(stage, mark);
+      this.#queue = queue;
+      this.#loops.push(
+        this.#repeat(400, (count) => queue.feed(count)),
+        this.#repeat(400, () => queue.work(this.#stopped.signal)),
+        this.#repeat(500, (count) => exceedLimit(stage, token, count)),
+      );
+    }
   }
 
   get largeKey(): string {
@@ -82,7 +101,9 @@ export class Workloads {
 
   /** Waits until each workload has had one more answer. */
   async progress(): Promise<void> {
+    const features = this.#queue === null ? [] : featureCounts;
     const counts = () => ({
+      ...Object.fromEntries(features.map((name) => [name, this.#stage.counts.get(name) ?? 0])),
       ...this.#done,
       native: this.native.counts.done,
       etcd: this.etcd.counts.done,
@@ -98,6 +119,7 @@ export class Workloads {
   async stop(): Promise<void> {
     this.#stopped.abort();
     await Promise.all([...this.#loops, ...this.#clients.map((client) => client.stop())]);
+    await this.#queue?.clear();
     const sides = [
       [this.#doors, this.native],
       [this.#etcdDoors, this.etcd],
