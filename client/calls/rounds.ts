@@ -7,6 +7,8 @@ const pauseMsMin = 10;
 const pauseMsMax = 500;
 /** The feature level rises within a second after the last upgrade. Any other wait is long. */
 const upgradeMs = 2000;
+/** A wait that is refused after this time had a valid token, which has expired. */
+const acceptedMsMin = 1000;
 
 /**
  * Returns the pause after the error `rate_limited`. It grows with the number of `earlier` refusals,
@@ -22,14 +24,17 @@ export class Rounds {
   /** The nodes that have failed in this round. */
   readonly tried = new Set<Endpoint>();
   readonly #endpoints: Endpoints;
+  readonly #isWait: boolean;
   /** The nodes to which the client cannot connect with its settings. */
   #misfits: Set<Endpoint> | null = null;
   #upgradeEndMs: number | null = null;
   #limited = 0;
-  #unauthenticated = 0;
+  /** When the call last took a newer token. */
+  #renewedMs: number | null = null;
 
-  constructor(endpoints: Endpoints) {
+  constructor(endpoints: Endpoints, isWait = false) {
     this.#endpoints = endpoints;
+    this.#isWait = isWait;
   }
 
   /**
@@ -42,8 +47,10 @@ export class Rounds {
       return limitedPauseMs(retryAfterMs, this.#limited++);
     }
     if (failure.code === "unauthenticated") {
-      // A function may return another token each time.
-      return this.#unauthenticated++ === 0 ? 0 : Infinity;
+      // A function may return another wrong token each time.
+      const lastMs = this.#renewedMs;
+      this.#renewedMs = now();
+      return lastMs === null || (this.#isWait && now() - lastMs >= acceptedMsMin) ? 0 : Infinity;
     }
     const count = this.#endpoints.urls.length;
     if (

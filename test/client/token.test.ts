@@ -111,6 +111,15 @@ describe("The token of the client", () => {
     });
   }
 
+  test("is replaced each time that it expires during one long wait", async (context) => {
+    const expires: Step = (request, response) =>
+      void setTimeout(1100).then(() => refuses(401, "unauthenticated")(request, response));
+    const { url, tokens } = await startGuard(context, expires, expires, refuses(404, "not_found"));
+    await using client = new Flotilla({ endpoints: url, token: () => `t${tokens.length}` });
+    assert.equal(await client.get("a", { wait: "9s" }), null);
+    assert.deepEqual(tokens, ["Bearer t0", "Bearer t1", "Bearer t2"]);
+  });
+
   test("is renewed when a watch ends because the old one has expired", async (context) => {
     const expired = { code: "unauthenticated", status: 401, retryable: false, applied: "no" };
     const { url, tokens } = await startGuard(

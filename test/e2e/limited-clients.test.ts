@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -27,9 +27,9 @@ test("The client and the command slow down to the limit of their user", async (c
   await using client = new Flotilla({ endpoints: urls, token, timeout: limits.settleMs });
 
   await context.test("combined calls are applied once, and a lock stays held", async () => {
-    await using lock = await client.lock("shop/lock", { ttl: "4s" });
-    await Promise.all(Array.from({ length: 600 }, () => client.increment("shop/count")));
-    assert.equal((await client.get("shop/count"))?.text(), "600");
+    await using lock = await client.lock("shop/lock", { ttl: "9s" });
+    await Promise.all(Array.from({ length: 1100 }, () => client.increment("shop/count")));
+    assert.equal((await client.get("shop/count"))?.text(), "1100");
     assert.equal((await client.holder("shop/lock"))?.token, lock.token);
   });
 
@@ -39,5 +39,24 @@ test("The client and the command slow down to the limit of their user", async (c
     await flotilla("import", "keys.jsonl", "--token=@shop", "--timeout=3s");
     const exported = await flotilla("export", "shop/", "--token=@shop");
     assert.equal(exported.match(/"shop\/\d+"/g)?.length, lines.length);
+  });
+
+  await context.test("an upload that outlasts its token begins again with the next", async () => {
+    await flotilla("user", "put", "uploader", "shop");
+    const create = async () => JSON.parse(await flotilla("token", "create", "uploader", "-ojson"));
+    const [old, next] = [await create(), await create()];
+    await flotilla("user", "limit", "uploader", "--bytes=64KiB");
+    let token = old.token;
+    await using uploader = new Flotilla({ endpoints: urls, token: () => token });
+    const value = randomBytes(16 << 20);
+    const begun = Promise.withResolvers();
+    const options = { onProgress: begun.resolve, timeout: limits.settleMs };
+    const uploading = uploader.put("shop/large", new Blob([value]), options);
+    await begun.promise;
+    token = next.token;
+    await flotilla("token", "revoke", "uploader", String(old.id));
+    await flotilla("user", "limit", "uploader", "--operations=1000");
+    await uploading;
+    assert.ok(value.equals((await uploader.get("shop/large"))?.value ?? assert.fail()));
   });
 });

@@ -1,6 +1,7 @@
 import asyncio
 import contextlib
 import inspect
+import json
 import os
 import socket
 import uuid
@@ -82,6 +83,12 @@ def client(connect):
 def key():
     """A name that no other test uses. Names that begin with it share a shard."""
     return f"{{{uuid.uuid4().hex}}}"
+
+
+@pytest.fixture
+def secure():
+    """The settings for a node that demands TLS and a token."""
+    return json.loads(os.environ["TEST_SECURE"])
 
 
 @pytest.fixture

@@ -222,6 +222,18 @@ def test_a_job_with_writes_waits_for_the_limit_as_long_as_it_is_held():
         plan.send(limited(61_000))
 
 
+def test_a_long_wait_outlasts_several_tokens(monkeypatch):
+    expired = Miss("unauthenticated", "the JWT has expired", retryable=False, has_new_token=True)
+    start = time.monotonic()
+    plan = calls.call(calls.Cluster(["http://a"], 60), calls.Request("GET", "/v1/kv/a", wait=60))
+    next(plan)
+    for seconds in 2, 4, 6:
+        monkeypatch.setattr(calls, "monotonic", lambda now=start + seconds: now)
+        assert isinstance(plan.send(expired), Send)
+    with pytest.raises(flotilla.NotDoneError, match="unauthenticated"):
+        plan.send(expired)
+
+
 @pytest.mark.parametrize(("tokens", "expected"), [("aaaaa", "a"), ("abbbb", "ab"), ("abcde", "ac")])
 def test_a_refused_token_is_followed_by_one_newer_token(connect, proxy, key, tokens, expected):
     proxy.change = lambda _: problem(401, "unauthenticated", "no", "false")

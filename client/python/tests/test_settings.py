@@ -21,11 +21,6 @@ from flotilla._io.http import miss_of
 from flotilla._io.settings import resolve
 
 
-@pytest.fixture
-def secure():
-    return json.loads(os.environ["TEST_SECURE"])
-
-
 def save(context):
     file = {"current": "saved", "contexts": {"saved": context}}
     Path(os.environ["FLOTILLA_CONTEXTS"]).write_text(json.dumps(file))

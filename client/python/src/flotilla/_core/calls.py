@@ -20,6 +20,8 @@ _SILENCE_MAX = 10.0
 _PAUSE_MAX = 0.5
 _UPGRADE_SECONDS = 2.0
 _SENDINGS_MAX = 3
+# A wait that is refused after this time had a valid token, which has expired.
+_ACCEPTED_SECONDS = 1.0
 
 #: All attempts of a write with one idempotency key get these answers, so they settle earlier ones.
 FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
@@ -105,7 +107,8 @@ class Attempts:
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
         self._failures = self._misfits = self._unanswered = self._limited = 0
-        self._has_renewed = False
+        self._renewal_start = float("-inf")
+        self._renewal_gap = _ACCEPTED_SECONDS if wait > 0 else float("inf")
         self._upgrade_end: float | None = None
         self._best: Miss | None = None
 
@@ -128,8 +131,8 @@ class Attempts:
     def failed(self, miss: Miss) -> Plan[Miss | None]:
         """Turns to the next node. Returns the failure to report if the call must end instead."""
         count, now = len(self._cluster.urls), monotonic()
-        if miss.has_new_token and not self._has_renewed and now < self._last_start:
-            self._has_renewed = True
+        if miss.has_new_token and self._renewal_start <= now < self._last_start:
+            self._renewal_start = now + self._renewal_gap
             return None
         if not miss.retryable:
             return miss
