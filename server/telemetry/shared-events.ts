@@ -98,10 +98,11 @@ function decodeEvent(bytes: Uint8Array): ClusterEvent | null {
   if (keys === undefined) {
     return event;
   }
-  const { user, prefix, count } = membersOf(keys);
+  const { user, prefix, count, isAtLeast } = membersOf(keys);
   const isUser = user === null || typeof user === "string";
+  const bound = isAtLeast === true && { isAtLeast };
   return isUser && typeof prefix === "string" && typeof count === "number"
-    ? { ...event, keys: { user, prefix: Buffer.from(prefix, "base64url"), count } }
+    ? { ...event, keys: { user, prefix: Buffer.from(prefix, "base64url"), count, ...bound } }
     : null;
 }
 

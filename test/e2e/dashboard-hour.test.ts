@@ -84,7 +84,8 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
     await context.test("events with one cause are shown as one", async () => {
       const deletion = (count: number) => ({
         kind: "prefix_deleted",
-        detail: `ann has deleted ${count} keys with the prefix "7 keys"`,
+        detail: "any sentence",
+        ...{ user: "ann", prefix: "7 keys", deleted_keys: count, at_least: count > 200 },
       });
       const leader = (shard: number) => ({ kind: "leader_changed", detail: "", shard });
       const at = new Date().toISOString();
@@ -93,7 +94,9 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
         .join("");
       await page.route("**/v1/events?*", (route) => route.fulfill({ body }));
       await page.reload();
-      await events.getByText('ann has deleted 400 keys with the prefix "7 keys"').waitFor();
+      await events
+        .getByText('ann has deleted at least 400 keys with the prefix "7 keys"')
+        .waitFor();
       await events.getByText("2 shards and the cluster map have new leaders").waitFor();
       await page.unrouteAll();
     });

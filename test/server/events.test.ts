@@ -118,7 +118,11 @@ test("a deletion or a restore names its prefix only to users who may read it", a
   ]);
   const keys = { user: "root", prefix: Buffer.from("payroll/"), count: 1 };
   server.events.add({ kind: "prefix_restored", detail: "root has restored payroll/", keys });
-  server.events.add({ kind: "prefix_deleted", detail: "root has deleted payroll/", keys });
+  server.events.add({
+    kind: "prefix_deleted",
+    detail: "root has deleted payroll/",
+    keys: { ...keys, isAtLeast: true },
+  });
   const { url } = await server.listen();
   for (const user of ["root", "ann", "monitor"]) {
     const headers = { authorization: `Bearer ${access.tokenOf(user)}` };
@@ -132,6 +136,7 @@ test("a deletion or a restore names its prefix only to users who may read it", a
     }
     assert.match(text, /has restored[^]*has deleted/);
     assert.equal(text.includes('"written_keys":1'), user !== "monitor", text);
+    assert.equal(text.includes('"deleted_keys":1,"at_least":true'), user !== "monitor", text);
     assert.equal(/payroll|root/.test(text), user !== "monitor", text);
   }
 });

@@ -19,6 +19,8 @@ export interface ClusterEvent {
     readonly user: string | null;
     readonly prefix: Uint8Array;
     readonly count: number;
+    /** Set if more keys may be gone, because the outcome of a part is unknown. */
+    readonly isAtLeast?: boolean;
   };
 }
 

@@ -95,7 +95,7 @@ export class DeletionLog {
     const { user } = principal;
     const amount = `${isExact ? "" : "at least "}${counted(count, "key")}`;
     const detail = `${user ?? `a client at ${client}`} has deleted ${amount} with the prefix ${quoted(prefix)}`;
-    const keys = { user, prefix, count };
+    const keys = { user, prefix, count, isAtLeast: !isExact };
     this.#options.onEvent({ kind: "prefix_deleted", detail, keys, isShared: true });
   }
 }

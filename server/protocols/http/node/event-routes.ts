@@ -74,13 +74,14 @@ function jsonEvent({ kind, at, detail, nodeId, shard, durationMs, keys }: Record
 
 function jsonKeys(
   kind: ClusterEventKind,
-  { user, prefix, count }: NonNullable<RecordedEvent["keys"]>,
+  { user, prefix, count, isAtLeast }: NonNullable<RecordedEvent["keys"]>,
 ) {
   const bytes = Buffer.from(prefix);
   const named = isUtf8(bytes)
     ? { prefix: bytes.toString() }
     : { prefix64: bytes.toString("base64url") };
-  return { user, ...named, [kind === "prefix_restored" ? "written_keys" : "deleted_keys"]: count };
+  const counted = kind === "prefix_restored" ? "written_keys" : "deleted_keys";
+  return { user, ...named, [counted]: count, ...(isAtLeast === true && { at_least: true }) };
 }
 
 const eventDocs: RouteDocs = {
@@ -88,7 +89,7 @@ const eventDocs: RouteDocs = {
   summary: "Watch what happens in the cluster, as server-sent events",
   example: { timeout: "1s" },
   description:
-    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion or a restore by prefix names the node that has served it. It has `user`, `prefix` (or `prefix64`) and `deleted_keys` or `written_keys`, for administrators and for clients that may read the prefix.",
+    "First the latest events that this node has seen since its start, then each new one: nodes that are lost or connected, new leaders and for how long their shards had none. The data is JSON with `kind`, `at`, `detail` (a sentence) and, where they apply, `node_id`, `shard` and `duration_ms`. A deletion or a restore by prefix names the node that has served it. It has `user`, `prefix` (or `prefix64`) and `deleted_keys` or `written_keys`, for administrators and for clients that may read the prefix. `at_least` is true if more keys may have been deleted.",
   tags: ["cluster"],
   query: form,
   headers: { "Last-Event-ID": "Continue after this event." },

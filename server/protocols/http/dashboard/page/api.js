@@ -24,7 +24,8 @@
  * @typedef {Static<typeof cluster.slowRequestsSchema>} SlowRequests
  * @typedef {Static<typeof cluster.hotKeysSchema>["keys"][number]} HotKey
  * @typedef {{ kind: string, at: string, detail: string, node_id?: string, shard?: number,
- *   duration_ms?: number }} ClusterEvent
+ *   duration_ms?: number, user?: string | null, prefix?: string, deleted_keys?: number,
+ *   written_keys?: number, at_least?: boolean }} ClusterEvent
  * @typedef {NonNullable<Job["moving"]>} ArcMove
  * @typedef {Static<typeof operations.jobSchema>} Job
  * @typedef {Static<typeof backups.backupStatusSchema>} Backups

@@ -1,6 +1,6 @@
 import { html, nothing } from "lit-html";
 import { repeat } from "lit-html/directives/repeat.js";
-import { formatCount, formatMs, formatTime, plural } from "./format.js";
+import { formatMs, formatTime, plural } from "./format.js";
 import { state } from "./state.js";
 
 /**
@@ -40,10 +40,8 @@ const levels = Object.entries({
 const togetherMs = new Map([
   ["leader_changed", 2000],
   ["prefix_deleted", 10_000],
-  ["range_deleted", 10_000],
   ["prefix_restored", 10_000],
 ]);
-const keyCount = /(?<=^| has \w+ )(at least )?(\d+) keys?/;
 
 /** @param {Cluster} cluster */
 export function timeline(cluster) {
@@ -107,7 +105,7 @@ function summarize(events, cluster) {
       return group;
     }
     const isLeader = oldest.kind === "leader_changed";
-    return [{ ...oldest, detail: isLeader ? newLeaders(group, cluster) : allKeys(group) }];
+    return [{ ...oldest, detail: isLeader ? newLeaders(group, cluster) : allKeys(oldest, group) }];
   });
 }
 
@@ -115,26 +113,26 @@ function summarize(events, cluster) {
  * @param {ListedEvent} event
  * @param {ListedEvent} later
  */
-function belongTogether({ kind, at, detail }, later) {
+function belongTogether({ kind, at, user, prefix }, later) {
   return (
     kind === later.kind &&
     Math.abs(Date.parse(later.at) - Date.parse(at)) < (togetherMs.get(kind) ?? 0) &&
     (kind === "leader_changed" ||
-      detail.replace(keyCount, "") === later.detail.replace(keyCount, ""))
+      (prefix !== undefined && prefix === later.prefix && user === later.user))
   );
 }
 
 /**
- * Returns the sentence of the events with the sum of their keys.
+ * Adds up the parts of one deletion or restore.
  *
+ * @param {ListedEvent} first
  * @param {readonly ListedEvent[]} events
  */
-function allKeys(events) {
-  const counts = events.map(({ detail }) => keyCount.exec(detail));
-  const sum = counts.reduce((total, found) => total + Number(found?.[2] ?? 0), 0);
-  const bound = counts.some((found) => found?.[1] !== undefined) ? "at least " : "";
-  const keys = `${bound}${formatCount(sum)} ${sum === 1 ? "key" : "keys"}`;
-  return events[0]?.detail.replace(keyCount, keys) ?? "";
+function allKeys({ kind, user, prefix }, events) {
+  const sum = events.reduce((total, it) => total + (it.deleted_keys ?? it.written_keys ?? 0), 0);
+  const verb = kind === "prefix_restored" ? "written" : "deleted";
+  const keys = `${events.some((it) => it.at_least) ? "at least " : ""}${plural(sum, "key")}`;
+  return `${user ?? "a client"} has ${verb} ${keys} with the prefix ${JSON.stringify(prefix)}`;
 }
 
 /**
