@@ -16,17 +16,32 @@ export interface RecordedBackup {
 }
 
 /** Lets a release write a base and segments. `folder` is an empty directory. */
-export async function recordBackup(checkout: Checkout, folder: string): Promise<RecordedBackup> {
+export async function recordBackup(
+  checkout: Checkout,
+  folder: string,
+  hasLevel6 = false,
+): Promise<RecordedBackup> {
   const [data, target, keyFile] = [join(folder, "data"), join(folder, "to"), join(folder, "key")];
   const key = "0123456789abcdef".repeat(4);
   await writeFile(keyFile, key);
-  await checkout.run(data, (url) => beforeBase(writerTo(url, {})));
+  const addTerms = async (write: Write, name: string): Promise<void> => {
+    if (hasLevel6) {
+      await write(`PUT /v1/kv/jobs/${name}?delay=365d`, "delayed");
+      await write(`PUT /v1/users/${name}`, { roles: [] });
+      await write(`PUT /v1/users/${name}/limit`, { operations: 5 });
+    }
+  };
+  await checkout.run(data, async (url) => {
+    await beforeBase(writerTo(url, {}));
+    await addTerms(writerTo(url, {}), "base");
+  });
   const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
   flags.push("--backup-continuous", "--backup-segment-interval=1s");
   const change = async (url: string): Promise<RecordedBackup["moments"]> => {
     const write = writerTo(url, {});
     await untilArchived(write);
     await firstChanges(write);
+    await addTerms(write, "segment");
     // Users and roles are those of the last segment before a moment.
     await untilArchived(write);
     const earlier = { at: await untilArchived(write), state: await stateOf(url) };
@@ -91,12 +106,20 @@ export async function stateOf(url: string): Promise<unknown> {
   );
   const pairs = await list("kvs", "POST /v3/kv/range", { key: "AA==", range_end: "AA==" });
   const namespaces = await list("namespaces", "GET /v1/namespaces");
+  const users = await list("users", "GET /v1/users");
+  const jobs = only(await list("items", "GET /v1/queues/jobs/?jobs=true"), "key state");
+  const limited = only(
+    users.filter(({ limit }) => limit),
+    "name limit",
+  );
   return {
+    // Recordings from before level 6 have neither.
+    ...(jobs.length + limited.length > 0 && { jobs, limited }),
     keys: only(keys, "key key64 value encoding content_type version ttl_group hours"),
     large: hash("sha256", await (await fetch(`${url}/v1/kv/large`)).bytes()),
     namespaces: only(namespaces, "name state quota_bytes history_seconds key_count lease_count"),
     pairs: only(pairs, "key value create_revision mod_revision version lease"),
     roles: only(await list("roles", "GET /v1/roles"), "name grants"),
-    users: only(await list("users", "GET /v1/users"), "name roles"),
+    users: only(users, "name roles"),
   };
 }

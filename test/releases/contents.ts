@@ -13,8 +13,8 @@ export type Write = (...request: Request) => Promise<Readonly<Record<string, str
 interface Content {
   /** A route that a release must have for this kind. */
   readonly route: string;
-  /** Whether the node makes a continuous backup while it stores this kind. */
-  readonly isContinuous?: true;
+  /** What the node needs while it stores this kind. */
+  readonly needs?: "continuous backup" | "issuer";
   /** Stores the data, and returns the requests that find it. */
   readonly store: (write: Write) => Promise<readonly Probe[]>;
 }
@@ -29,8 +29,9 @@ export const contents: readonly Content[] = [
   { route: "PUT /v1/namespaces/{}", store: namespaces },
   { route: "POST /v1/restores", store: payloads },
   { route: "GET /v1/terraform-versions/{}", store: terraformVersions },
+  { route: "PUT /v1/users/{}/limit", needs: "issuer", store: accessTerms },
   // Last, so that the feeds are as continuous backup has left them.
-  { route: "GET /v1/backups/stored", isContinuous: true, store: feeds },
+  { route: "GET /v1/backups/stored", needs: "continuous backup", store: feeds },
 ];
 
 /** Returns a function that sends a request with the headers `identity`, and throws if it fails. */
@@ -176,6 +177,13 @@ async function terraformVersions(write: Write): Promise<readonly Probe[]> {
     [200, "GET /v1/terraform/net"],
     [200, "GET /v1/kv/terraform/{net}/state/versions/0000000001"],
   ];
+}
+
+async function accessTerms(write: Write): Promise<readonly Probe[]> {
+  const claims = [{ name: "sub", value: "checkout" }];
+  await write("POST /v1/users/app/logins", { issuer: "corp", claims });
+  await write("PUT /v1/users/app/limit", { operations: 1000, bytes: 2 ** 20 });
+  return [[200, "GET /v1/users/app"]];
 }
 
 /** Leaves stamped entries in the logs, changes in the feeds, and a chain in the meta shard. */

@@ -4,6 +4,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { formatted } from "../../scripts/lib/formatted.ts";
+import { freePorts } from "../support/cluster.ts";
 import { recordBackup } from "./backup.ts";
 import { Checkout } from "./checkout.ts";
 import { contents, users, writerTo, type Probe } from "./contents.ts";
@@ -25,6 +26,9 @@ async function recordDirectory(
   const data = join(folder, "data");
   const continuous = [`--backup-target=${join(folder, "backups")}`, "--backup-continuous"];
   continuous.push("--backup-segment-interval=1s");
+  // Nobody logs in, so the issuer need not run.
+  const issuer = [`--login-issuer=corp=https://127.0.0.1:${await freePorts(1)}`];
+  const flagsFor = { "continuous backup": continuous, issuer: [...issuer, "--login-audience=a"] };
   const has = (route: string): boolean => surface.has(`${route} request`);
   const lists: (readonly Probe[])[] = [];
   const access = has("GET /v1/users")
@@ -32,8 +36,8 @@ async function recordDirectory(
     : { probes: [], administrator: {} };
   const { administrator } = access;
   // Each start moves the earlier data from LevelDB's log to its tables, so that both have some.
-  for (const { store, isContinuous } of contents.filter(({ route }) => has(route))) {
-    const flags = isContinuous ? continuous : [];
+  for (const { store, needs } of contents.filter(({ route }) => has(route))) {
+    const flags = needs === undefined ? [] : flagsFor[needs];
     lists.push(await checkout.run(data, (url) => store(writerTo(url, administrator)), flags));
   }
   lists.push(access.probes);
@@ -91,7 +95,8 @@ try {
   }
   if (surface.get("settings")?.has("--backup-continuous") === true) {
     const empty = await mkdtemp(join(folder, "backup-"));
-    await writeJson(`${stem}.backup.json`, await recordBackup(checkout, empty));
+    const hasLevel6 = surface.has("PUT /v1/users/{}/limit request");
+    await writeJson(`${stem}.backup.json`, await recordBackup(checkout, empty, hasLevel6));
   }
 } finally {
   await rm(folder, { recursive: true, force: true });
