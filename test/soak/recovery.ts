@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as delay } from "node:timers/promises";
 import { Flotilla, type RecoveryPlan } from "../../client/index.ts";
+import { jumpMin } from "../../cluster/jumps.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { getJson } from "../support/cluster-view.ts";
@@ -43,10 +44,10 @@ export async function loseAndRecover(round: Round, movesArcs: boolean): Promise<
     tick: ticks.native,
     atMs,
     keptUpTo,
-    gap: Math.max(...plan.shards.map((it) => Number(it.survivor?.revision ?? 0))) + 1e9,
+    gap: Math.max(...plan.shards.map((it) => Number(it.survivor?.revision ?? 0))) + jumpMin / 2,
   };
   // The plan names no revision for a namespace, but promises all that the survivor has received.
-  const etcd = { keptUpTo: () => namespaceRevision, gap: namespaceRevision + 1e8 };
+  const etcd = { keptUpTo: () => namespaceRevision, gap: namespaceRevision + jumpMin / 2 };
   round.loss = { native, etcd: { ...etcd, tick: ticks.etcd, atMs } };
 
   // A large value has chunks on all shards. The manual says to delete one that may have lost some.
