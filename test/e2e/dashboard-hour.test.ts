@@ -4,6 +4,8 @@ import type { Page } from "playwright-core";
 import { startShell } from "../client/input/shell.ts";
 import { hiddenWidthOf, needsBrowser, useBrowser, violationsOf } from "../support/browser.ts";
 import { startCluster } from "../support/cluster.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { freePorts } from "../../scripts/lib/free-ports.ts";
 
 /** Returns the lines of the chart in a section. */
@@ -103,6 +105,15 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
 
     await context.test("slow requests are accessible, and fit on a phone", async () => {
       const phone = await open(`${otherUrl}/#/requests`, { width: 390, colorScheme: "dark" });
+      // On a busy machine, the page's own requests would push the write out of the list.
+      const json = await eventually("a slow write", limits.settleMs, async () => {
+        await fetch(`${otherUrl}/v1/kv/slow`, { method: "PUT", body: "x".repeat(1 << 20) });
+        const slow = await (await fetch(`${otherUrl}/v1/debug/slow`)).json();
+        return slow.requests.slice(0, 20).some((it) => it.stages_ms.raft ?? it.stages_ms.forward)
+          ? slow
+          : null;
+      });
+      await phone.page.route("**/v1/debug/slow", (route) => route.fulfill({ json }));
       await phone.page.locator("details:has(progress) summary").first().click();
       await phone.page.locator("[open] .stages progress").first().waitFor();
       assert.deepEqual(await violationsOf(phone.page), []);

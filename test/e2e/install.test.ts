@@ -207,10 +207,12 @@ async function tryTesting(context: TestContext, { cwd, env }: Installation): Pro
     import { test } from "node:test";
     import { startNode } from "flotilla/testing";
     test("a key is stored", async () => {
-      assert.equal(createRequire(import.meta.url)("flotilla/testing").startNode, startNode);
-      await using node = await startNode();
-      await node.client.put("greeting", "hello");
-      assert.equal((await node.client.get("greeting")).text(), "hello");
+      const required = createRequire(import.meta.url)("flotilla/testing");
+      for (const start of [startNode, required.startNode]) {
+        await using node = await start();
+        await node.client.put("greeting", "hello");
+        assert.equal((await node.client.get("greeting")).text(), "hello");
+      }
     });`;
   await writeFile(join(cwd, "own.test.js"), program);
   const [folder, before] = [await temporaryDirectory(context), await readdir(cwd)];

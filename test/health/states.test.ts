@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { type Browser, chromium } from "playwright-core";
 import { Flotilla } from "../../client/index.ts";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { RecordWriter } from "../../storage/backup/records.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
@@ -360,7 +361,10 @@ describe(
         await upgrade("n1");
         await stage.cluster.ready(limits.settleMs);
         await stage.reports(/directory_converted/, /converted the data directory/);
-        await stage.reports(/feature_level_raised.*from 2 to 5/, /feature level has risen/);
+        await stage.reports(
+          new RegExp(`feature_level_raised.*from 2 to ${newestFeatureLevel}`),
+          /feature level has risen/,
+        );
       }
     });
   },

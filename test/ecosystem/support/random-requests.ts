@@ -91,12 +91,12 @@ export class RandomRequests {
     return { key: this.#key(), ...(end === "" ? {} : { range_end: bytes(end) }) };
   }
 
-  #range(): Message {
+  #range(revisionMin = -1): Message {
     const random = this.#random;
     const filter = () => (random.chance(0.08) ? this.#recentRevision() : 0);
     return {
       ...this.#span(),
-      revision: random.chance(0.3) ? this.#revision() : 0,
+      revision: random.chance(0.3) ? Math.max(revisionMin, this.#revision()) : 0,
       limit: random.chance(0.4) ? random.between(-1, 5) : 0,
       sort_order: random.chance(0.4) ? random.between(0, 2) : 0,
       sort_target: random.chance(0.4) ? random.between(0, 4) : 0,
@@ -182,7 +182,8 @@ export class RandomRequests {
     const operation = (): Message => {
       const kind = random.range(0, depth < 2 ? 10 : 8);
       if (kind < 4) {
-        return { request_range: this.#range() };
+        // In a transaction, etcd takes a negative revision for a compacted one.
+        return { request_range: this.#range(0) };
       }
       if (kind < 7) {
         return { request_put: this.#put() };
