@@ -78,8 +78,13 @@ describe("Whole nodes in simulation", () => {
 
   for (const [name, seeds, kinds] of samples) {
     test(`keep all guarantees in the preset ${name}`, async () => {
-      const count = passed(name, await sweep<RunResult>(name, { first: 1, last: seeds }));
-      kinds.forEach((kind) => assert.ok(count(kind) > 0, `no seed has had ${kind}`));
+      const results = [...(await sweep<RunResult>(name, { first: 1, last: seeds }))];
+      const missing = () => kinds.filter((kind) => passed(name, results)(kind) === 0);
+      // Any change of the code changes what a seed does, so further seeds may be needed.
+      while (missing().length > 0 && results.length < 3 * seeds) {
+        results.push(await runSeed(name, results.length + 1));
+      }
+      assert.deepEqual(missing(), [], "no seed has had these");
     });
   }
 });
