@@ -142,10 +142,39 @@ test("its own processes do not hide from a node that it was once started alone",
     ...{ hello: () => hello(n1), map: () => pair, others: new Map([[n2, "n2:1"]]), joins: [] },
     ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
     ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
-    addresses: { learn: () => {} },
+    ...{ addresses: { learn: () => {} }, metaLeader: () => n1 },
     ...{ oldCopy: { places: [], check: () => {} }, clock: () => 0, timers: systemTimers },
   });
   await assert.rejects(lookout.lookAtStart(), /once started alone.* whole directory/);
+});
+
+test("a node that cannot find the meta leader learns its address from a connected peer", async () => {
+  const n3 = NodeId("n3");
+  const answer = { ...stranger("n2"), hello: hello(n2), members: new Map([[n3, "moved:1"]]) };
+  for (const [leader, expected] of [
+    [null, "moved:1"],
+    [n3, "moved:1"],
+    [n2, undefined],
+  ] as const) {
+    const learned = new Map();
+    const lookout = new Lookout({
+      ...{
+        hello: () => hello(n1),
+        map: () => founded,
+        others: new Map([[n2, "n2:new"]]),
+        joins: [],
+      },
+      ...{ isConnected: (id) => id === n2, metaLeader: () => leader },
+      ask: async (address) =>
+        address === "n2:new" ? answer : Promise.reject(new Error("refused")),
+      split: { bansThisNode: () => false, ownSide: (all) => all },
+      addresses: { learn: (all) => all.forEach((address, id) => learned.set(id, address)) },
+      oldCopy: { places: [], check: () => {}, consider: async () => {} },
+      ...{ clock: () => 0, timers: systemTimers },
+    });
+    await lookout.lookAtStart();
+    assert.equal(learned.get(n3), expected);
+  }
 });
 
 test("a further process keeps its id from new nodes, and its machine if it names none", () => {

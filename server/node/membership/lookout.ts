@@ -54,6 +54,7 @@ export class Lookout {
   readonly #options: LookoutOptions;
   #lastMs: number;
   #isBusy = false;
+  #turn = 0;
   /**
    * Time since which peers are connected to another process with a copy of this node's data
    * directory. Null if there is no such process.
@@ -130,7 +131,9 @@ export class Lookout {
     const missing = places.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
     const isAlone = places.every(([id]) => further.includes(id) || !isConnected(id));
-    const seeds = isAlone || (missing.length > 0 && !this.#reachesMetaLeader(own)) ? joins : [];
+    const isAdrift = missing.length > 0 && !this.#reachesMetaLeader(own);
+    const seeds = isAlone || isAdrift ? joins : [];
+    const hints = isAdrift ? this.#askOne(places.filter(([id]) => isConnected(id))) : [];
     const targets = new Set([...missing.map(([, address]) => address), ...seeds]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
     let isCopied = false;
@@ -165,7 +168,7 @@ export class Lookout {
     );
     const members = heard.filter((response) => response.hello.clusterId === own.clusterId);
     members.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
-    addresses.learn(addressesIn(members, map()));
+    addresses.learn(addressesIn([...members, ...(await hints)], map()));
     const founderCount = joins.length > 0 ? joins.length : others.size + 1;
     const standing = { own: hello(), map: map(), founderCount, isAlone };
     const refusal = whatForbids(standing, heard);
@@ -173,6 +176,18 @@ export class Lookout {
       throw refusal;
     }
     await oldCopy.consider(members, own);
+  }
+
+  /** Asks the next of the connected peers, which may know where the missing ones have moved. */
+  async #askOne(places: readonly (readonly [NodeId, string])[]): Promise<readonly HelloResponse[]> {
+    const { hello, ask } = this.#options;
+    const [id, address] = places[this.#turn++ % places.length] ?? [];
+    if (address === undefined) {
+      return [];
+    }
+    const request = { hello: hello(id), proposal: null, replaces: null, joins: null };
+    const response = await ask(address, request).catch(() => null);
+    return response?.hello.clusterId === request.hello.clusterId ? [response] : [];
   }
 
   /** Without that leader, the map of this node cannot receive new addresses. */
