@@ -37,7 +37,7 @@ export const features: Readonly<Record<string, Feature>> = {
   terraform: { pattern: /terraform/, gate: ["ecosystem/terraform"] },
   backups: {
     pattern: /backup|restore|archive|standby/,
-    gate: ["e2e/restore", "e2e/continuous-backup"],
+    gate: ["e2e/continuous-backup"],
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
   command: {

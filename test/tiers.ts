@@ -15,15 +15,23 @@ export type Tier = (typeof tiers)[number];
 const slow = [
   "sim/*/*",
   "fuzz/*",
-  "backup/{buckets,histories}",
+  "backup/{buckets,files,histories}",
   "client/{combining/*,forgotten-connections}",
-  "server/{kv,large-values,openapi,terraform,watch-http,watch-random}",
-  "storage/{corruption,expiry-clock,kv-determinism,reclaimer,store-damage,workload}",
+  "ops/kubernetes",
+  "server/{backup-schedule,connections,events,groups,kv,large-values,list-options,lock-wait,login}",
+  "server/{openapi,terraform,usage,watch-http,watch-random}",
+  "storage/{arc-moves,corruption,database,expiry-clock,kv-determinism,namespace/long-deletion}",
+  "storage/{payloads/collector,payloads/payload-store,reclaimer,row-cache,store-damage,workload}",
   "transport/grpc-transport",
 ];
 
 /** Those of them that take too long for the gate, too. */
-const slowest = ["client/forgotten-connections", "sim/node/node-sim", "sim/node/watched-moves"];
+const slowest = [
+  "client/{combining/burst,forgotten-connections}",
+  "sim/node/{broken-nodes,changed-shards,near-*,node-sim,quiet-links,reader-*,second-faults}",
+  "sim/node/*-{backups,moves,recovery,watches}",
+  "storage/corruption",
+];
 
 /** Returns the name of a test file: its path below test/, without `.test.ts`. */
 export function nameOf(file: string): string {

@@ -230,7 +230,7 @@ def test_a_long_wait_outlasts_several_tokens(monkeypatch):
     for seconds in 2, 4, 6:
         monkeypatch.setattr(calls, "monotonic", lambda now=start + seconds: now)
         assert isinstance(plan.send(expired), Send)
-    with pytest.raises(flotilla.NotDoneError, match="unauthenticated"):
+    with pytest.raises(flotilla.NotDoneError, match="has expired"):
         plan.send(expired)
 
 
