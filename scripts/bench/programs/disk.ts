@@ -1,4 +1,5 @@
 import { randomBytes } from "node:crypto";
+import { existsSync } from "node:fs";
 import { mkdtemp, readdir, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -11,16 +12,17 @@ const batchKeys = 100;
 const bytesPerStep = 20 * 1024 * 1024;
 
 async function sizeOf(directory: string): Promise<number> {
-  const names = await readdir(directory, { recursive: true });
-  const sizes = names.map((name) =>
-    stat(join(directory, name)).then(
-      // Count the allocated blocks, because LevelDB's logs are extended to their expected size
-      // before they are written.
-      ({ blocks }) => blocks * 512,
-      () => 0,
-    ),
-  );
-  return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0);
+  // A node creates the folder for payloads only with the first one.
+  const names = existsSync(directory) ? await readdir(directory, { recursive: true }) : [];
+  // Each table has a second link in store/held, so files count by their inode.
+  const sizes = new Map<number, number>();
+  for (const name of names) {
+    const file = await stat(join(directory, name)).catch(() => null);
+    // Count the allocated blocks, because LevelDB's logs are extended to their expected size before
+    // they are written.
+    sizes.set(file?.ino ?? 0, (file?.blocks ?? 0) * 512);
+  }
+  return sizes.values().reduce((sum, size) => sum + size, 0);
 }
 
 async function measure(directory: string, valueBytes: number): Promise<string> {
