@@ -22,7 +22,7 @@ async function sizeOf(directory: string): Promise<number> {
     // they are written.
     sizes.set(file?.ino ?? 0, (file?.blocks ?? 0) * 512);
   }
-  return sizes.values().reduce((sum, size) => sum + size, 0);
+  return [...sizes.values()].reduce((sum, size) => sum + size, 0);
 }
 
 async function measure(directory: string, valueBytes: number): Promise<string> {
