@@ -13,7 +13,7 @@ export type Write = (...request: Request) => Promise<Readonly<Record<string, str
 interface Content {
   /** A route that a release must have for this kind. */
   readonly route: string;
-  /** What the node needs while it stores this kind. */
+  /** The node stores this kind only with the flags for this feature. */
   readonly needs?: "continuous backup" | "issuer";
   /** Stores the data, and returns the requests that find it. */
   readonly store: (write: Write) => Promise<readonly Probe[]>;
