@@ -330,7 +330,7 @@ async function openState(
   const guard = new TableGuard(store, damage);
   let state: LevelDatabase | null = null;
   try {
-    state = await openDatabase(store, sizes, identity, damage, progress, guard);
+    state = await openDatabase(store, sizes, identity, damage, progress, true);
     state.guard = guard;
     await guard.attach(state.renew);
     return { state, guard };
@@ -351,7 +351,7 @@ async function openDatabase(
   identity: StoredIdentity | null,
   damage: StoreDamage,
   progress: CheckProgress | undefined,
-  guard: TableGuard | null = null,
+  isGuarded = false,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
@@ -359,7 +359,7 @@ async function openDatabase(
   if (isNew) {
     return open();
   }
-  await checkStore(store, damage, progress, guard);
+  await checkStore(store, damage, progress, isGuarded);
   return open().catch(async (error: unknown) => {
     await giveUp(store, damage, error);
     return open();

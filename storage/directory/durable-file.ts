@@ -2,12 +2,12 @@ import { open, rename } from "node:fs/promises";
 import { dirname } from "node:path";
 import { syncDirectory } from "./identity-file.ts";
 
-/** Replaces a small file. After a crash, the file has either its old or its new content. */
-export async function writeDurably(path: string, text: string): Promise<void> {
+/** Replaces a file. After a crash, the file has either its old or its new content. */
+export async function writeDurably(path: string, content: string | Uint8Array): Promise<void> {
   const draft = `${path}.new`;
   const file = await open(draft, "w");
   try {
-    await file.writeFile(text);
+    await file.writeFile(content);
     await file.sync();
   } finally {
     await file.close();

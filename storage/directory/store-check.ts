@@ -4,7 +4,8 @@ import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
-import { DamagedRead, overlaps } from "../disk/lost-ranges.ts";
+import { DamagedRead } from "../disk/lost-ranges.ts";
+import { writeDurably } from "./durable-file.ts";
 import { readLevelLog } from "./level-log.ts";
 import {
   dropTables,
@@ -15,7 +16,7 @@ import {
 } from "./level-manifest.ts";
 import { allKeys, type StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
-import type { TableGuard } from "./table-guard.ts";
+import { remainsOf } from "./table-remains.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
 export interface CheckProgress {
@@ -33,7 +34,7 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * With `guard`, a table that no running node can restore stays if only rows in it are damaged.
+ * If `isGuarded`, a table that no running node can restore stays if only rows in it are damaged.
  * These rows become `damage.lost`, so that the others can still be saved. If more is damaged, and
  * the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
  */
@@ -41,7 +42,7 @@ export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
-  guard: TableGuard | null = null,
+  isGuarded = false,
 ): Promise<void> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
@@ -57,15 +58,10 @@ export async function checkStore(
   // would then be no damage, so check again that the store is unused.
   await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
-  const isKept = (table: LiveTable): boolean => {
-    guard?.inspect(table);
-    const lost = damage.lost.all.filter((range) => overlaps(range, keysOf(table)));
-    return lost.length > 0 && lost.every(({ gte }) => (gte[0] ?? 0) > recordKind.applied);
-  };
-  if (guard !== null && (await damage.mustKeep(tables.map(keysOf)))) {
-    const needed = damaged.find(({ table }) => !isKept(table));
-    if (needed === undefined) {
-      return;
+  if (isGuarded && (await damage.mustKeep(tables.map(keysOf)))) {
+    const needed = await findNeeded(store, damaged);
+    if (needed === null) {
+      return cutOutDamage(store, manifest, damaged, damage);
     }
     if (damage.canRestore(tables.map(keysOf))) {
       throw new DamagedRead({ ...keysOf(needed.table), why: needed.why });
@@ -79,6 +75,57 @@ export async function checkStore(
     await damage.keep(tablePath(store, table));
   }
   await dropTables(manifest, tables);
+}
+
+/** Returns the first table that has lost more than rows, or null. */
+async function findNeeded(
+  store: string,
+  damaged: readonly DamagedTable[],
+): Promise<DamagedTable | null> {
+  for (const each of damaged) {
+    if (!areRows((await remainsOf(store, each.table)).lost)) {
+      return each;
+    }
+  }
+  return null;
+}
+
+function areRows(lost: readonly KeyRange[]): boolean {
+  return lost.length > 0 && lost.every(({ gte }) => (gte[0] ?? 0) > recordKind.applied);
+}
+
+/**
+ * Adds the damaged rows to `damage.lost`, and removes them from the store. LevelDB may compact a
+ * table as soon as it is open. With damage in it, that would end every start, or widen the loss.
+ */
+async function cutOutDamage(
+  store: string,
+  manifest: LevelManifest,
+  damaged: readonly DamagedTable[],
+  damage: StoreDamage,
+): Promise<void> {
+  const emptied: LiveTable[] = [];
+  for (const { table, why } of damaged) {
+    const { lost, content } = await remainsOf(store, table);
+    lost.forEach((keys) => damage.lost.add({ ...keys, why }));
+    if (content === "unknown" || !areRows(lost)) {
+      continue;
+    }
+    try {
+      await damage.keep(tablePath(store, table));
+      await damage.cuttingOut(lost);
+      if (content === "nothing") {
+        emptied.push(table);
+      } else {
+        await writeDurably(tablePath(store, table), content);
+      }
+    } catch {
+      // The disk is full, or has no hard links. The intact keys can be read until a compaction.
+    }
+  }
+  if (emptied.length > 0) {
+    await dropTables(manifest, emptied);
+  }
 }
 
 /**

@@ -35,7 +35,8 @@ export interface StoreDamageOptions {
  * The file `keys` is written before the store changes. It is emptied when the affected replicas are
  * durably quarantined. So a crash in between does not lose the ranges.
  *
- * The file `copied` has the ranges into which a compaction has copied damage.
+ * The file `copied` has the lost ranges that no checksum shows any more: a compaction has copied
+ * their damage, or a start has cut it out.
  */
 export class StoreDamage implements KnownDamage {
   /** The ranges of the open state that no read may use. */
@@ -82,7 +83,7 @@ export class StoreDamage implements KnownDamage {
     if (!(await damage.mustKeep(copied))) {
       damage.#keys = [...damage.#keys, ...copied];
     } else {
-      const why = `a compaction has copied damage in ${join(options.path, "store")}`;
+      const why = `earlier damage has destroyed keys in ${join(options.path, "store")}`;
       copied.forEach((keys) => damage.lost.add({ ...keys, why }));
       damage.#copied = copied;
     }
@@ -172,6 +173,15 @@ export class StoreDamage implements KnownDamage {
     } catch (error) {
       throw storeFailure(`writing ${path}`, error);
     }
+  }
+
+  /** Durably records lost ranges. Call this before their damage is cut out of a table. */
+  async cuttingOut(keys: readonly KeyRange[]): Promise<void> {
+    const copied = [...this.#copied, ...keys];
+    // Ranges that await a repair may so far be only in the file that is replaced here.
+    await (this.#keys.length > 0 ? this.#write(this.#keys) : this.#makeFolder());
+    await this.#change(() => writeDurably(join(this.#folder, "copied"), encodeKeys(copied)));
+    this.#copied = copied;
   }
 
   /**

@@ -112,7 +112,7 @@ export class TableMap {
     const restarts = readU32(block.subarray(-4).toReversed(), 0);
     const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), this.#malformed);
     // A record stores only the end of its key, after the bytes that it shares with the one before.
-    for (let equal = 0; reader.remaining > 0;) {
+    for (let equal = 0; restarts > 0 && reader.remaining > 0;) {
       const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
       const rest = reader.take(own);
       equal = Math.min(equal, shared);
@@ -136,6 +136,21 @@ export class TableMap {
 
   isBlockIntact(file: number, block: number): boolean {
     return isIntact(file, this.#entry(block));
+  }
+
+  /** Makes the damaged blocks in a copy of the file valid and empty. Returns their keys. */
+  emptyDamagedBlocks(content: Buffer): readonly KeyRange[] {
+    const lost: KeyRange[] = [];
+    for (let block = 0; block < this.blocks; block++) {
+      const { offset, size } = this.#entry(block);
+      const stored = content.subarray(offset, offset + size + blockTrailerBytes);
+      if (!matches(stored, size)) {
+        // Zeros mean "not compressed" and "no restart points", so LevelDB reads no record.
+        stored.writeUInt32LE(checksumOf(stored.fill(0), 0, size + 1), size + 1);
+        lost.push(this.keysOf(block));
+      }
+    }
+    return lost;
   }
 
   /** Returns the keys of a block. Versions of its first key may also be in the block before it. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
 import { access, readdir, readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { TestContext } from "node:test";
 import { test } from "node:test";
 import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
@@ -9,6 +9,7 @@ import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
+import { allKeys } from "../../storage/directory/store-damage.ts";
 import { tablePath } from "../../storage/directory/table-checker.ts";
 import { saveVoters } from "../../storage/directory/voters-file.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
@@ -19,6 +20,7 @@ import {
   stateKeyTail,
   statePrefix,
 } from "../../storage/disk/keys.ts";
+import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { readApplied } from "./actor.ts";
@@ -131,6 +133,45 @@ test("the voters of the map decide whether damage is repaired, not the founders"
   assert.ok(grown.damage.keys.length > 0);
 });
 
+for (const [part, offsetOf, intactMin] of [
+  ["block", (bytes: number) => Math.floor(bytes / 2), 3 * rowsPerShard - 20],
+  ["index", (bytes: number) => bytes - 4096, 2 * rowsPerShard],
+] as const) {
+  test(`a compaction of the only copy loses no more than a zeroed ${part}`, async (context) => {
+    const options = await compactedDirectory(context, [NodeId("n1")]);
+    const store = join(options.path, "store");
+    const { tables } = await readManifest(store);
+    const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
+    assert.ok(victim !== undefined);
+    const path = tablePath(store, victim);
+    const at = offsetOf(victim.bytes);
+    const damaged = (await readFile(path)).fill(0, at, at + 4096);
+    await writeFile(path, damaged);
+
+    for (let start = 0; start < 2; start++) {
+      const directory = await DataDirectory.open(options);
+      const { database, levels } = directory;
+      await levels.state.rewrite(allKeys, [victim.smallest]);
+      let intact = 0;
+      for (const shard of shards) {
+        const prefix = statePrefix(shard, readApplied(database, shard).generation);
+        for (let row = 0; row < rowsPerShard; row++) {
+          try {
+            assert.ok(database.getSync(stateKey(prefix, 1, Buffer.from(`row ${row}`))));
+            intact += 1;
+          } catch (error) {
+            assert.ok(error instanceof DamagedRead, String(error));
+          }
+        }
+      }
+      assert.ok(intact >= intactMin && intact < 3 * rowsPerShard, `${intact} rows are intact`);
+      await directory.close();
+    }
+    const kept = join(options.path, "damaged", `store-${basename(path)}`);
+    assert.ok(damaged.equals(await readFile(kept)), "the damaged file must be kept");
+  });
+}
+
 test("a damaged log of a node without peers is kept when LevelDB has deleted it", async (context) => {
   const options = await writtenDirectory(context, [NodeId("n1")]);
   const store = join(options.path, "store");
@@ -179,8 +220,11 @@ async function writtenDirectory(
 }
 
 /** Returns a directory in which each shard has a table with only its own rows. */
-async function compactedDirectory(context: TestContext): Promise<DataDirectoryOptions> {
-  const options = await writtenDirectory(context);
+async function compactedDirectory(
+  context: TestContext,
+  founders?: NodeId[],
+): Promise<DataDirectoryOptions> {
+  const options = await writtenDirectory(context, founders);
   const directory = await DataDirectory.open(options);
   await directory.levels.state.compact();
   await directory.close();

@@ -168,7 +168,7 @@ test("damage that a compaction has copied stays an error, also after a restart",
   assert.equal(held.length, level.tables().length);
   await directory.close();
   // The compaction has also rewritten the records that a start needs.
-  await assert.rejects(DataDirectory.open(options), /a compaction has copied damage/);
+  await assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
 });
 
 test("a filter that is damaged after its first use hides no key", async (context) => {
@@ -211,7 +211,7 @@ test("damage that a compaction has copied just before a crash is found", async (
   await cp(options.path, crashed.path, { recursive: true });
   level.guard = directory.guard;
   await directory.close();
-  await assert.rejects(DataDirectory.open(crashed), /a compaction has copied damage/);
+  await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
 });
 
 test("a key whose versions lie in two tables keeps its newest value", async (context) => {
