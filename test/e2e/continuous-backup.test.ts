@@ -382,7 +382,7 @@ test(
     const words = [standby.endpoints, "promote", "--keep-tokens"];
     assert.match(await flotilla(1, ...words), /--without-target/);
     await flotilla(0, ...words, "--without-target");
-    assert.match(await follower.ended, /`flotilla promote` has opened the standby/);
+    assert.match(await follower.ended, /has been promoted[^]*exit code 0$/);
     await using promoted = new Flotilla({ endpoints: standby.url, token });
     assert.deepEqual(await contentOf(promoted), content);
     assert.equal((await fetch(`${standby.url}/v1/kv/mark`)).status, 401);
