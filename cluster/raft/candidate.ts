@@ -155,6 +155,10 @@ export function answerPreVote(core: Core, message: RequestPreVote): void {
     !core.isQuarantined &&
     !isBoundToLeader(core) &&
     core.log.isUpToDate(message.lastIndex, message.lastTerm);
+  if (granted && core.role.type === "preCandidate" && message.from < core.id) {
+    // Otherwise both would become candidates, and split the vote until the next timeout.
+    becomeFollower(core, core.term, null);
+  }
   sendPreVote(core, message.from, granted ? message.term : core.term, granted);
 }
 
