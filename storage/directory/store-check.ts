@@ -34,9 +34,9 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * If `isGuarded`, a table that no running node can restore stays if only rows in it are damaged.
- * These rows become `damage.lost`, so that the others can still be saved. If more is damaged, and
- * the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
+ * If `isGuarded`, damaged rows that no running node can restore are cut out of their tables. These
+ * rows become `damage.lost`, so that the others can still be saved. If more than rows is damaged,
+ * and the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
  */
 export async function checkStore(
   store: string,
@@ -105,6 +105,7 @@ async function cutOutDamage(
   damage: StoreDamage,
 ): Promise<void> {
   const emptied: LiveTable[] = [];
+  // The tables are read again, because keeping all of them in memory would have no bound.
   for (const { table, why } of damaged) {
     const { lost, content } = await remainsOf(store, table);
     lost.forEach((keys) => damage.lost.add({ ...keys, why }));

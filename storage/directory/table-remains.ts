@@ -6,7 +6,7 @@ import type { LiveTable } from "./level-manifest.ts";
 import { tablePath } from "./table-checker.ts";
 import { TableMap } from "./table-map.ts";
 
-/** What is left of a damaged table. */
+/** The lost keys and the intact content of a damaged table. */
 export interface TableRemains {
   /** Is empty if the file is missing, or if its damage lies in no block. */
   readonly lost: readonly KeyRange[];
