@@ -9,6 +9,7 @@ import type { Database, DatabasePair, Databases } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { dropDamagedReferences } from "../payloads/back-references.ts";
 import { PayloadFolder } from "../payloads/payload-folder.ts";
+import { allKeys } from "./damage-file.ts";
 import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
 import {
   createIdentity,
@@ -28,7 +29,7 @@ import { FileWitness } from "./file-witness.ts";
 import { findCopiedDamage } from "./held-tables.ts";
 import { PositionFiles } from "./positions.ts";
 import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
-import { allKeys, StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
+import { StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
 import { loadPeers } from "./peers-file.ts";
 import { TableGuard } from "./table-guard.ts";
 import { loadVoters } from "./voters-file.ts";

@@ -1,4 +1,4 @@
-import { open, rename } from "node:fs/promises";
+import { open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { syncDirectory } from "./identity-file.ts";
 
@@ -9,6 +9,10 @@ export async function writeDurably(path: string, content: string | Uint8Array): 
   try {
     await file.writeFile(content);
     await file.sync();
+  } catch (error) {
+    // On a full disk, the draft would keep the last free bytes.
+    await rm(draft, { force: true }).catch(() => {});
+    throw error;
   } finally {
     await file.close();
   }

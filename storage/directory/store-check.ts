@@ -5,7 +5,9 @@ import { StoreFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
+import { allKeys } from "./damage-file.ts";
 import { writeDurably } from "./durable-file.ts";
+import { spanOf } from "./held-tables.ts";
 import { readLevelLog } from "./level-log.ts";
 import {
   dropTables,
@@ -14,7 +16,7 @@ import {
   readManifest,
   restoreCurrent,
 } from "./level-manifest.ts";
-import { allKeys, type StoreDamage } from "./store-damage.ts";
+import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
 import { remainsOf } from "./table-remains.ts";
 
@@ -58,18 +60,19 @@ export async function checkStore(
   // would then be no damage, so check again that the store is unused.
   await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
-  if (isGuarded && (await damage.mustKeep(tables.map(keysOf)))) {
+  const spans = tables.map((table) => spanOf([table]));
+  if (isGuarded && (await damage.mustKeep(spans))) {
     const needed = await findNeeded(store, damaged);
     if (needed === null) {
       return cutOutDamage(store, manifest, damaged, damage);
     }
-    if (damage.canRestore(tables.map(keysOf))) {
-      throw new DamagedRead({ ...keysOf(needed.table), why: needed.why });
+    if (damage.canRestore(spans)) {
+      throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
     }
   }
   await damage.add(
     damaged.map(({ why }) => why),
-    tables.map(keysOf),
+    spans,
   );
   for (const table of tables) {
     await damage.keep(tablePath(store, table));
@@ -209,9 +212,4 @@ async function findDamagedTables(
   };
   await Promise.all(Array.from({ length: readsAtOnce }, check));
   return damaged;
-}
-
-/** Returns the range of the keys in a table. */
-export function keysOf({ smallest, largest }: LiveTable): KeyRange {
-  return { gte: smallest, lt: Buffer.concat([largest, Buffer.of(0)]) };
 }

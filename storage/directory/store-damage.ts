@@ -1,19 +1,14 @@
-import { mkdirSync, renameSync, writeFileSync } from "node:fs";
-import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
+import { access, link, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
-import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { recordKind, shardRange } from "../disk/keys.ts";
 import { type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type KnownDamage, noRepairAdvice } from "../log/known-damage.ts";
-import { writeDurably } from "./durable-file.ts";
+import { allKeys, changeDamageFile, type DamageFile, readDamageFile } from "./damage-file.ts";
 import { syncDirectory } from "./identity-file.ts";
-
-/** The range of all keys of a store. */
-export const allKeys: KeyRange = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) };
 
 /** The data directory, and the nodes that may have copies of its data. */
 export interface StoreDamageOptions {
@@ -32,11 +27,8 @@ export interface StoreDamageOptions {
  * all replicas of the node are complete again. It contains the damaged files, and the file `keys`
  * with the ranges of keys whose records cannot be trusted.
  *
- * The file `keys` is written before the store changes. It is emptied when the affected replicas are
- * durably quarantined. So a crash in between does not lose the ranges.
- *
- * The file `copied` has the lost ranges that no checksum shows any more: a compaction has copied
- * their damage, or a start has cut it out.
+ * That file is written before the store changes. A range stays in it until the affected replicas
+ * are durably quarantined. So a crash in between does not lose the ranges.
  */
 export class StoreDamage implements KnownDamage {
   /** The ranges of the open state that no read may use. */
@@ -74,11 +66,11 @@ export class StoreDamage implements KnownDamage {
       () => true,
       () => false,
     );
-    const damage = new StoreDamage(options, folder, isOpen, await readKeys(join(folder, "keys")));
-    const copied = [...(await readKeys(join(folder, "copied"))), ...unrecorded];
+    const file = readDamageFile(folder);
+    const damage = new StoreDamage(options, folder, isOpen, file.keys);
+    const copied = [...file.copied, ...unrecorded];
     if (unrecorded.length > 0) {
-      await damage.#makeFolder();
-      await damage.#change(() => writeDurably(join(folder, "copied"), encodeKeys(copied)));
+      await damage.#record(() => ({ copied }));
     }
     if (!(await damage.mustKeep(copied))) {
       damage.#keys = [...damage.#keys, ...copied];
@@ -165,23 +157,13 @@ export class StoreDamage implements KnownDamage {
   /** Records a range before it returns, because the process may end at the next read. */
   copied(range: LostRange): void {
     this.#copied = [...this.#copied, range];
-    const path = join(this.#folder, "copied");
-    try {
-      mkdirSync(this.#folder, { recursive: true });
-      writeFileSync(`${path}.new`, encodeKeys(this.#copied), { flush: true });
-      renameSync(`${path}.new`, path);
-    } catch (error) {
-      throw storeFailure(`writing ${path}`, error);
-    }
+    changeDamageFile(this.#folder, (file) => ({ copied: [...file.copied, range] }));
   }
 
   /** Durably records lost ranges. Call this before their damage is cut out of a table. */
   async cuttingOut(keys: readonly KeyRange[]): Promise<void> {
-    const copied = [...this.#copied, ...keys];
-    // Ranges that await a repair may so far be only in the file that is replaced here.
-    await (this.#keys.length > 0 ? this.#write(this.#keys) : this.#makeFolder());
-    await this.#change(() => writeDurably(join(this.#folder, "copied"), encodeKeys(copied)));
-    this.#copied = copied;
+    await this.#record((file) => ({ copied: [...file.copied, ...keys] }));
+    this.#copied = [...this.#copied, ...keys];
   }
 
   /**
@@ -190,7 +172,7 @@ export class StoreDamage implements KnownDamage {
    */
   async add(sentences: readonly string[], keys: readonly KeyRange[]): Promise<void> {
     this.addForThisStart(sentences, keys);
-    await this.#write(this.#keys);
+    await this.#record(() => ({ keys: this.#keys }));
   }
 
   /**
@@ -227,10 +209,8 @@ export class StoreDamage implements KnownDamage {
 
   async settled(): Promise<void> {
     if (this.#keys.length > 0) {
-      await this.#write([]);
-      if (this.#copied.length === 0) {
-        await this.#change(() => rm(join(this.#folder, "copied"), { force: true }));
-      }
+      await this.#record(() => ({ keys: [], copied: this.#copied }));
+      this.#keys = [];
     }
   }
 
@@ -243,10 +223,10 @@ export class StoreDamage implements KnownDamage {
     await rm(this.#folder, { recursive: true, force: true });
   }
 
-  async #write(keys: readonly KeyRange[]): Promise<void> {
+  async #record(change: (file: DamageFile) => Partial<DamageFile>): Promise<void> {
     await this.#makeFolder();
-    await this.#change(() => writeDurably(join(this.#folder, "keys"), encodeKeys(keys)));
-    this.#keys = keys;
+    changeDamageFile(this.#folder, change);
+    await this.#change(() => syncDirectory(this.#folder));
   }
 
   async #makeFolder(): Promise<void> {
@@ -284,38 +264,4 @@ function concerns(keys: KeyRange, shard: ShardId): boolean {
 function isMajorityWithout(nodeId: NodeId, voters: readonly NodeId[]): boolean {
   const others = voters.filter((voter) => voter !== nodeId);
   return voters.length === 0 || others.length * 2 > voters.length;
-}
-
-/** Reads the ranges of keys from a file. Returns the range of all keys if the file is damaged. */
-async function readKeys(path: string): Promise<readonly KeyRange[]> {
-  let text: string;
-  try {
-    text = await readFile(path, "utf8");
-  } catch (error) {
-    if (codeOf(error) === "ENOENT") {
-      return [];
-    }
-    throw storeFailure(`reading ${path}`, error);
-  }
-  const [checksum, ...lines] = text.trimEnd().split("\n");
-  if (checksum !== checksumOf(lines)) {
-    return [allKeys];
-  }
-  return lines.map((line) => {
-    const [gte = "", lt = ""] = line.split(" ");
-    return { gte: Buffer.from(gte, "hex"), lt: Buffer.from(lt, "hex") };
-  });
-}
-
-function encodeKeys(keys: readonly KeyRange[]): string {
-  const lines = keys.map(({ gte, lt }) => `${hex(gte)} ${hex(lt)}`);
-  return `${[checksumOf(lines), ...lines].join("\n")}\n`;
-}
-
-function checksumOf(lines: readonly string[]): string {
-  return crc32c(Buffer.from(lines.join("\n"))).toString(16);
-}
-
-function hex(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString("hex");
 }

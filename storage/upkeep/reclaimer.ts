@@ -1,7 +1,7 @@
 import { Buffer } from "node:buffer";
 import { readFile, rm, writeFile } from "node:fs/promises";
+import { allKeys } from "../directory/damage-file.ts";
 import { type DiskSpace, measureSpace } from "../directory/disk-space.ts";
-import { allKeys } from "../directory/store-damage.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { type GarbageSpan, spansMax } from "../disk/garbage-map.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";

@@ -1,6 +1,6 @@
+import { allKeys } from "../directory/damage-file.ts";
+import { spanOf } from "../directory/held-tables.ts";
 import { readManifest } from "../directory/level-manifest.ts";
-import { keysOf } from "../directory/store-check.ts";
-import { allKeys } from "../directory/store-damage.ts";
 import { TableChecker } from "../directory/table-checker.ts";
 import type { TableGuard } from "../directory/table-guard.ts";
 import type { KeyRange } from "../disk/database.ts";
@@ -75,5 +75,5 @@ export async function* scrubSuspects(payloads: PayloadStore): AsyncGenerator<Scr
 async function rangeOf(database: LevelDatabase, table: TableFile): Promise<KeyRange> {
   const manifest = await readManifest(database.path).catch(() => null);
   const listed = manifest?.tables.find(({ number }) => number === table.number);
-  return listed === undefined ? allKeys : keysOf(listed);
+  return listed === undefined ? allKeys : spanOf([listed]);
 }

@@ -1,16 +1,19 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
-import { access, readdir, readFile, writeFile } from "node:fs/promises";
+import { access, open, readdir, readFile, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import type { TestContext } from "node:test";
 import { test } from "node:test";
 import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
+import { allKeys } from "../../storage/directory/damage-file.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
-import { allKeys } from "../../storage/directory/store-damage.ts";
 import { tablePath } from "../../storage/directory/table-checker.ts";
+import { TableMap } from "../../storage/directory/table-map.ts";
+import { remainsOf } from "../../storage/directory/table-remains.ts";
+import { keyAfter } from "../../storage/disk/key-ranges.ts";
 import { saveVoters } from "../../storage/directory/voters-file.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
 import {
@@ -171,6 +174,21 @@ for (const [part, offsetOf, intactMin] of [
     assert.ok(damaged.equals(await readFile(kept)), "the damaged file must be kept");
   });
 }
+
+test("the guard finds no key in a block that was cut out", async (context) => {
+  const options = await compactedDirectory(context, [NodeId("n1")]);
+  const store = join(options.path, "store");
+  const table = (await readManifest(store)).tables.at(-1);
+  assert.ok(table !== undefined);
+  const path = tablePath(store, table);
+  await flipBit(path, Math.floor(table.bytes / 2));
+  const { lost, content } = await remainsOf(store, table);
+  await writeFile(path, content);
+  await using file = await open(path);
+  const map = new TableMap(file.fd, table, path);
+  const lacked = lost.map(({ gte }) => map.lacks(file.fd, keyAfter(gte)));
+  assert.deepEqual([lacked, map.lacks(file.fd, table.largest)], [[true], false]);
+});
 
 test("a damaged log of a node without peers is kept when LevelDB has deleted it", async (context) => {
   const options = await writtenDirectory(context, [NodeId("n1")]);
