@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import fc from "fast-check";
 import type {
+  Command,
   CommandResult,
   KeyRecord,
   TransactionOperationResult,
@@ -92,18 +93,31 @@ async function scanAll(harness: ShardHarness, limit: number): Promise<readonly S
   }
 }
 
+/** Gives writes the fence of their key's holder, which a random fence rarely is. */
+function byHolders(command: Command, model: NaiveModel): Command {
+  const fenced = <T extends object>(write: T): T =>
+    "fence" in write && "key" in write
+      ? { ...write, fence: model.fenceOf(write.key as Uint8Array) ?? write.fence }
+      : write;
+  return command.type === "transaction"
+    ? { ...command, success: command.success.map((each, at) => (at % 2 ? each : fenced(each))) }
+    : fenced(command);
+}
+
 it("Keys behave as in a simple model, for random commands", async () => {
   const step = fc.record({
     commands: fc.array(keyCommand, { minLength: 1, maxLength: 3 }),
     floor: fc.constantFrom(0, 0, 5, 25),
     persists: fc.boolean(),
+    holds: fc.boolean(),
   });
   const steps = fc.array(step, { maxLength: 50, size: "max" });
   await fc.assert(
     fc.asyncProperty(steps, fc.integer({ min: 1, max: 7 }), async (plan, limit) => {
       const harness = await ShardHarness.create();
       const model = new NaiveModel();
-      for (const { commands, floor, persists } of plan) {
+      for (const { commands: drawn, floor, persists, holds } of plan) {
+        const commands = holds ? drawn.map((command) => byHolders(command, model)) : drawn;
         const outcomes = harness.apply(commands.map(plain), floor);
         const expected = commands.map((command) => model.run(command, floor));
         assert.deepEqual(

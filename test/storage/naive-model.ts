@@ -27,18 +27,37 @@ interface Group {
   ttlMs: number;
 }
 
+/** The claim of a key that was taken from a queue. */
+interface Claim {
+  readonly owner: string;
+  readonly token: number;
+  /** The revision of the key that its holder knows. With any other, the key is rewritten. */
+  readonly known: number;
+}
+
 /** An operation that cannot be refused. */
 type PlainOperation = Exclude<TransactionOperation, { type: "increment" | "append" }>;
+
+interface Write {
+  readonly type: string;
+  readonly key: Uint8Array;
+  readonly fence: Fence | null;
+}
 
 /** The parts of a result that clients can see. */
 export type Seen = Readonly<Record<string, unknown>>;
 
 export class NaiveModel {
   readonly keys = new Map<string, Value>();
-  /** The claims of keys that were taken from a queue. */
-  readonly #claims = new Map<string, { readonly owner: string; readonly token: number }>();
+  readonly #claims = new Map<string, Claim>();
   readonly #groups = new Map<string, Group>();
   revision = 0;
+
+  /** Returns the fence of a key's holder, or null if the key is not claimed. */
+  fenceOf(key: Uint8Array): Fence | null {
+    const claim = this.#claims.get(text(key));
+    return claim === undefined ? null : ({ lock: key, token: claim.token } as Fence);
+  }
 
   run(command: Command, floor: number): Seen {
     const next = Math.max(this.revision, floor) + 1;
@@ -49,7 +68,7 @@ export class NaiveModel {
       case "append":
       case "touch": {
         const refusal = this.#refusal(command, text(command.key));
-        return refusal ?? this.#single(command, next);
+        return refusal ?? this.#write(command, () => this.#single(command, next));
       }
       case "group_keep":
         return this.#keepGroup(command, next);
@@ -66,7 +85,7 @@ export class NaiveModel {
           return { type: "not_a_number" };
         }
         const succeeded = firstOther === undefined;
-        const operations = succeeded ? command.success : command.failure;
+        const operations = withFences(succeeded ? command.success : command.failure);
         for (const operation of operations) {
           const refusal =
             operation.type === "get" ? null : this.#refusal(operation, text(operation.key));
@@ -108,7 +127,7 @@ export class NaiveModel {
       return { type: "take_missed" };
     }
     this.revision = next;
-    this.#claims.set(name, { owner, token: next });
+    this.#claims.set(name, { owner, token: next, known: value.modified });
     return { type: "taken", token: next, ttlMs, record: value.text };
   }
 
@@ -120,20 +139,36 @@ export class NaiveModel {
     if (!isMeant) {
       return { type: token === null ? "lock_released" : "lock_lost" };
     }
-    this.#claims.delete(name);
-    this.revision = next;
-    const value = this.keys.get(name);
-    if (value !== undefined) {
-      this.#put(name, value.text, value.contentType, "keep", next + 1);
-    }
+    this.#endClaim(name, true, next);
     return { type: "lock_released" };
   }
 
-  /** Ends the claim of a deleted key, if the deletion was fenced with this claim. */
-  #endClaim(name: string, fence: Fence | null, next: number): void {
-    if (fence !== null && text(fence.lock) === name && this.#claims.delete(name)) {
+  #endClaim(name: string, returns: boolean, next: number): void {
+    if (this.#claims.delete(name)) {
       this.revision = Math.max(this.revision + 1, next);
+      const value = this.keys.get(name);
+      if (returns && value !== undefined) {
+        this.#put(name, value.text, value.contentType, "keep", this.revision + 1);
+      }
     }
+  }
+
+  #isRewritten(name: string): boolean {
+    const [claim, value] = [this.#claims.get(name), this.keys.get(name)];
+    return claim !== undefined && value !== undefined && value.modified !== claim.known;
+  }
+
+  /** Runs a write. The holder of the key knows its own writes. */
+  #write(write: Write, run: () => Seen): Seen {
+    const name = text(write.key);
+    const [claim, wasRewritten] = [this.#claims.get(name), this.#isRewritten(name)];
+    const version = this.keys.get(name)?.version;
+    const result = run();
+    const after = this.keys.get(name);
+    if (claim && after && after.version !== version && isByHolder(write) && !wasRewritten) {
+      this.#claims.set(name, { ...claim, known: after.modified });
+    }
+    return result;
   }
 
   /** Runs the operations one after another. If one of them is refused, restores all keys. */
@@ -144,27 +179,37 @@ export class NaiveModel {
   ): Seen {
     const before = {
       keys: [...this.keys].map(([key, value]) => [key, { ...value }] as const),
+      claims: [...this.#claims],
       revision: this.revision,
     };
+    const writes = operations.filter((operation) => operation.type !== "get");
+    const locks = writes.flatMap(({ fence }) => (fence === null ? [] : [text(fence.lock)]));
+    const spared = locks.filter((name) => this.#isRewritten(name));
     const results: Seen[] = [];
     for (const operation of operations) {
       const isUpdate = operation.type === "increment" || operation.type === "append";
-      const result = isUpdate ? this.#single(operation, next) : this.#operate(operation, next);
+      const isSpared = operation.type === "delete" && spared.includes(text(operation.key));
+      const run = () => (isUpdate ? this.#single(operation, next) : this.#operate(operation, next));
+      const result = isSpared
+        ? { type: "delete", deleted: false, previous: null }
+        : this.#write({ fence: null, ...operation }, run);
       if (result["type"] === "not_a_number" || result["type"] === "value_too_large") {
         this.keys.clear();
         before.keys.forEach(([key, value]) => this.keys.set(key, value));
+        before.claims.forEach(([name, claim]) => this.#claims.set(name, claim));
         this.revision = before.revision;
         return result;
       }
       const { revision: _, ...rest } = result;
       results.push(rest);
     }
-    const { revision } = this;
-    const deleted = operations.filter(({ type }) => type === "delete");
-    for (const operation of operations) {
-      const fence = operation.type === "get" ? null : operation.fence;
-      deleted.forEach(({ key }) => this.#endClaim(text(key), fence, next));
+    const hasChanged = this.revision !== before.revision;
+    for (const name of locks) {
+      if (writes.some(({ type, key }) => type === "delete" && text(key) === name)) {
+        this.#endClaim(name, spared.includes(name), next);
+      }
     }
+    const revision = hasChanged ? next : this.revision;
     return { type: "transaction", succeeded, revision, results };
   }
 
@@ -177,10 +222,15 @@ export class NaiveModel {
     switch (command.type) {
       case "put":
       case "delete": {
+        const endsClaim = command.type === "delete" && isByHolder(command);
+        if (endsClaim && this.#isRewritten(name)) {
+          this.#endClaim(name, true, next);
+          return { type: "delete", deleted: false, previous: null, revision: this.revision };
+        }
         const result = this.#operate(command, next);
         const { revision } = this;
-        if (command.type === "delete") {
-          this.#endClaim(name, command.fence, next);
+        if (endsClaim) {
+          this.#endClaim(name, false, next);
         }
         return { ...result, revision };
       }
@@ -283,29 +333,24 @@ export class NaiveModel {
    * refuses a command with any other fence.
    */
   #refusal(
-    {
-      condition,
-      fence,
-      ttlMs = null,
-    }: {
-      readonly condition: Condition | null;
-      readonly fence: Fence | null;
-      readonly ttlMs?: TtlChange;
-    },
+    write: Write & { readonly condition: Condition | null; readonly ttlMs?: TtlChange },
     name: string,
   ): Seen | null {
+    const { condition, fence, ttlMs = null } = write;
     if (fence !== null && this.#claims.get(text(fence.lock))?.token !== fence.token) {
       return { type: "lock_lost" };
     }
     const value = this.keys.get(name);
+    const isBlind = write.type === "put" && isByHolder(write) && this.#isRewritten(name);
     const meets =
-      condition === null ||
-      (condition.type === "absent" && value === undefined) ||
-      (condition.type === "present" && value !== undefined) ||
-      (condition.type === "revision_in" &&
-        condition.revisions.some((revision) => revision === value?.modified)) ||
-      (condition.type === "revision_not_in" &&
-        condition.revisions.every((revision) => revision !== value?.modified));
+      condition === null
+        ? !isBlind
+        : (condition.type === "absent" && value === undefined) ||
+          (condition.type === "present" && value !== undefined) ||
+          (condition.type === "revision_in" &&
+            condition.revisions.some((revision) => revision === value?.modified)) ||
+          (condition.type === "revision_not_in" &&
+            condition.revisions.every((revision) => revision !== value?.modified));
     if (meets && isGroup(ttlMs) && this.#groupOf(ttlMs) === null) {
       return { type: "no_group" };
     }
@@ -335,6 +380,19 @@ export class NaiveModel {
     };
     return compares(numbers[target], operand, operator);
   }
+}
+
+function isByHolder({ key, fence }: Write): boolean {
+  return fence !== null && text(fence.lock) === text(key);
+}
+
+/** A fence of a branch also guards each write of the key that has the name of its lock. */
+function withFences(branch: readonly TransactionOperation[]): readonly TransactionOperation[] {
+  const fences = branch.map((each) => (each.type === "get" ? null : each.fence));
+  return branch.map((each) => {
+    const named = fences.findLast((fence) => isByHolder({ ...each, fence }));
+    return each.type === "get" ? each : { ...each, fence: each.fence ?? named ?? null };
+  });
 }
 
 function compares<T extends string | number | bigint>(
