@@ -63,6 +63,16 @@ function untilFinding(url = "", code: string): Promise<Finding> {
   });
 }
 
+/** The links of n3 count as unstable one by one, and a single one does not show the bad end. */
+async function untilBlamed(url = ""): Promise<void> {
+  const endMs = performance.now() + limits.jobMs;
+  for (let detail = ""; !detail.startsWith("n3 has");) {
+    assert.ok(performance.now() < endMs, detail);
+    ({ detail } = await untilFinding(url, "link_unstable"));
+    assert.match(detail, /^n3 has|^n[12] has an unstable link to n3:/);
+  }
+}
+
 test(
   "status names the node that loses large packets, whichever node is asked",
   needsFirewalls,
@@ -75,7 +85,7 @@ test(
       early.filter(({ detail }) => !detail.includes("n3")),
       [],
     );
-    await untilFinding(urls[0], "link_unstable");
+    await untilBlamed(urls[0]);
     for (const url of urls) {
       const problems = await problemsAt(url);
       assert.match(problems.find(({ code }) => code === "link_unstable")?.detail ?? "", /^n3 has/);
@@ -92,16 +102,15 @@ test(
 test("a finding names the node that loses 20 % of its packets", needsFirewalls, async (context) => {
   const { urls, firewalls } = await start(context);
   firewalls.separate("n3", rules.loss);
-  assert.match((await untilFinding(urls[0], "link_unstable")).detail, /^n3 has/);
+  await untilBlamed(urls[0]);
 });
 
 test("a finding names the node whose link flaps", needsFirewalls, async (context) => {
   const { urls, firewalls } = await start(context);
   const end = new AbortController();
   const flapping = flap(firewalls, "n3", end.signal);
-  const finding = await untilFinding(urls[0], "link_unstable").finally(() => end.abort());
+  await untilBlamed(urls[0]).finally(() => end.abort());
   await flapping;
-  assert.match(finding.detail, /^n3 has/);
 });
 
 test("a finding names the node whose syncs take a second", async (context) => {
