@@ -68,15 +68,21 @@ export class Lists {
     const request = { method: "POST", json: { success } };
     const answer = await this.#client.send(node, "/v1/txn?timeout=1s", request);
     assert.ok([200, 503, 504].includes(answer.status), answer.text);
-    const values = answer.status === 200 ? valuesOf(bodyOf(answer)) : null;
+    const results = answer.status === 200 ? bodyOf(answer).results : null;
+    assert.ok(results?.every(({ key }, at) => key === planned[at]?.key) ?? true, answer.text);
+    assert.equal(results?.length ?? planned.length, planned.length, answer.text);
     const steps = planned.flatMap(({ key, element }, at): ListStep[] => {
       if (element !== null) {
         return [{ type: "append", key, element }];
       }
-      return values === null ? [] : [{ type: "read", key, list: listOf(values[at]) }];
+      // If a node had to repeat its command, a large answer comes without the values.
+      const result = results?.[at];
+      return result === undefined || result.record_omitted === true
+        ? []
+        : [{ type: "read", key, list: listOf(result.record?.value) }];
     });
     const failure = documentOf(answer)["applied"] === "no" ? "refused" : "unknown";
-    const outcome = values === null ? failure : "committed";
+    const outcome = results === null ? failure : "committed";
     this.#history.push({ name: `t${call}`, call, return: ++this.#ticks, outcome, steps });
   }
 }

@@ -10,6 +10,7 @@ export interface TransactionBody {
   readonly results: readonly {
     readonly key: string;
     readonly record?: { readonly value: string; readonly revision: string } | null;
+    readonly record_omitted?: boolean;
   }[];
 }
 
