@@ -6,11 +6,10 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
-import { readManifest } from "../../storage/directory/level-manifest.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
 import { buildDiskShim } from "../storage/disk-shim.ts";
 import { startCluster } from "../support/cluster.ts";
 import { launcher } from "../support/command.ts";
+import { damage, largestTable } from "../support/damaged-table.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -24,18 +23,6 @@ async function fill(client: Flotilla, prefix: string, count: number): Promise<vo
     const keys = Array.from({ length: 100 }, (_, at) => `${prefix}${first + at}`);
     await client.batch(keys.map((key) => ({ op: "put", key, value: randomBytes(2000) })));
   }
-}
-
-async function largestTable(data: string): Promise<string> {
-  const store = join(data, "store");
-  const [largest] = (await readManifest(store)).tables.toSorted((a, b) => b.bytes - a.bytes);
-  assert.ok(largest !== undefined);
-  return tablePath(store, largest);
-}
-
-async function damage(path: string): Promise<void> {
-  await using file = await open(path, "r+");
-  await file.write("damage", Math.floor((await file.stat()).size / 2));
 }
 
 function metric(url: string, name: string): Promise<number> {

@@ -1,13 +1,11 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { readManifest } from "../../storage/directory/level-manifest.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
 import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
 import { startCluster } from "../support/cluster.ts";
+import { damage, largestTable } from "../support/damaged-table.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -68,11 +66,7 @@ async function startWithCutTable(context: TestContext, nodes: number) {
   assert.equal((await client.compact({ nodes: ["n1"] }))[0]?.ok, true);
   await Promise.all(cluster.nodes.map(({ id }) => cluster.stop(id)));
 
-  const store = join(directory, "n1", "store");
-  const [table] = (await readManifest(store)).tables.toSorted((a, b) => b.bytes - a.bytes);
-  assert.ok(table !== undefined);
-  await using file = await open(tablePath(store, table), "r+");
-  await file.write("damage", Math.floor(table.bytes / 2));
+  await damage(await largestTable(join(directory, "n1")));
   const use = (next: string | null) => {
     main = next;
     return cluster.restart("n1");
