@@ -51,10 +51,12 @@ describe("the dashboard's charts, events and slow requests", needsBrowser, () =>
     const events = page.getByRole("list", { name: "Events" });
 
     await context.test("the charts open with the writes from before the page", async () => {
-      await load.getByText(/Figures begin at/).waitFor();
+      // On a busy machine, the nodes may start several steps of the short chart apart.
+      await load.getByText(/Figures begin at|The totals lack/).waitFor();
       await load.getByRole("button", { name: "5 minutes", pressed: true }).waitFor();
       await load.getByRole("button", { name: "1 hour" }).click();
       await load.getByRole("button", { name: "1 hour", pressed: true }).waitFor();
+      await load.getByText(/Figures begin at/).waitFor();
       const { writes = [] } = await linesOf(page, "charts-title");
       assert.ok(writes.some((value) => value !== null && value > 0));
       assert.deepEqual(new Set(writes.slice(0, 150)), new Set([null]), "no zeros before the start");

@@ -119,6 +119,7 @@ describe("the dashboard's view of keys", needsBrowser, () => {
       await press(page, "Save");
       await see(page, "nothing was written");
       await press(page, "Edit");
+      await page.getByLabel("Value").waitFor();
       await page.evaluate(`const area = document.querySelector("textarea");
         area.value = "\\ud800"; area.dispatchEvent(new Event("input"))`);
       await press(page, "Save");
