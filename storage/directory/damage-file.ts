@@ -53,7 +53,9 @@ export function changeDamageFile(
 ): void {
   const file = readDamageFile(folder);
   const { keys, copied } = { ...file, ...change(file) };
-  const lines = [...keys.map(lineOf), ...copied.map((range) => lineOf(range) + copiedMark)];
+  // Each start records the ranges of a table that it cannot cut.
+  const marked = new Set(copied.map((range) => lineOf(range) + copiedMark));
+  const lines = [...keys.map(lineOf), ...marked];
   const path = join(folder, "keys");
   try {
     mkdirSync(folder, { recursive: true });

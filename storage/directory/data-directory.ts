@@ -331,7 +331,7 @@ async function openState(
   const guard = new TableGuard(store, damage);
   let state: LevelDatabase | null = null;
   try {
-    state = await openDatabase(store, sizes, identity, damage, progress, true);
+    state = await openDatabase(store, sizes, identity, damage, progress, guard);
     state.guard = guard;
     await guard.attach(state.renew);
     return { state, guard };
@@ -352,7 +352,7 @@ async function openDatabase(
   identity: StoredIdentity | null,
   damage: StoreDamage,
   progress: CheckProgress | undefined,
-  isGuarded = false,
+  guard: TableGuard | null = null,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
@@ -360,7 +360,7 @@ async function openDatabase(
   if (isNew) {
     return open();
   }
-  await checkStore(store, damage, progress, isGuarded);
+  await checkStore(store, damage, progress, guard);
   return open().catch(async (error: unknown) => {
     await giveUp(store, damage, error);
     return open();

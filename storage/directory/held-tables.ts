@@ -68,7 +68,7 @@ export class HeldTables {
       // A table that moves to another level is deleted and added.
       const inputs = gone.filter(({ number }) => !added.some((each) => each.number === number));
       inputs.forEach((table) => this.#remove(table));
-      added.forEach((table) => this.#hold(table));
+      added.forEach((table) => this.hold(table));
       for (const table of inputs) {
         this.#compacted.add(table);
         this.#onCompacted(table, spanOf(inputs));
@@ -78,7 +78,7 @@ export class HeldTables {
   }
 
   /** Adds a table, or changes its level. */
-  #hold(table: LiveTable): void {
+  hold(table: LiveTable): HeldTable {
     const known = this.#live.get(table.number);
     if (known !== undefined) {
       this.#remove(known);
@@ -87,6 +87,7 @@ export class HeldTables {
     const level = (this.#levels[table.level] ??= []);
     level.splice(firstReaching(level, table.largest), 0, held);
     this.#live.set(table.number, held);
+    return held;
   }
 
   table(number: number): HeldTable | null {

@@ -18,6 +18,7 @@ import {
 } from "./level-manifest.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
+import type { TableGuard } from "./table-guard.ts";
 import { remainsOf } from "./table-remains.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
@@ -36,7 +37,7 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * If `isGuarded`, damaged rows that no running node can restore are cut out of their tables. These
+ * With `guard`, damaged rows that no running node can restore are cut out of their tables. These
  * rows become `damage.lost`, so that the others can still be saved. If more than rows is damaged,
  * and the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
  */
@@ -44,7 +45,7 @@ export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
-  isGuarded = false,
+  guard: TableGuard | null = null,
 ): Promise<void> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
@@ -61,10 +62,10 @@ export async function checkStore(
   await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
   const spans = tables.map((table) => spanOf([table]));
-  if (isGuarded && (await damage.mustKeep(spans))) {
+  if (guard !== null && (await damage.mustKeep(spans))) {
     const needed = await findNeeded(store, damaged);
     if (needed === null) {
-      return cutOutDamage(store, manifest, damaged, damage);
+      return cutOutDamage(store, manifest, damaged, damage, guard);
     }
     if (damage.canRestore(spans)) {
       throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
@@ -100,12 +101,14 @@ function areRows(lost: readonly KeyRange[]): boolean {
 /**
  * Adds the damaged rows to `damage.lost`, and removes them from the store. LevelDB may compact a
  * table as soon as it is open. With damage in it, that would end every start, or widen the loss.
+ * Throws if the rows cannot be recorded, because a compaction would hide them from the next start.
  */
 async function cutOutDamage(
   store: string,
   manifest: LevelManifest,
   damaged: readonly DamagedTable[],
   damage: StoreDamage,
+  guard: TableGuard,
 ): Promise<void> {
   const emptied: LiveTable[] = [];
   // The tables are read again, because keeping all of them in memory would have no bound.
@@ -113,11 +116,12 @@ async function cutOutDamage(
     const { lost, content } = await remainsOf(store, table);
     lost.forEach((keys) => damage.lost.add({ ...keys, why }));
     if (content === "unknown" || !areRows(lost)) {
+      guard.inspect(table);
       continue;
     }
+    await damage.cuttingOut(lost);
     try {
       await damage.keep(tablePath(store, table));
-      await damage.cuttingOut(lost);
       if (content === "nothing") {
         emptied.push(table);
       } else {
@@ -125,6 +129,7 @@ async function cutOutDamage(
       }
     } catch {
       // The disk is full, or has no hard links. The intact keys can be read until a compaction.
+      guard.inspect(table);
     }
   }
   if (emptied.length > 0) {

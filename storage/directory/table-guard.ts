@@ -93,13 +93,19 @@ export class TableGuard implements ReadGuard {
     this.lost.refuse(range);
   }
 
-  /** Adds all damaged blocks of a table to `lost`, unless it no longer belongs to the store. */
+  /** Adds all damaged blocks of a table to `lost`. May be called before `attach`. */
+  inspect(table: LiveTable): void {
+    const held = this.#tables.table(table.number) ?? this.#tables.hold(table);
+    this.#dropMap(table.number);
+    this.#verify(held, spanOf([table]), null);
+  }
+
+  /** Like `inspect`, but does nothing if the table no longer belongs to the store. */
   inspectLive(number: number): void {
     this.#tables.follow();
     const table = this.#tables.table(number);
     if (table !== null) {
-      this.#dropMap(number);
-      this.#verify(table, spanOf([table]), null);
+      this.inspect(table);
     }
   }
 

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
+import fs from "node:fs";
 import { access, open, readdir, readFile, writeFile } from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
 import { basename, join } from "node:path";
 import type { TestContext } from "node:test";
 import { test } from "node:test";
@@ -189,6 +191,52 @@ test("the guard finds no key in a block that was cut out", async (context) => {
   const lacked = lost.map(({ gte }) => map.lacks(file.fd, keyAfter(gte)));
   assert.deepEqual([lacked, map.lacks(file.fd, table.largest)], [[true], false]);
 });
+
+test("without hard links, damage that a compaction has copied stays known", async (context) => {
+  const { options, victim } = await damagedOnlyCopy(context);
+  refuse(context, "EPERM", [fs, "linkSync"], [fs.promises, "link"]);
+  const first = await DataDirectory.open(options);
+  await first.levels.state.rewrite(allKeys, [victim.smallest]);
+  await first.close();
+  const second = await DataDirectory.open(options);
+  context.after(() => second.close());
+  for (const key of [victim.smallest, victim.largest]) {
+    assert.throws(() => second.database.getSync(key), DamagedRead);
+  }
+});
+
+test("the only copy does not start if its lost keys cannot be recorded", async (context) => {
+  const { options, store } = await damagedOnlyCopy(context);
+  const before = await readManifest(store);
+  await fs.promises.mkdir(join(options.path, "damaged", "keys.new"), { recursive: true });
+  await assert.rejects(DataDirectory.open(options), /writing .*damaged.keys/);
+  assert.deepEqual(await readManifest(store), before);
+});
+
+/** Returns the directory of a single node, with a flipped bit in a table of rows. */
+async function damagedOnlyCopy(context: TestContext) {
+  const options = await compactedDirectory(context, [NodeId("n1")]);
+  const store = join(options.path, "store");
+  const { tables } = await readManifest(store);
+  const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
+  assert.ok(victim !== undefined);
+  await damageTable(store, victim);
+  return { options, store, victim };
+}
+
+/** Lets functions of the file system fail until the test ends. */
+function refuse(context: TestContext, code: string, ...functions: [object, string][]): void {
+  for (const [owner, name] of functions) {
+    context.mock.method(owner, name, () => {
+      throw Object.assign(new Error(code), { code });
+    });
+  }
+  syncBuiltinESMExports();
+  context.after(() => {
+    context.mock.restoreAll();
+    syncBuiltinESMExports();
+  });
+}
 
 test("a damaged log of a node without peers is kept when LevelDB has deleted it", async (context) => {
   const options = await writtenDirectory(context, [NodeId("n1")]);
