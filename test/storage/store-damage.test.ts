@@ -39,9 +39,7 @@ const rowBytes = 2_000;
 test("a damaged table quarantines only the replicas whose state is in it", async (context) => {
   const options = await compactedDirectory(context);
   const store = join(options.path, "store");
-  const { tables } = await readManifest(store);
-  const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
-  assert.ok(victim !== undefined, "a table must contain only the state of shard 2");
+  const victim = await tableOfShard2(store);
   await damageTable(store, victim);
 
   const recovered = await recover(options);
@@ -67,9 +65,7 @@ test("a damaged table quarantines only the replicas whose state is in it", async
 test("damage is not forgotten by a crash before the replicas are quarantined", async (context) => {
   const options = await compactedDirectory(context);
   const store = join(options.path, "store");
-  const { tables } = await readManifest(store);
-  const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
-  assert.ok(victim !== undefined);
+  const victim = await tableOfShard2(store);
   await damageTable(store, victim);
   for (let crash = 0; crash < 3; crash++) {
     await (await DataDirectory.open(options)).close();
@@ -145,9 +141,7 @@ for (const [part, offsetOf, intactMin] of [
   test(`a compaction of the only copy loses no more than a zeroed ${part}`, async (context) => {
     const options = await compactedDirectory(context, [NodeId("n1")]);
     const store = join(options.path, "store");
-    const { tables } = await readManifest(store);
-    const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
-    assert.ok(victim !== undefined);
+    const victim = await tableOfShard2(store);
     const path = tablePath(store, victim);
     const at = offsetOf(victim.bytes);
     const damaged = (await readFile(path)).fill(0, at, at + 4096);
@@ -213,13 +207,18 @@ test("the only copy does not start if its lost keys cannot be recorded", async (
   assert.deepEqual(await readManifest(store), before);
 });
 
+async function tableOfShard2(store: string): Promise<LiveTable> {
+  const { tables } = await readManifest(store);
+  const table = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
+  assert.ok(table !== undefined, "a table must contain only the state of shard 2");
+  return table;
+}
+
 /** Returns the directory of a single node, with a flipped bit in a table of rows. */
 async function damagedOnlyCopy(context: TestContext) {
   const options = await compactedDirectory(context, [NodeId("n1")]);
   const store = join(options.path, "store");
-  const { tables } = await readManifest(store);
-  const victim = tables.find(({ smallest, largest }) => isOf(smallest, 2) && isOf(largest, 2));
-  assert.ok(victim !== undefined);
+  const victim = await tableOfShard2(store);
   await damageTable(store, victim);
   return { options, store, victim };
 }
