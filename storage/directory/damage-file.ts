@@ -4,9 +4,7 @@ import { codeOf } from "../../cluster/errors.ts";
 import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { storeFailure } from "../disk/failure.ts";
-
-/** The range of all keys of a store. */
-export const allKeys: KeyRange = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) };
+import { allKeys } from "../disk/key-ranges.ts";
 
 /**
  * The file `damaged/keys`: a checksum, and a line for each range. Release 0.4.0 ignores the mark on

@@ -9,7 +9,7 @@ import type { Database, DatabasePair, Databases } from "../disk/database.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { dropDamagedReferences } from "../payloads/back-references.ts";
 import { PayloadFolder } from "../payloads/payload-folder.ts";
-import { allKeys } from "./damage-file.ts";
+import { allKeys } from "../disk/key-ranges.ts";
 import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
 import {
   createIdentity,

@@ -5,7 +5,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
-import { allKeys } from "./damage-file.ts";
+import { allKeys } from "../disk/key-ranges.ts";
 import { writeDurably } from "./durable-file.ts";
 import { spanOf } from "./held-tables.ts";
 import { readLevelLog } from "./level-log.ts";

@@ -4,10 +4,11 @@ import { codeOf } from "../../cluster/errors.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
+import { allKeys } from "../disk/key-ranges.ts";
 import { recordKind, shardRange } from "../disk/keys.ts";
 import { type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type KnownDamage, noRepairAdvice } from "../log/known-damage.ts";
-import { allKeys, changeDamageFile, type DamageFile, readDamageFile } from "./damage-file.ts";
+import { changeDamageFile, type DamageFile, readDamageFile } from "./damage-file.ts";
 import { syncDirectory } from "./identity-file.ts";
 
 /** The data directory, and the nodes that may have copies of its data. */

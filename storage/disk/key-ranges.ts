@@ -1,4 +1,8 @@
 import { Buffer } from "node:buffer";
+import type { KeyRange } from "./database.ts";
+
+/** The range of all keys of a store. */
+export const allKeys: KeyRange = { gte: new Uint8Array(0), lt: Uint8Array.of(0xff) };
 
 /**
  * Returns the smallest key above all keys that begin with `prefix`. Returns null if `prefix` has

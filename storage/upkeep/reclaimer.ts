@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import { readFile, rm, writeFile } from "node:fs/promises";
-import { allKeys } from "../directory/damage-file.ts";
+import { allKeys } from "../disk/key-ranges.ts";
 import { type DiskSpace, measureSpace } from "../directory/disk-space.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { type GarbageSpan, spansMax } from "../disk/garbage-map.ts";

@@ -1,4 +1,4 @@
-import { allKeys } from "../directory/damage-file.ts";
+import { allKeys } from "../disk/key-ranges.ts";
 import { spanOf } from "../directory/held-tables.ts";
 import { readManifest } from "../directory/level-manifest.ts";
 import { TableChecker } from "../directory/table-checker.ts";

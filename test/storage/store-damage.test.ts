@@ -8,14 +8,13 @@ import type { TestContext } from "node:test";
 import { test } from "node:test";
 import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
-import { allKeys } from "../../storage/directory/damage-file.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
 import { tablePath } from "../../storage/directory/table-checker.ts";
 import { TableMap } from "../../storage/directory/table-map.ts";
 import { remainsOf } from "../../storage/directory/table-remains.ts";
-import { keyAfter } from "../../storage/disk/key-ranges.ts";
+import { allKeys, keyAfter } from "../../storage/disk/key-ranges.ts";
 import { saveVoters } from "../../storage/directory/voters-file.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
 import {
