@@ -171,7 +171,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "--on-conflict <action>": "for keys that exist: overwrite (the default), skip or fail",
       "--dry-run": "check the file and count its keys, but store nothing",
       "--skip <n>": "leave out the first n keys, to continue an import that has failed",
-      "--partial": "accept an export whose end is missing",
+      "--partial": "accept an export that was cut off or lacks keys",
       "--from-etcd <address>": "copy the etcd that runs at this address, instead of a file",
       "--namespace <name>": "copy etcd into this new or empty namespace, with revisions and leases",
       "--etcd-ca <file>": "the authority that has signed the certificate of etcd",

@@ -11,7 +11,8 @@ export interface DamagedKeys {
   readonly end: Uint8Array | null;
 }
 
-const advice = "save the intact keys with `flotilla export --stale`, and see docs/damaged-disks.md";
+const advice =
+  "save the intact keys with `flotilla backup`, or if that fails with `flotilla export --stale`; see docs/damaged-disks.md";
 
 /** The error of a read that needs damaged rows which no other replica can supply. */
 export class KeysLost extends ServiceError {

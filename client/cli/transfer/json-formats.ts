@@ -55,7 +55,7 @@ export async function* readExport(
     await parts?.close();
   }
   if (unended > 0) {
-    const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards`;
+    const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys`;
     if (!reading.mayBePartial) {
       throw last.error(`${cause}; --partial accepts such a file`);
     }

@@ -130,7 +130,7 @@ export class Scrubber {
         if (attempt === 0) {
           log.error(
             { reason: messageOf(error) },
-            "other nodes cannot restore the damaged data now: bring them back, or save the intact keys; see docs/damaged-disks.md",
+            "other nodes cannot restore the damaged data now: if this is the only copy, save the intact keys, and otherwise start the nodes with the other copies; see docs/damaged-disks.md",
           );
         }
       }
