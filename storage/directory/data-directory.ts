@@ -32,6 +32,7 @@ import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
 import { StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
 import { loadPeers } from "./peers-file.ts";
 import { TableGuard } from "./table-guard.ts";
+import { reinstateTables } from "./table-salvage.ts";
 import { loadVoters } from "./voters-file.ts";
 
 /**
@@ -250,6 +251,7 @@ async function openDamage(
   identity: Identity | null,
 ): Promise<StoreDamage> {
   const { path, nodeId } = options;
+  await reinstateTables(join(path, "store"));
   return StoreDamage.open(
     {
       path,
@@ -434,7 +436,7 @@ async function checkInstance(
     if (!damage.covers(instanceKey)) {
       // If LevelDB's log was truncated to nothing, LevelDB opens an empty database without an
       // error.
-      await damage.add([`the store in ${path} was emptied`], [allKeys]);
+      damage.add([`the store in ${path} was emptied`], [allKeys]);
     }
     await writeInstance(database, identity);
     await syncDirectory(dirname(path));
@@ -495,7 +497,7 @@ async function openPayloads(
   const sentences = found.map(({ why }) => why);
   const keys = found.flatMap((each) => each.keys);
   if (found.some(({ isOfReferences }) => isOfReferences)) {
-    await damage.add(sentences, keys);
+    damage.add(sentences, keys);
   } else if (
     keys.every(({ gte }) => gte[0] === recordKind.state) &&
     (await damage.mustKeep(keys))

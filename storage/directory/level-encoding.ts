@@ -1,5 +1,8 @@
 import type { StoreFailure } from "../disk/failure.ts";
 
+/** Length of the sequence number and type with which LevelDB makes an internal key of a key. */
+export const sequenceBytes = 8;
+
 /**
  * Reads LevelDB's encoding of numbers and bytes. Throws the error that `malformed` returns if the
  * data does not have this encoding.
@@ -117,4 +120,14 @@ function copyOf(
 
 function littleEndian(bytes: Uint8Array): number {
   return bytes.reduceRight((value, byte) => value * 256 + byte, 0);
+}
+
+/** Returns the bytes of a number, as `LittleEndianReader.varint` reads them. */
+export function varint(value: number): number[] {
+  const bytes: number[] = [];
+  let rest = value;
+  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) {
+    bytes.push((rest % 0x80) + 0x80);
+  }
+  return [...bytes, rest];
 }

@@ -18,6 +18,7 @@ export const logBlockBytes = 32 * 1024;
 const headerBytes = 7;
 const fullType = 1;
 const firstType = 2;
+const middleType = 3;
 const lastType = 4;
 
 /**
@@ -71,42 +72,53 @@ export function readLevelLog(file: Buffer, start = 0): LevelLog {
 
 /**
  * Durably writes records at `end`, which must be the end of the last complete record. Removes the
- * rest of an unfinished write there. Can be repeated after a crash. Each record must fit into one
- * block.
+ * rest of an unfinished write there. Can be repeated after a crash.
  */
 export async function appendToLevelLog(
   path: string,
   end: number,
   records: readonly Uint8Array[],
 ): Promise<void> {
-  const parts: Buffer[] = [];
-  let offset = end;
-  const add = (part: Buffer): void => {
-    parts.push(part);
-    offset += part.length;
-  };
-  for (const record of records) {
-    const left = logBlockBytes - (offset % logBlockBytes);
-    if (left < headerBytes + record.length) {
-      add(Buffer.alloc(left));
-    }
-    add(physicalRecord(record));
-  }
+  const bytes = encodeLevelLog(records, end);
   const file = await open(path, "r+");
   try {
     await file.truncate(end);
-    await file.write(Buffer.concat(parts), 0, offset - end, end);
+    await file.write(bytes, 0, bytes.length, end);
     await file.sync();
   } finally {
     await file.close();
   }
 }
 
-function physicalRecord(content: Uint8Array): Buffer {
+/** Returns the bytes of records that begin at the offset `start` of a log. */
+export function encodeLevelLog(records: readonly Uint8Array[], start = 0): Buffer {
+  const parts: Buffer[] = [];
+  let offset = start;
+  for (const record of records) {
+    for (let from = 0, isFirst = true; isFirst || from < record.length; isFirst = false) {
+      const left = logBlockBytes - (offset % logBlockBytes);
+      const padding = left < headerBytes ? left : 0;
+      const content = record.subarray(
+        from,
+        from + (padding > 0 ? logBlockBytes : left) - headerBytes,
+      );
+      from += content.length;
+      const [ending, continued] = isFirst ? [fullType, firstType] : [lastType, middleType];
+      parts.push(
+        Buffer.alloc(padding),
+        fragment(content, from < record.length ? continued : ending),
+      );
+      offset += padding + headerBytes + content.length;
+    }
+  }
+  return Buffer.concat(parts);
+}
+
+function fragment(content: Uint8Array, type: number): Buffer {
   const record = Buffer.alloc(headerBytes + content.length);
   record.set(content, headerBytes);
   record.writeUInt16LE(content.length, 4);
-  record[6] = fullType;
+  record[6] = type;
   record.writeUInt32LE(checksumOf(record, 6, record.length), 0);
   return record;
 }
@@ -116,6 +128,10 @@ function physicalRecord(content: Uint8Array): Buffer {
  * because the CRC of data that contains CRCs would be weak.
  */
 export function checksumOf(bytes: Uint8Array, start: number, end: number): number {
-  const crc = crc32c(bytes, 0, start, end);
+  return masked(crc32c(bytes, 0, start, end));
+}
+
+/** Returns the stored form of a CRC32C. */
+export function masked(crc: number): number {
   return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0;
 }

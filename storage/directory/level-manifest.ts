@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { writeDurably } from "./durable-file.ts";
-import { LittleEndianReader } from "./level-encoding.ts";
-import { appendToLevelLog, readLevelLog } from "./level-log.ts";
+import { LittleEndianReader, sequenceBytes, varint } from "./level-encoding.ts";
+import { appendToLevelLog, encodeLevelLog, type LevelLog, readLevelLog } from "./level-log.ts";
 
 /** A table file that belongs to the store. */
 export interface LiveTable {
@@ -14,6 +14,9 @@ export interface LiveTable {
   /** The smallest key in the table. `largest` is the largest key. */
   readonly smallest: Uint8Array;
   readonly largest: Uint8Array;
+  /** The internal keys of the first and the last record. */
+  readonly first: Uint8Array;
+  readonly last: Uint8Array;
 }
 
 /** LevelDB's list of the tables in a store. */
@@ -52,11 +55,7 @@ export async function readStoreFile(
  * is damaged.
  */
 export async function readManifest(store: string): Promise<LevelManifest> {
-  const path = await currentManifest(store);
-  const { records, end, damagedAt } = readLevelLog(await readStoreFile(path));
-  if (damagedAt !== null || records.length === 0) {
-    throw damagedFile(path, `wrong checksum at byte ${damagedAt ?? 0}`);
-  }
+  const { path, records, end } = await readRecords(store);
   const tables = new Map<number, LiveTable>();
   for (const record of records) {
     const { added, deleted } = readEdit(record, path);
@@ -64,6 +63,15 @@ export async function readManifest(store: string): Promise<LevelManifest> {
     added.forEach((table) => tables.set(table.number, table));
   }
   return { path, tables: [...tables.values()], end };
+}
+
+async function readRecords(store: string): Promise<LevelLog & { readonly path: string }> {
+  const path = await currentManifest(store);
+  const { records, end, damagedAt } = readLevelLog(await readStoreFile(path));
+  if (damagedAt !== null || records.length === 0) {
+    throw damagedFile(path, `wrong checksum at byte ${damagedAt ?? 0}`);
+  }
+  return { path, records, end, damagedAt };
 }
 
 /** Returns the path to which the file CURRENT refers. Throws like `readManifest`. */
@@ -104,6 +112,24 @@ export async function dropTables(
   await appendToLevelLog(manifest.path, manifest.end, edits);
 }
 
+/**
+ * Changes the size of a table in the manifest of a closed store. An appended edit cannot do that,
+ * because LevelDB keeps the first of two entries for a table.
+ */
+export async function resizeTable(store: string, table: LiveTable, bytes: number): Promise<void> {
+  const entryWith = (size: number): Buffer =>
+    Buffer.from([...[table.number, size, table.first.length].flatMap(varint), ...table.first]);
+  const [before, after] = [entryWith(table.bytes), entryWith(bytes)];
+  const { path, records } = await readRecords(store);
+  const changed = records.map((record) => {
+    const at = record.indexOf(before);
+    return at === -1
+      ? record
+      : Buffer.concat([record.subarray(0, at), after, record.subarray(at + before.length)]);
+  });
+  await writeDurably(path, encodeLevelLog(changed));
+}
+
 const editTag = {
   comparator: 1,
   logNumber: 2,
@@ -142,12 +168,9 @@ export function readEdit(
         edit.varint();
         deleted.push(edit.varint());
         break;
-      case editTag.newFile: {
-        const [level, number, bytes] = [edit.varint(), edit.varint(), edit.varint()];
-        const [smallest, largest] = [userKey(edit), userKey(edit)];
-        added.push({ number, level, bytes, smallest, largest });
+      case editTag.newFile:
+        added.push(readTable(edit));
         break;
-      }
       default:
         throw edit.malformed();
     }
@@ -155,19 +178,12 @@ export function readEdit(
   return { added, deleted };
 }
 
-/**
- * Reads a key without the last eight bytes, in which LevelDB stores a sequence number and the type
- * of the write.
- */
-function userKey(edit: LittleEndianReader): Uint8Array {
-  return new Uint8Array(edit.lengthPrefixed().subarray(0, -8));
-}
-
-function varint(value: number): number[] {
-  const bytes: number[] = [];
-  let rest = value;
-  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) {
-    bytes.push((rest % 0x80) + 0x80);
-  }
-  return [...bytes, rest];
+function readTable(edit: LittleEndianReader): LiveTable {
+  const [level, number, bytes] = [edit.varint(), edit.varint(), edit.varint()];
+  const [first, last] = [
+    new Uint8Array(edit.lengthPrefixed()),
+    new Uint8Array(edit.lengthPrefixed()),
+  ];
+  const [smallest, largest] = [first.slice(0, -sequenceBytes), last.slice(0, -sequenceBytes)];
+  return { number, level, bytes, smallest, largest, first, last };
 }

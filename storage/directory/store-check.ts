@@ -1,25 +1,16 @@
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { recordKind } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
 import { allKeys } from "../disk/key-ranges.ts";
-import { writeDurably } from "./durable-file.ts";
 import { spanOf } from "./held-tables.ts";
 import { readLevelLog } from "./level-log.ts";
-import {
-  dropTables,
-  type LiveTable,
-  type LevelManifest,
-  readManifest,
-  restoreCurrent,
-} from "./level-manifest.ts";
+import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./level-manifest.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
 import type { TableGuard } from "./table-guard.ts";
-import { remainsOf } from "./table-remains.ts";
+import { type DamagedTable, findNeeded, salvage } from "./table-salvage.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
 export interface CheckProgress {
@@ -37,9 +28,9 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * With `guard`, damaged rows that no running node can restore are cut out of their tables. These
- * rows become `damage.lost`, so that the others can still be saved. If more than rows is damaged,
- * and the other voters are only away, it throws `DamagedRead`, like any start that needs lost rows.
+ * A table that no running node can restore is salvaged instead. With `guard`, it may lose rows,
+ * which become `damage.lost`. If more than rows is damaged there, and the other voters are only
+ * away, it throws `DamagedRead`, like any start that needs lost rows.
  */
 export async function checkStore(
   store: string,
@@ -62,16 +53,19 @@ export async function checkStore(
   await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
   const spans = tables.map((table) => spanOf([table]));
-  if (guard !== null && (await damage.mustKeep(spans))) {
-    const needed = await findNeeded(store, damaged);
+  if (await damage.mustKeep(spans)) {
+    const needed = await findNeeded(store, damaged, guard);
     if (needed === null) {
-      return cutOutDamage(store, manifest, damaged, damage, guard);
+      for (const each of damaged) {
+        await salvage(store, each, damage, guard);
+      }
+      return;
     }
-    if (damage.canRestore(spans)) {
+    if (guard !== null && damage.canRestore(spans)) {
       throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
     }
   }
-  await damage.add(
+  damage.add(
     damaged.map(({ why }) => why),
     spans,
   );
@@ -79,62 +73,6 @@ export async function checkStore(
     await damage.keep(tablePath(store, table));
   }
   await dropTables(manifest, tables);
-}
-
-/** Returns the first table that has lost more than rows, or null. */
-async function findNeeded(
-  store: string,
-  damaged: readonly DamagedTable[],
-): Promise<DamagedTable | null> {
-  for (const each of damaged) {
-    if (!areRows((await remainsOf(store, each.table)).lost)) {
-      return each;
-    }
-  }
-  return null;
-}
-
-function areRows(lost: readonly KeyRange[]): boolean {
-  return lost.length > 0 && lost.every(({ gte }) => (gte[0] ?? 0) > recordKind.applied);
-}
-
-/**
- * Adds the damaged rows to `damage.lost`, and removes them from the store. LevelDB may compact a
- * table as soon as it is open. With damage in it, that would end every start, or widen the loss.
- * Throws if the rows cannot be recorded, because a compaction would hide them from the next start.
- */
-async function cutOutDamage(
-  store: string,
-  manifest: LevelManifest,
-  damaged: readonly DamagedTable[],
-  damage: StoreDamage,
-  guard: TableGuard,
-): Promise<void> {
-  const emptied: LiveTable[] = [];
-  // The tables are read again, because keeping all of them in memory would have no bound.
-  for (const { table, why } of damaged) {
-    const { lost, content } = await remainsOf(store, table);
-    lost.forEach((keys) => damage.lost.add({ ...keys, why }));
-    if (content === "unknown" || !areRows(lost)) {
-      guard.inspect(table);
-      continue;
-    }
-    await damage.cuttingOut(lost);
-    try {
-      await damage.keep(tablePath(store, table));
-      if (content === "nothing") {
-        emptied.push(table);
-      } else {
-        await writeDurably(tablePath(store, table), content);
-      }
-    } catch {
-      // The disk is full, or has no hard links. The intact keys can be read until a compaction.
-      guard.inspect(table);
-    }
-  }
-  if (emptied.length > 0) {
-    await dropTables(manifest, emptied);
-  }
 }
 
 /**
@@ -163,7 +101,7 @@ export async function giveUp(store: string, damage: StoreDamage, error: unknown)
   if (!(error instanceof StoreFailure) || error.code !== "corrupt") {
     throw error;
   }
-  await damage.add([error.message], [allKeys]);
+  damage.add([error.message], [allKeys]);
   await damage.setAside(store);
   return null;
 }
@@ -184,11 +122,6 @@ async function keepDamagedLogs(store: string, damage: StoreDamage): Promise<void
       await damage.keep(path);
     }
   }
-}
-
-interface DamagedTable {
-  readonly table: LiveTable;
-  readonly why: string;
 }
 
 /**

@@ -1,15 +1,25 @@
-import { access, link, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
+import { basename, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { allKeys } from "../disk/key-ranges.ts";
 import { recordKind, shardRange } from "../disk/keys.ts";
+import { LevelDatabase } from "../disk/level-database.ts";
 import { type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type KnownDamage, noRepairAdvice } from "../log/known-damage.ts";
-import { changeDamageFile, type DamageFile, readDamageFile } from "./damage-file.ts";
+import {
+  changeDamageFile,
+  type CopiedRange,
+  type DamageFile,
+  damageFolder,
+  keptPath,
+  readDamageFile,
+} from "./damage-file.ts";
+import { writeDurably } from "./durable-file.ts";
 import { syncDirectory } from "./identity-file.ts";
+import { tablePath } from "./table-checker.ts";
 
 /** The data directory, and the nodes that may have copies of its data. */
 export interface StoreDamageOptions {
@@ -35,7 +45,7 @@ export class StoreDamage implements KnownDamage {
   /** The ranges of the open state that no read may use. */
   readonly lost = new LostRanges();
   readonly #options: StoreDamageOptions;
-  #copied: readonly KeyRange[] = [];
+  #copied: readonly CopiedRange[] = [];
   readonly #folder: string;
   readonly #found: string[] = [];
   #keys: readonly KeyRange[];
@@ -62,22 +72,29 @@ export class StoreDamage implements KnownDamage {
     options: StoreDamageOptions,
     unrecorded: readonly KeyRange[] = [],
   ): Promise<StoreDamage> {
-    const folder = join(options.path, "damaged");
+    const [folder, store] = [damageFolder(options.path), join(options.path, "store")];
     const isOpen = await access(folder).then(
       () => true,
       () => false,
     );
     const file = readDamageFile(folder);
     const damage = new StoreDamage(options, folder, isOpen, file.keys);
-    const copied = [...file.copied, ...unrecorded];
-    if (unrecorded.length > 0) {
-      await damage.#record(() => ({ copied }));
+    const copied: readonly CopiedRange[] = [...file.copied, ...unrecorded];
+    if (file.state === "destroyed") {
+      const why = `${join(folder, "keys")} and its copy are damaged, so the lost keys are unknown`;
+      damage.addForThisStart([why], file.keys);
+    }
+    if (unrecorded.length > 0 || file.state === "differing") {
+      await LevelDatabase.checkUnused(store);
+      damage.#record(() => ({ copied }));
     }
     if (!(await damage.mustKeep(copied))) {
       damage.#keys = [...damage.#keys, ...copied];
     } else {
-      const why = `earlier damage has destroyed keys in ${join(options.path, "store")}`;
-      copied.forEach((keys) => damage.lost.add({ ...keys, why }));
+      for (const { gte, lt, table } of copied) {
+        const place = table === undefined ? store : tablePath(store, { number: table });
+        damage.lost.add({ gte, lt, why: `earlier damage has destroyed keys in ${place}` });
+      }
       damage.#copied = copied;
     }
     return damage;
@@ -162,18 +179,19 @@ export class StoreDamage implements KnownDamage {
   }
 
   /** Durably records lost ranges. Call this before their damage is cut out of a table. */
-  async cuttingOut(keys: readonly KeyRange[]): Promise<void> {
-    await this.#record((file) => ({ copied: [...file.copied, ...keys] }));
-    this.#copied = [...this.#copied, ...keys];
+  cuttingOut(table: number, keys: readonly KeyRange[]): void {
+    const ranges = keys.map((range) => ({ ...range, table }));
+    this.#record((file) => ({ copied: [...file.copied, ...ranges] }));
+    this.#copied = [...this.#copied, ...ranges];
   }
 
   /**
    * Durably records that these keys cannot be trusted. Throws StoreFailure `corrupt`, and changes
    * nothing, if other nodes cannot restore them.
    */
-  async add(sentences: readonly string[], keys: readonly KeyRange[]): Promise<void> {
+  add(sentences: readonly string[], keys: readonly KeyRange[]): void {
     this.addForThisStart(sentences, keys);
-    await this.#record(() => ({ keys: this.#keys }));
+    this.#record(() => ({ keys: this.#keys }));
   }
 
   /**
@@ -191,12 +209,22 @@ export class StoreDamage implements KnownDamage {
     this.#keys = [...this.#keys, ...keys];
   }
 
-  /** Keeps a file in the folder as a hard link. LevelDB can then delete the original. */
+  /** Keeps a file in the folder, if possible as a hard link. LevelDB may then delete it. */
   async keep(file: string): Promise<void> {
-    await this.#makeFolder();
-    // Both databases number their files from 1.
-    const name = `${basename(dirname(file))}-${basename(file)}`;
-    await this.#change(() => link(file, join(this.#folder, name)), ["EEXIST", "ENOENT"]);
+    const kept = keptPath(this.#folder, file);
+    await this.#change(async () => {
+      await mkdir(this.#folder, { recursive: true });
+      this.#isOpen = true;
+      try {
+        await link(file, kept);
+      } catch (error) {
+        if (codeOf(error) !== "EEXIST") {
+          await writeDurably(kept, await readFile(file));
+        }
+      }
+      await syncDirectory(this.#folder);
+      await syncDirectory(this.#options.path);
+    }, ["ENOENT"]);
   }
 
   /** Moves a whole store into the folder. */
@@ -208,11 +236,12 @@ export class StoreDamage implements KnownDamage {
     await syncDirectory(this.#options.path);
   }
 
-  async settled(): Promise<void> {
+  settled(): Promise<void> {
     if (this.#keys.length > 0) {
-      await this.#record(() => ({ keys: [], copied: this.#copied }));
+      this.#record(() => ({ keys: [], copied: this.#copied }));
       this.#keys = [];
     }
+    return Promise.resolve();
   }
 
   /** Deletes the folder. Call when all replicas of this node are complete. */
@@ -224,17 +253,8 @@ export class StoreDamage implements KnownDamage {
     await rm(this.#folder, { recursive: true, force: true });
   }
 
-  async #record(change: (file: DamageFile) => Partial<DamageFile>): Promise<void> {
-    await this.#makeFolder();
+  #record(change: (file: DamageFile) => Partial<DamageFile>): void {
     changeDamageFile(this.#folder, change);
-    await this.#change(() => syncDirectory(this.#folder));
-  }
-
-  async #makeFolder(): Promise<void> {
-    await this.#change(async () => {
-      await mkdir(this.#folder, { recursive: true });
-      await syncDirectory(this.#options.path);
-    });
     this.#isOpen = true;
   }
 

@@ -62,7 +62,7 @@ export class TableChecker {
 }
 
 /** Returns the path of a table's file. */
-export function tablePath(store: string, { number }: TableFile): string {
+export function tablePath(store: string, { number }: Pick<TableFile, "number">): string {
   return join(store, `${String(number).padStart(6, "0")}.ldb`);
 }
 
@@ -74,7 +74,8 @@ export interface BlockHandle {
 
 /** Length of the end of a table, which has the places of metaindex and index. */
 export const footerBytes = 48;
-const tableMagic = Buffer.from("57fb808b247547db", "hex");
+/** The last bytes of every table. */
+export const tableMagic = Buffer.from("57fb808b247547db", "hex");
 
 /**
  * Verifies the checksum of every block of a table (doc/table_format.md of LevelDB 1.20). The

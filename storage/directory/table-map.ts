@@ -3,7 +3,7 @@ import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { readU32 } from "../disk/keys.ts";
-import { LittleEndianReader } from "./level-encoding.ts";
+import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -33,7 +33,7 @@ export class TableMap {
   readonly blocks: number;
 
   /** Throws StoreFailure `corrupt` if footer, index or filters are damaged. */
-  constructor(file: number, table: LiveTable, path: string) {
+  constructor(file: number | Buffer, table: LiveTable, path: string) {
     const malformed = (): StoreFailure => damagedFile(path, "its index or filter is malformed");
     const load = ({ offset, size }: BlockHandle): Buffer => {
       if (offset + size > table.bytes) {
@@ -196,11 +196,11 @@ export class TableMap {
   }
 }
 
-/** Length of the sequence number and type that LevelDB appends to a key. */
-const sequenceBytes = 8;
-
 /** Returns bytes of a file, which are valid until the next call. A short file gives fewer. */
-function read(file: number, offset: number, length: number): Buffer {
+function read(file: number | Buffer, offset: number, length: number): Buffer {
+  if (typeof file !== "number") {
+    return file.subarray(offset, offset + length);
+  }
   const target = length <= scratch.length ? scratch : Buffer.allocUnsafe(length);
   return target.subarray(0, readSync(file, target, 0, length, offset));
 }

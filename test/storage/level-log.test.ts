@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { checksumOf, readLevelLog } from "../../storage/directory/level-log.ts";
+import { checksumOf, encodeLevelLog, readLevelLog } from "../../storage/directory/level-log.ts";
 
 const blockBytes = 32 * 1024;
 const headerBytes = 7;
@@ -31,4 +31,14 @@ test("a record is left out if one of its blocks has only zeros, as after a power
     readLevelLog(Buffer.concat([first, Buffer.alloc(blockBytes)])).damagedAt,
     blockBytes,
   );
+});
+
+test("written records are read again, wherever a block ends", () => {
+  for (let left = 0; left < 2 * headerBytes; left++) {
+    const lengths = [blockBytes - headerBytes - left, 3 * blockBytes, 3];
+    const records = lengths.map((length) => Buffer.alloc(length, "abcde"));
+    const head = encodeLevelLog(records.slice(0, 1));
+    const file = Buffer.concat([head, encodeLevelLog(records.slice(1), head.length)]);
+    assert.deepEqual(readLevelLog(file), { records, end: file.length, damagedAt: null });
+  }
 });

@@ -11,7 +11,7 @@ import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
+import { rootsOf, tablePath } from "../../storage/directory/table-checker.ts";
 import { TableMap } from "../../storage/directory/table-map.ts";
 import { remainsOf } from "../../storage/directory/table-remains.ts";
 import { allKeys, keyAfter } from "../../storage/disk/key-ranges.ts";
@@ -133,42 +133,115 @@ test("the voters of the map decide whether damage is repaired, not the founders"
   assert.ok(grown.damage.keys.length > 0);
 });
 
-for (const [part, offsetOf, intactMin] of [
-  ["block", (bytes: number) => Math.floor(bytes / 2), 3 * rowsPerShard - 20],
-  ["index", (bytes: number) => bytes - 4096, 2 * rowsPerShard],
-] as const) {
-  test(`a compaction of the only copy loses no more than a zeroed ${part}`, async (context) => {
-    const options = await compactedDirectory(context, [NodeId("n1")]);
-    const store = join(options.path, "store");
-    const victim = await tableOfShard2(store);
-    const path = tablePath(store, victim);
-    const at = offsetOf(victim.bytes);
-    const damaged = (await readFile(path)).fill(0, at, at + 4096);
-    await writeFile(path, damaged);
+const zeroPage = (bytes: Buffer, at: number) => bytes.fill(0, at, at + 4096);
+const flipped = (bytes: Buffer, at: number) => bytes.with(at, (bytes.at(at) ?? 0) ^ 1);
+const metaindexAt = (bytes: Buffer) => rootsOf(bytes.subarray(-48), "")[0].offset;
+const halved = (bytes: Buffer) => bytes.subarray(0, bytes.length >> 1);
 
-    for (let start = 0; start < 2; start++) {
-      const directory = await DataDirectory.open(options);
-      const { database, levels } = directory;
-      await levels.state.rewrite(allKeys, [victim.smallest]);
-      let intact = 0;
-      for (const shard of shards) {
-        const prefix = statePrefix(shard, readApplied(database, shard).generation);
-        for (let row = 0; row < rowsPerShard; row++) {
-          try {
-            assert.ok(database.getSync(stateKey(prefix, 1, Buffer.from(`row ${row}`))));
-            intact += 1;
-          } catch (error) {
-            assert.ok(error instanceof DamagedRead, String(error));
-          }
-        }
-      }
-      assert.ok(intact >= intactMin && intact < 3 * rowsPerShard, `${intact} rows are intact`);
-      await directory.close();
-    }
-    const kept = join(options.path, "damaged", `store-${basename(path)}`);
-    assert.ok(damaged.equals(await readFile(kept)), "the damaged file must be kept");
+for (const [name, harm, share] of [
+  ["a zeroed block", (bytes) => zeroPage(bytes, bytes.length >> 1), 0.002],
+  ["a damaged filter", (bytes) => flipped(bytes, metaindexAt(bytes) - 20), 0],
+  ["a damaged index", (bytes) => flipped(bytes, -60), 0],
+  ["an additional byte", (bytes) => Buffer.concat([bytes, Buffer.of(10)]), 0],
+  ["half of its bytes", halved, 0.5],
+  ["no bytes", () => Buffer.alloc(0), 1],
+]) {
+  test(`the only copy of a table with ${name} loses only the damaged rows`, async (context) => {
+    const { options, victim, path } = await damagedOnlyCopy(context, harm);
+    const damaged = await readFile(path);
+    const lost = await countLost(options);
+    const lostMax = (share * victim.bytes) / rowBytes + 20;
+    assert.ok(share === 0 ? lost === 0 : lost > 0 && lost < lostMax, `${lost} rows are lost`);
+    assert.equal(await countLost(options, victim), lost);
+    assert.equal(await countLost(options), lost);
+    assert.ok(lost === 0 || damaged.equals(await readFile(keptPath(path))), "the file is kept");
   });
 }
+
+test("the only copy starts although the footers of all its tables are damaged", async (context) => {
+  const options = await compactedDirectory(context, [NodeId("n1")]);
+  for (const store of ["store", "log"].map((name) => join(options.path, name))) {
+    const { tables } = await readManifest(store);
+    assert.ok(tables.length > 0);
+    await Promise.all(tables.map((table) => flipBit(tablePath(store, table), table.bytes - 1)));
+  }
+  assert.equal(await countLost(options), 0);
+  assert.equal((await recover(options)).filter((it) => !it.isQuarantined).length, 3);
+});
+
+test("a start completes a new index whose size did not reach the manifest", async (context) => {
+  const { options, store } = await damagedOnlyCopy(context, (bytes) => flipped(bytes, -100));
+  const draft = `${(await readManifest(store)).path}.new`;
+  await fs.promises.mkdir(draft);
+  await assert.rejects(DataDirectory.open(options), /MANIFEST/);
+  await fs.promises.rmdir(draft);
+  assert.equal(await countLost(options), 0);
+});
+
+for (const [name, harm] of [
+  ["a block", undefined],
+  ["its second half", halved],
+]) {
+  test(`the keys return with an intact copy of a table that lost ${name}`, async (context) => {
+    const { options, path, intact } = await damagedOnlyCopy(context, harm);
+    assert.ok((await countLost(options)) > 0);
+    await writeFile(path, intact);
+    assert.deepEqual([await countLost(options), await countLost(options)], [0, 0]);
+  });
+}
+
+test("keys stay lost if their table returns after its compaction", async (context) => {
+  const { options, path, intact, victim } = await damagedOnlyCopy(context);
+  const lost = await countLost(options, victim);
+  await Promise.all([path, keptPath(path)].map((each) => writeFile(each, intact)));
+  assert.ok(lost > 0);
+  assert.equal(await countLost(options), lost);
+});
+
+test("an unreadable sector is cut out, and returns when the disk recovers", async (context) => {
+  const { options, path, victim } = await damagedOnlyCopy(context, (bytes) => bytes);
+  await using file = await open(path);
+  const [{ ino }, bad, prototype] = [
+    await file.stat(),
+    victim.bytes >> 1,
+    Object.getPrototypeOf(file),
+  ];
+  const { read } = prototype;
+  context.mock.method(prototype, "read", function (buffer, offset, length, position) {
+    const from = position ?? offset;
+    return fs.fstatSync(this.fd).ino === ino && from <= bad && bad < from + length
+      ? Promise.reject(Object.assign(new Error("EIO"), { code: "EIO" }))
+      : read.call(this, buffer, offset, length, position);
+  });
+  const lost = await countLost(options);
+  assert.ok(lost > 0 && lost < 20, `${lost} rows are lost`);
+  assert.notEqual(fs.statSync(path).ino, ino);
+  assert.equal(await countLost(options), lost);
+  context.mock.restoreAll();
+  assert.equal(await countLost(options), 0);
+});
+
+test("the record of lost keys survives damage to one of its two files", async (context) => {
+  const { options } = await damagedOnlyCopy(context);
+  const lost = await countLost(options);
+  const files = ["keys", "keys.copy"].map((name) => join(options.path, "damaged", name));
+  for (const file of files) {
+    for (const harm of [() => flipBit(file, 12), () => fs.promises.rm(file)]) {
+      await harm();
+      assert.equal(await countLost(options), lost);
+    }
+  }
+  await Promise.all(files.map((file) => flipBit(file, 12)));
+  await assert.rejects(DataDirectory.open(options), /damaged.keys and its copy are damaged/);
+});
+
+test("without hard links, a damaged table is kept as a copy", async (context) => {
+  const { options, victim, path } = await damagedOnlyCopy(context);
+  const damaged = await readFile(path);
+  refuse(context, "EPERM", [fs, "linkSync"], [fs.promises, "link"]);
+  assert.ok((await countLost(options, victim)) < 20);
+  assert.ok(damaged.equals(await readFile(keptPath(path))));
+});
 
 test("the guard finds no key in a block that was cut out", async (context) => {
   const options = await compactedDirectory(context, [NodeId("n1")]);
@@ -185,8 +258,9 @@ test("the guard finds no key in a block that was cut out", async (context) => {
   assert.deepEqual([lacked, map.lacks(file.fd, table.largest)], [[true], false]);
 });
 
-test("without hard links, damage that a compaction has copied stays known", async (context) => {
-  const { options, victim } = await damagedOnlyCopy(context);
+test("damage that cannot be cut out stays known after a compaction", async (context) => {
+  const { options, victim, path } = await damagedOnlyCopy(context);
+  await fs.promises.mkdir(`${path}.new`);
   refuse(context, "EPERM", [fs, "linkSync"], [fs.promises, "link"]);
   const first = await DataDirectory.open(options);
   await first.levels.state.rewrite(allKeys, [victim.smallest]);
@@ -213,13 +287,45 @@ async function tableOfShard2(store: string): Promise<LiveTable> {
   return table;
 }
 
-/** Returns the directory of a single node, with a flipped bit in a table of rows. */
-async function damagedOnlyCopy(context: TestContext) {
+/** Returns the directory of a single node, with damage to a table of rows. */
+async function damagedOnlyCopy(
+  context: TestContext,
+  harm = (bytes: Buffer): Uint8Array => flipped(bytes, bytes.length >> 1),
+) {
   const options = await compactedDirectory(context, [NodeId("n1")]);
   const store = join(options.path, "store");
   const victim = await tableOfShard2(store);
-  await damageTable(store, victim);
-  return { options, store, victim };
+  const path = tablePath(store, victim);
+  const intact = await readFile(path);
+  await writeFile(path, harm(Buffer.from(intact)));
+  return { options, store, victim, path, intact };
+}
+
+function keptPath(table: string): string {
+  return join(table, "..", "..", "damaged", `store-${basename(table)}`);
+}
+
+/** Opens a directory, and counts the rows whose reads fail. No row may be missing. */
+async function countLost(options: DataDirectoryOptions, compacted?: LiveTable): Promise<number> {
+  const directory = await DataDirectory.open(options);
+  const { database, levels } = directory;
+  if (compacted !== undefined) {
+    await levels.state.rewrite(allKeys, [compacted.smallest]);
+  }
+  let lost = 0;
+  for (const shard of shards) {
+    const prefix = statePrefix(shard, readApplied(database, shard).generation);
+    for (let row = 0; row < rowsPerShard; row++) {
+      try {
+        assert.ok(database.getSync(stateKey(prefix, 1, Buffer.from(`row ${row}`))));
+      } catch (error) {
+        assert.ok(error instanceof DamagedRead, String(error));
+        lost += 1;
+      }
+    }
+  }
+  await directory.close();
+  return lost;
 }
 
 /** Lets functions of the file system fail until the test ends. */

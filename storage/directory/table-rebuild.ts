@@ -1,0 +1,135 @@
+import { crc32c } from "../disk/checksum.ts";
+import { StoreFailure } from "../disk/failure.ts";
+import { LittleEndianReader, varint } from "./level-encoding.ts";
+import { checksumOf, masked } from "./level-log.ts";
+import { damagedFile, type LiveTable } from "./level-manifest.ts";
+import {
+  type BlockHandle,
+  blockTrailerBytes,
+  footerBytes,
+  readBlock,
+  tableMagic,
+} from "./table-checker.ts";
+
+/** A block of records, with the internal key of the last one. */
+export interface DataBlock extends BlockHandle {
+  readonly last: Buffer;
+}
+
+/** The blocks of a table up to the first damaged one. */
+export interface FoundBlocks {
+  readonly blocks: readonly DataBlock[];
+  /** Whether they reach the table's last record. */
+  readonly hasEnd: boolean;
+  /** Whether an earlier start has emptied a block among them. */
+  readonly hasGaps: boolean;
+}
+
+/** Finds the blocks of a table without its index. The file of another table has none. */
+export function findBlocks(content: Buffer, table: LiveTable): FoundBlocks {
+  const blocks: DataBlock[] = [];
+  let [hasEnd, hasGaps] = [false, false];
+  for (let offset = 0; !hasEnd;) {
+    const size = sizeOfBlock(content, offset);
+    const keys = size === null ? null : keysOf(content, { offset, size });
+    if (
+      size === null ||
+      keys === null ||
+      (offset === 0 && keys[0]?.equals(table.first) === false)
+    ) {
+      break;
+    }
+    const last = keys.at(-1);
+    if (last === undefined) {
+      hasGaps = true;
+    } else {
+      blocks.push({ offset, size, last });
+      hasEnd = last.equals(table.last);
+    }
+    offset += size + blockTrailerBytes;
+  }
+  return { blocks, hasEnd, hasGaps };
+}
+
+/** A block ends where a type of compression, 0 or 1, is followed by the checksum up to there. */
+function sizeOfBlock(content: Buffer, offset: number): number | null {
+  let [crc, summed] = [0, offset];
+  for (let end = offset + 4; end + blockTrailerBytes <= content.length; end++) {
+    if ((content[end] ?? 0) <= 1) {
+      crc = crc32c(content, crc, summed, end + 1);
+      summed = end + 1;
+      if (masked(crc) === content.readUInt32LE(summed)) {
+        return end - offset;
+      }
+    }
+  }
+  return null;
+}
+
+/** Returns the internal keys in a block, or null if it is no block of records, as a filter is. */
+function keysOf(content: Buffer, handle: BlockHandle): readonly Buffer[] | null {
+  try {
+    const block = Buffer.from(readBlock(content, handle, ""));
+    const restarts = block.length < 4 ? Infinity : block.readUInt32LE(block.length - 4);
+    const end = block.length - 4 - 4 * restarts;
+    if (end < 0) {
+      return null;
+    }
+    const reader = new LittleEndianReader(block.subarray(0, end), () =>
+      damagedFile("a block", "malformed record"),
+    );
+    const keys: Buffer[] = [];
+    for (let key = Buffer.alloc(0); restarts > 0 && reader.remaining > 0;) {
+      const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
+      key = Buffer.concat([key.subarray(0, shared), reader.take(own)]);
+      keys.push(key);
+      reader.skip(valueBytes);
+    }
+    return keys;
+  } catch (error) {
+    if (error instanceof StoreFailure) {
+      return null;
+    }
+    throw error;
+  }
+}
+
+const filterName = Buffer.from("filter.leveldb.BuiltinBloomFilter2");
+/** One Bloom filter for 2^31 bytes of the file. All its bits are set, so it rules out no key. */
+const openFilter = Buffer.of(0xff, 1, 0, 0, 0, 0, 2, 0, 0, 0, 31);
+
+/** Appends a filter, an index of these blocks and a footer (LevelDB's doc/table_format.md). */
+export function withNewIndex(content: Buffer, blocks: readonly DataBlock[]): Buffer {
+  const parts = [content];
+  const append = (block: Buffer): BlockHandle => {
+    const offset = parts.reduce((sum, { length }) => sum + length, 0);
+    const stored = Buffer.concat([block], block.length + blockTrailerBytes);
+    stored.writeUInt32LE(checksumOf(stored, 0, block.length + 1), block.length + 1);
+    parts.push(stored);
+    return { offset, size: block.length };
+  };
+  const metaindex = append(indexOf([{ ...append(openFilter), last: filterName }]));
+  const footer = Buffer.alloc(footerBytes);
+  footer.set([metaindex, append(indexOf(blocks))].flatMap(bytesOf));
+  footer.set(tableMagic, footerBytes - tableMagic.length);
+  return Buffer.concat([...parts, footer]);
+}
+
+/** Returns an index block, in which each entry is a restart point. */
+function indexOf(blocks: readonly DataBlock[]): Buffer {
+  const restarts = Buffer.alloc(4 * blocks.length + 4);
+  restarts.writeUInt32LE(blocks.length, 4 * blocks.length);
+  let offset = 0;
+  const entries = blocks.map((block, at) => {
+    const [key, value] = [block.last, bytesOf(block)];
+    const entry = Buffer.from([0, ...varint(key.length), value.length, ...key, ...value]);
+    restarts.writeUInt32LE(offset, 4 * at);
+    offset += entry.length;
+    return entry;
+  });
+  return Buffer.concat([...entries, restarts]);
+}
+
+function bytesOf({ offset, size }: BlockHandle): number[] {
+  return [...varint(offset), ...varint(size)];
+}

@@ -1,0 +1,121 @@
+import { dirname } from "node:path";
+import { StoreFailure, storeFailure } from "../disk/failure.ts";
+import { recordKind } from "../disk/keys.ts";
+import { LevelDatabase } from "../disk/level-database.ts";
+import { noRepairAdvice } from "../log/known-damage.ts";
+import { changeDamageFile, damageFolder, keptPath, readDamageFile } from "./damage-file.ts";
+import { writeDurably } from "./durable-file.ts";
+import { type LiveTable, readManifest, resizeTable } from "./level-manifest.ts";
+import type { StoreDamage } from "./store-damage.ts";
+import { tablePath } from "./table-checker.ts";
+import type { TableGuard } from "./table-guard.ts";
+import { readIfComplete, remainsOf, type TableRemains } from "./table-remains.ts";
+
+/** A table, and a sentence about its damage. */
+export interface DamagedTable {
+  readonly table: LiveTable;
+  readonly why: string;
+}
+
+/** Returns the first table that has lost records without which the store cannot open, or null. */
+export async function findNeeded(
+  store: string,
+  damaged: readonly DamagedTable[],
+  guard: TableGuard | null,
+): Promise<DamagedTable | null> {
+  for (const each of damaged) {
+    if (!isEnough(await remainsOf(store, each.table), guard)) {
+      return each;
+    }
+  }
+  return null;
+}
+
+/** Only rows may be lost, and only if a guard refuses their reads. */
+function isEnough({ lost, content }: TableRemains, guard: TableGuard | null): boolean {
+  return (
+    content !== "missing" &&
+    lost.every(({ gte }) => guard !== null && (gte[0] ?? 0) > recordKind.applied)
+  );
+}
+
+/**
+ * Replaces a table with its remains, and adds its lost rows to `damage.lost`. LevelDB may compact
+ * a table as soon as it is open. With damage in it, that would end every start, or widen the loss.
+ * Throws if the rows cannot be recorded, because a compaction would hide them from the next start.
+ */
+export async function salvage(
+  store: string,
+  { table, why }: DamagedTable,
+  damage: StoreDamage,
+  guard: TableGuard | null,
+): Promise<void> {
+  const path = tablePath(store, table);
+  // The table is read again, because keeping all of them in memory would have no bound.
+  const { lost, content } = await remainsOf(store, table);
+  if (!isEnough({ lost, content }, guard)) {
+    throw new StoreFailure("corrupt", `${why}. ${noRepairAdvice}`);
+  }
+  lost.forEach((keys) => damage.lost.add({ ...keys, why }));
+  if (typeof content === "string") {
+    return guard?.inspect(table);
+  }
+  const [hasLost, hasGrown] = [lost.length > 0, content.length > table.bytes];
+  if (hasLost) {
+    damage.cuttingOut(table.number, lost);
+  }
+  try {
+    if (hasLost) {
+      await damage.keep(path);
+    }
+    await replaceTable(store, table, content);
+  } catch (error) {
+    if (hasGrown || !hasLost) {
+      throw error;
+    }
+    // The disk may be full. The intact keys can be read until a compaction.
+    guard?.inspect(table);
+  }
+  if (!hasLost) {
+    damage.repaired(`${why}, and has been rewritten. This damage has destroyed no record`);
+  }
+}
+
+/**
+ * Takes back the lost ranges of each table that is complete again, in the store or in `damaged/`.
+ * That is safe while the manifest lists the table, because then no compaction has read its gaps.
+ */
+export async function reinstateTables(store: string): Promise<void> {
+  const folder = damageFolder(dirname(store));
+  const numbers = new Set(readDamageFile(folder).copied.flatMap(({ table }) => table ?? []));
+  if (numbers.size === 0) {
+    return;
+  }
+  await LevelDatabase.checkUnused(store);
+  // The check of the store deals with a damaged manifest.
+  const { tables } = await readManifest(store).catch(() => ({ tables: [] }));
+  for (const table of tables.filter(({ number }) => numbers.has(number))) {
+    const path = tablePath(store, table);
+    const content =
+      (await readIfComplete(path, table)) ?? (await readIfComplete(keptPath(folder, path), table));
+    if (content !== null) {
+      await replaceTable(store, table, content);
+      changeDamageFile(folder, ({ copied }) => ({
+        copied: copied.filter((range) => range.table !== table.number),
+      }));
+    }
+  }
+}
+
+async function replaceTable(store: string, table: LiveTable, content: Buffer): Promise<void> {
+  const path = tablePath(store, table);
+  try {
+    await writeDurably(path, content);
+    if (content.length > table.bytes) {
+      // After a crash before this step, the next start ignores the new end, and appends it again.
+      await resizeTable(store, table, content.length);
+    }
+  } catch (error) {
+    throw storeFailure(`repairing ${path}`, error);
+  }
+}
