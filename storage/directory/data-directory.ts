@@ -336,6 +336,7 @@ async function openState(
     state = await openDatabase(store, sizes, identity, damage, progress, guard);
     state.guard = guard;
     await guard.attach(state.renew);
+    damage.checkCurrent();
     return { state, guard };
   } catch (error) {
     await state?.close();

@@ -44,10 +44,10 @@ export function readLevelLog(file: Buffer, start = 0): LevelLog {
       continue;
     }
     const next = offset + headerBytes + length;
-    if (next > file.length) {
+    if (next > file.length && offset + left > file.length) {
       break;
     }
-    if (checksumOf(file, offset + 6, next) !== file.readUInt32LE(offset)) {
+    if (next > file.length || checksumOf(file, offset + 6, next) !== file.readUInt32LE(offset)) {
       damagedAt ??= offset;
       fragments = [];
       offset += left;

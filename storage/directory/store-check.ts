@@ -7,6 +7,7 @@ import { allKeys } from "../disk/key-ranges.ts";
 import { spanOf } from "./held-tables.ts";
 import { readLevelLog } from "./level-log.ts";
 import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./level-manifest.ts";
+import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
 import type { TableGuard } from "./table-guard.ts";
@@ -48,31 +49,32 @@ export async function checkStore(
   if (damaged.length === 0) {
     return;
   }
-  // Another process may have opened the store in the meantime and replaced tables. A missing table
-  // would then be no damage, so check again that the store is unused.
-  await LevelDatabase.checkUnused(store);
   const tables = damaged.map(({ table }) => table);
   const spans = tables.map((table) => spanOf([table]));
-  if (await damage.mustKeep(spans)) {
-    const needed = await findNeeded(store, damaged, guard);
-    if (needed === null) {
-      for (const each of damaged) {
-        await salvage(store, each, damage, guard);
+  const mustKeep = await damage.mustKeep(spans);
+  // If another process has opened the store in the meantime, a missing table is no damage.
+  await withRepairLock(store, manifest, async () => {
+    if (mustKeep) {
+      const needed = await findNeeded(store, damaged, guard);
+      if (needed === null) {
+        for (const each of damaged) {
+          await salvage(store, each, damage, guard);
+        }
+        return;
       }
-      return;
+      if (guard !== null && damage.canRestore(spans)) {
+        throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
+      }
     }
-    if (guard !== null && damage.canRestore(spans)) {
-      throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
+    damage.add(
+      damaged.map(({ why }) => why),
+      spans,
+    );
+    for (const table of tables) {
+      await damage.keep(tablePath(store, table));
     }
-  }
-  damage.add(
-    damaged.map(({ why }) => why),
-    spans,
-  );
-  for (const table of tables) {
-    await damage.keep(tablePath(store, table));
-  }
-  await dropTables(manifest, tables);
+    await dropTables(manifest, tables);
+  });
 }
 
 /**

@@ -7,7 +7,7 @@ import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { allKeys } from "../disk/key-ranges.ts";
 import { recordKind, shardRange } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
-import { type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
+import { covers, type LostRange, LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type KnownDamage, noRepairAdvice } from "../log/known-damage.ts";
 import {
   changeDamageFile,
@@ -19,6 +19,7 @@ import {
 } from "./damage-file.ts";
 import { writeDurably } from "./durable-file.ts";
 import { syncDirectory } from "./identity-file.ts";
+import { overtaken } from "./repair-lock.ts";
 import { tablePath } from "./table-checker.ts";
 
 /** The data directory, and the nodes that may have copies of its data. */
@@ -117,6 +118,15 @@ export class StoreDamage implements KnownDamage {
   /** Whether some replicas may still be incomplete after damage. */
   get isOpen(): boolean {
     return this.#isOpen;
+  }
+
+  /** Throws if another start has recorded further ranges. Call when the store is locked. */
+  checkCurrent(): void {
+    const { keys, copied } = readDamageFile(this.#folder);
+    const known = [...this.#keys, ...this.lost.all];
+    if (![...keys, ...copied].every((range) => known.some((each) => covers(each, range)))) {
+      throw overtaken(this.#folder);
+    }
   }
 
   /** Returns whether the record of this key cannot be trusted. */

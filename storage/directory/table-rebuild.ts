@@ -1,6 +1,8 @@
 import { crc32c } from "../disk/checksum.ts";
+import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { LittleEndianReader, varint } from "./level-encoding.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
+import { LittleEndianReader, sequenceBytes, varint } from "./level-encoding.ts";
 import { checksumOf, masked } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -19,36 +21,36 @@ export interface DataBlock extends BlockHandle {
 /** The blocks of a table up to the first damaged one. */
 export interface FoundBlocks {
   readonly blocks: readonly DataBlock[];
-  /** Whether they reach the table's last record. */
-  readonly hasEnd: boolean;
-  /** Whether an earlier start has emptied a block among them. */
-  readonly hasGaps: boolean;
+  /** The keys after these blocks, and those of blocks that an earlier start has emptied. */
+  readonly lost: readonly KeyRange[];
 }
 
 /** Finds the blocks of a table without its index. The file of another table has none. */
 export function findBlocks(content: Buffer, table: LiveTable): FoundBlocks {
   const blocks: DataBlock[] = [];
-  let [hasEnd, hasGaps] = [false, false];
-  for (let offset = 0; !hasEnd;) {
+  const lost: KeyRange[] = [];
+  const loseUpTo = (next: Uint8Array): void => {
+    const gte = (blocks.at(-1)?.last ?? table.first).subarray(0, -sequenceBytes);
+    lost.push({ gte, lt: keyAfter(next.subarray(0, -sequenceBytes)) });
+  };
+  for (let offset = 0, isInGap = false; blocks.at(-1)?.last.equals(table.last) !== true;) {
     const size = sizeOfBlock(content, offset);
     const keys = size === null ? null : keysOf(content, { offset, size });
-    if (
-      size === null ||
-      keys === null ||
-      (offset === 0 && keys[0]?.equals(table.first) === false)
-    ) {
+    const [first, last] = [keys?.at(0), keys?.at(-1)];
+    if (size === null || keys === null || (offset === 0 && first?.equals(table.first) === false)) {
+      loseUpTo(table.last);
       break;
     }
-    const last = keys.at(-1);
-    if (last === undefined) {
-      hasGaps = true;
-    } else {
+    if (first !== undefined && last !== undefined) {
+      if (isInGap) {
+        loseUpTo(first);
+      }
       blocks.push({ offset, size, last });
-      hasEnd = last.equals(table.last);
     }
+    isInGap = keys.length === 0;
     offset += size + blockTrailerBytes;
   }
-  return { blocks, hasEnd, hasGaps };
+  return { blocks, lost };
 }
 
 /** A block ends where a type of compression, 0 or 1, is followed by the checksum up to there. */

@@ -3,7 +3,6 @@ import { codeOf } from "../../cluster/errors.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { spanOf } from "./held-tables.ts";
-import { sequenceBytes } from "./level-encoding.ts";
 import type { LiveTable } from "./level-manifest.ts";
 import { tablePath } from "./table-checker.ts";
 import { TableMap } from "./table-map.ts";
@@ -19,10 +18,10 @@ export interface TableRemains {
 
 /** Reads a damaged table of a closed store. Changes no file. */
 export async function remainsOf(store: string, table: LiveTable): Promise<TableRemains> {
-  const [path, span] = [tablePath(store, table), spanOf([table])];
+  const path = tablePath(store, table);
   const content = await readPages(path, table.bytes);
   if (typeof content === "string") {
-    return { lost: [span], content };
+    return { lost: [spanOf([table])], content };
   }
   try {
     return { lost: new TableMap(content, table, path).emptyDamagedBlocks(content), content };
@@ -31,9 +30,8 @@ export async function remainsOf(store: string, table: LiveTable): Promise<TableR
       throw error;
     }
   }
-  const { blocks, hasEnd } = findBlocks(content, table);
-  const gte = blocks.at(-1)?.last.subarray(0, -sequenceBytes) ?? span.gte;
-  return { lost: hasEnd ? [] : [{ ...span, gte }], content: withNewIndex(content, blocks) };
+  const { blocks, lost } = findBlocks(content, table);
+  return { lost, content: withNewIndex(content, blocks) };
 }
 
 /** Returns a file with a new index, if it has all records that LevelDB wrote to this table. */
@@ -42,13 +40,16 @@ export async function readIfComplete(path: string, table: LiveTable): Promise<Bu
   if (typeof content === "string") {
     return null;
   }
-  const { blocks, hasEnd, hasGaps } = findBlocks(content, table);
-  return hasEnd && !hasGaps ? withNewIndex(content, blocks) : null;
+  const { blocks, lost } = findBlocks(content, table);
+  return lost.length === 0 ? withNewIndex(content, blocks) : null;
 }
 
 const pageBytes = 4096;
-/** More failures suggest a fault of the whole disk, which may pass. Each can take seconds. */
-const unreadablePagesMax = 16;
+/**
+ * More failures suggest a fault of the whole disk, which may pass. Each can take seconds. A file
+ * system with checksums can fail 128 KiB for one bad sector.
+ */
+const unreadablePagesMax = 64;
 
 /** Reads exactly `bytes` bytes, with zeros for unreadable pages and after the end of the file. */
 async function readPages(path: string, bytes: number): Promise<TableRemains["content"]> {

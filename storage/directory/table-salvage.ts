@@ -1,11 +1,12 @@
-import { dirname } from "node:path";
+import { readdir, rm } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
-import { LevelDatabase } from "../disk/level-database.ts";
 import { noRepairAdvice } from "../log/known-damage.ts";
 import { changeDamageFile, damageFolder, keptPath, readDamageFile } from "./damage-file.ts";
 import { writeDurably } from "./durable-file.ts";
 import { type LiveTable, readManifest, resizeTable } from "./level-manifest.ts";
+import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { tablePath } from "./table-checker.ts";
 import type { TableGuard } from "./table-guard.ts";
@@ -35,7 +36,7 @@ export async function findNeeded(
 function isEnough({ lost, content }: TableRemains, guard: TableGuard | null): boolean {
   return (
     content !== "missing" &&
-    lost.every(({ gte }) => guard !== null && (gte[0] ?? 0) > recordKind.applied)
+    lost.every(({ gte }) => guard !== null && (gte[0] ?? 0) >= recordKind.state)
   );
 }
 
@@ -87,22 +88,37 @@ export async function salvage(
  */
 export async function reinstateTables(store: string): Promise<void> {
   const folder = damageFolder(dirname(store));
-  const numbers = new Set(readDamageFile(folder).copied.flatMap(({ table }) => table ?? []));
-  if (numbers.size === 0) {
+  const names = new Set(await readdir(folder).catch(() => []));
+  // The check of the store deals with a damaged manifest.
+  const manifest = names.size === 0 ? null : await readManifest(store).catch(() => null);
+  if (manifest === null) {
     return;
   }
-  await LevelDatabase.checkUnused(store);
-  // The check of the store deals with a damaged manifest.
-  const { tables } = await readManifest(store).catch(() => ({ tables: [] }));
-  for (const table of tables.filter(({ number }) => numbers.has(number))) {
-    const path = tablePath(store, table);
-    const content =
-      (await readIfComplete(path, table)) ?? (await readIfComplete(keptPath(folder, path), table));
+  const cut = new Set(readDamageFile(folder).copied.map(({ table }) => table));
+  const tables = manifest.tables.filter(
+    (table) => cut.has(table.number) || names.has(basename(tablePath(store, table))),
+  );
+  if (tables.length > 0) {
+    await withRepairLock(store, manifest, async () => {
+      for (const table of tables) {
+        await reinstate(store, table, folder);
+      }
+    });
+  }
+}
+
+async function reinstate(store: string, table: LiveTable, folder: string): Promise<void> {
+  const path = tablePath(store, table);
+  // An operator puts a copy here, where a bad one does no harm.
+  const offered = join(folder, basename(path));
+  for (const source of [offered, path, keptPath(folder, path)]) {
+    const content = await readIfComplete(source, table);
     if (content !== null) {
       await replaceTable(store, table, content);
       changeDamageFile(folder, ({ copied }) => ({
         copied: copied.filter((range) => range.table !== table.number),
       }));
+      return rm(offered, { force: true });
     }
   }
 }

@@ -3,6 +3,7 @@ import { crc32c, isSealed, sealBytes, sealRecord } from "../disk/checksum.ts";
 import { type Database, type DatabaseBatch, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { prefixRange, readU32, recordKind, successor } from "../disk/keys.ts";
+import { DamagedRead } from "../disk/lost-ranges.ts";
 import type { Extent } from "./payload-files.ts";
 import { decodeStub, type Pointer, type Stub } from "./stub.ts";
 
@@ -25,6 +26,26 @@ export interface LiveRow {
   readonly key: Uint8Array;
   readonly stub: Stub;
   readonly pointer: Pointer;
+}
+
+/** The reads that find the rows of a file. */
+export type RowReader = Pick<Database, "getSync" | "iterate">;
+
+/** Returns a reader for which lost rows do not exist. The collector must not use it. */
+export function withoutLostRows(state: Database): RowReader {
+  return {
+    iterate: (range, options) => state.iterate(range, options),
+    getSync: (key) => {
+      try {
+        return state.getSync(key);
+      } catch (error) {
+        if (error instanceof DamagedRead) {
+          return undefined;
+        }
+        throw error;
+      }
+    },
+  };
 }
 
 /** Records in the batch that the row with this key points to `extent`, which has these bytes. */
@@ -54,7 +75,7 @@ export function referenceKey(rowKey: Uint8Array, extent: Extent): Uint8Array {
 
 /** Returns the row with this key if it points to the given place now, or null. */
 export function rowAt(
-  state: Database,
+  state: RowReader,
   key: Uint8Array,
   { file, offset }: Omit<Extent, "length">,
 ): LiveRow | null {
@@ -71,7 +92,7 @@ export function rowAt(
  * StoreFailure `corrupt` if one is damaged, because its row is then unknown.
  */
 export async function* referenceStepsOf(
-  state: Database,
+  state: RowReader,
   file: number,
   perStep: number,
 ): AsyncGenerator<readonly BackReference[]> {
@@ -93,7 +114,7 @@ export async function* referenceStepsOf(
 }
 
 /** Returns the rows that point to a file. Throws like `referenceStepsOf`. */
-export async function* liveRowsOf(state: Database, file: number): AsyncGenerator<LiveRow> {
+export async function* liveRowsOf(state: RowReader, file: number): AsyncGenerator<LiveRow> {
   // The steps are short, because the event loop looks up a row for each reference.
   for await (const references of referenceStepsOf(state, file, 64)) {
     yield* references.flatMap(({ key, offset }) => rowAt(state, key, { file, offset }) ?? []);

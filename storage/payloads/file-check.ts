@@ -1,7 +1,12 @@
 import { crc32c, isSealed } from "../disk/checksum.ts";
-import type { Database } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
-import { type LiveRow, liveRowsOf, referenceStepsOf, rowAt } from "./back-references.ts";
+import {
+  type LiveRow,
+  liveRowsOf,
+  referenceStepsOf,
+  rowAt,
+  type RowReader,
+} from "./back-references.ts";
 import type { FileTable } from "./file-table.ts";
 import type { ReadFault } from "./payload-files.ts";
 import type { CollectedRow } from "./state-payloads.ts";
@@ -22,7 +27,7 @@ export interface CheckedRow extends CollectedRow {
  * each, whether it is live or not. Returns the rows that point to the other payloads of the file.
  */
 export async function* unprovenRowsOf(
-  state: Database,
+  state: RowReader,
   table: FileTable,
   file: number,
   onIntact: (rowKey: Uint8Array, bytes: number) => void,
@@ -46,7 +51,7 @@ export async function* unprovenRowsOf(
 
 /** Reads and verifies rows that point to a file, some at a time. By default, these are all. */
 export async function* checkedRowsOf(
-  state: Database,
+  state: RowReader,
   table: FileTable,
   file: number,
   found: AsyncIterable<LiveRow> = liveRowsOf(state, file),

@@ -3,7 +3,7 @@ import type { Database, KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
-import { liveRowsOf, referencedFiles } from "./back-references.ts";
+import { liveRowsOf, referencedFiles, withoutLostRows } from "./back-references.ts";
 import { PayloadCollector, type Effort } from "./collector.ts";
 import { checkedRowsOf, unprovenRowsOf } from "./file-check.ts";
 import { countLive, FileTable } from "./file-table.ts";
@@ -143,7 +143,7 @@ export class PayloadStore {
     // One range for each state is enough, because its whole replica is replaced.
     const keys = new Map<string, KeyRange>();
     const damaged: Uint8Array[] = [];
-    const { inner } = this.#state;
+    const inner = withoutLostRows(this.#state.inner);
     let isCounted = true;
     const unproven = unprovenRowsOf(inner, this.#table, file, (key, bytes) => {
       countLive(live, key, bytes);

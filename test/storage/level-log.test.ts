@@ -42,3 +42,9 @@ test("written records are read again, wherever a block ends", () => {
     assert.deepEqual(readLevelLog(file), { records, end: file.length, damagedAt: null });
   }
 });
+
+test("a length beyond the end of the file is damage, except in the last block", () => {
+  const file = Buffer.concat([first, fragment("last", 10)]);
+  assert.equal(readLevelLog(file.subarray(0, -1)).damagedAt, null);
+  assert.equal(readLevelLog(file.fill(0xff, 5, 6)).damagedAt, 0);
+});

@@ -11,6 +11,7 @@ import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
+import { StoreDamage } from "../../storage/directory/store-damage.ts";
 import { rootsOf, tablePath } from "../../storage/directory/table-checker.ts";
 import { TableMap } from "../../storage/directory/table-map.ts";
 import { remainsOf } from "../../storage/directory/table-remains.ts";
@@ -189,6 +190,87 @@ for (const [name, harm] of [
     assert.deepEqual([await countLost(options), await countLost(options)], [0, 0]);
   });
 }
+
+test("a copy in damaged/ replaces a table only if it is complete", async (context) => {
+  const { options, path, intact } = await damagedOnlyCopy(context);
+  const lost = await countLost(options);
+  const offered = join(options.path, "damaged", basename(path));
+  await writeFile(offered, halved(intact));
+  assert.equal(await countLost(options), lost);
+  await writeFile(offered, intact);
+  await fs.promises.rm(path);
+  assert.equal(await countLost(options), 0);
+});
+
+test("a start changes nothing after another one has overtaken it", async (context) => {
+  const options = await compactedDirectory(context);
+  const store = join(options.path, "store");
+  const victim = await tableOfShard2(store);
+  await flipBit(tablePath(store, victim), victim.bytes - 1);
+  const alone = { ...options, findRunning: () => Promise.resolve(new Set()) };
+  const findRunning = () => countLost(alone, victim).then(alone.findRunning);
+  await assert.rejects(DataDirectory.open({ ...options, findRunning }), { code: "locked" });
+  assert.equal(await countLost(alone), 0);
+});
+
+test("a start does not go on without the lost keys that another one has recorded", async (context) => {
+  const { options } = await damagedOnlyCopy(context);
+  const opening = context.mock.method(StoreDamage, "open");
+  opening.mock.mockImplementationOnce(async (...args) => {
+    opening.mock.restore();
+    const damage = await StoreDamage.open(...args);
+    await countLost(options);
+    return damage;
+  });
+  await assert.rejects(DataDirectory.open(options), { code: "locked" });
+});
+
+for (const [kind, outcome] of [
+  ["state", "starts without rows that point to payloads"],
+  ["backReference", "is not changed if it has lost back references"],
+]) {
+  test(`the only copy ${outcome}`, async (context) => {
+    const options = await writtenDirectory(context, [NodeId("n1")]);
+    const directory = await DataDirectory.open(options);
+    const prefix = statePrefix(shards[0], readApplied(directory.database, shards[0]).generation);
+    const keys = Array.from({ length: 200 }, () =>
+      stateKey(prefix, 1, Buffer.concat([Buffer.from("large"), randomBytes(200)])),
+    ).sort(Buffer.compare);
+    const batch = directory.database.batch();
+    keys.forEach((key) => batch.put(key, sealRecord(stateKeyTail(key), randomBytes(32_768))));
+    await batch.write(true);
+    await directory.levels.state.compact();
+    await directory.close();
+    const store = join(options.path, "store");
+    const { tables } = await readManifest(store);
+    const path = tablePath(
+      store,
+      tables.find(({ smallest }) => smallest[0] < recordKind.state),
+    );
+    // The key of a row stands first in its back reference, and then in the row itself.
+    const [bytes, mark] = [await readFile(path), keys[100].subarray(-100, -80)];
+    await flipBit(path, kind === "state" ? bytes.lastIndexOf(mark) : bytes.indexOf(mark));
+    if (kind === "state") {
+      const { damage } = await openAndClose(options);
+      assert.throws(() => damage.lost.refuse({ gte: keys[100], lt: keys[101] }), DamagedRead);
+    } else {
+      const before = await contents(store);
+      await assert.rejects(DataDirectory.open(options), /Nothing was changed/);
+      assert.deepEqual(await contents(store), before);
+    }
+  });
+}
+
+test("keys that have returned are lost again with a table that lacks them", async (context) => {
+  const { options, path, intact } = await damagedOnlyCopy(context);
+  await countLost(options);
+  const cut = await readFile(path);
+  await writeFile(path, intact);
+  assert.equal(await countLost(options), 0);
+  await writeFile(path, cut);
+  const lost = await countLost(options);
+  assert.ok(lost > 0 && lost < 20, `${lost} rows are lost`);
+});
 
 test("keys stay lost if their table returns after its compaction", async (context) => {
   const { options, path, intact, victim } = await damagedOnlyCopy(context);
