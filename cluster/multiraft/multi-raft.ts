@@ -146,8 +146,14 @@ export class MultiRaft {
    */
   async start(): Promise<readonly RecoveredShard[]> {
     const recovered = await this.#options.store.recover();
-    for (const shard of recovered) {
-      this.#open(shard);
+    try {
+      for (const shard of recovered) {
+        this.#open(shard);
+      }
+    } catch (error) {
+      // The map asks for the replicas that are not open. No turn may create them a second time.
+      await this.stop();
+      throw error;
     }
     return recovered;
   }

@@ -5,6 +5,8 @@ import type { LeaderLoad } from "../../cluster/multiraft/leadership.ts";
 import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
+import { MemoryDatabase } from "../storage/memory-database.ts";
+import { recordKind } from "../../storage/disk/keys.ts";
 import { make, plain } from "../support/shard-harness.ts";
 import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";
 
@@ -242,4 +244,22 @@ test("heavy commands wait while earlier ones are not committed, and light comman
   assert.deepEqual(logged, ["heavy 1", "light"]);
   await lone.answer([n2], 1);
   assert.deepEqual(logged, ["heavy 1", "light", "heavy 2"]);
+});
+
+test("no turn creates a replica that a failed start could not open", async (context) => {
+  const database = new MemoryDatabase();
+  await LoneGroups.open(shard, votersOf(n1), database);
+  const lone = new LoneGroups(database, {}, database);
+  const { multiRaft } = lone.groups;
+  const getSync = database.getSync.bind(database);
+  context.mock.method(database, "getSync", (key) => {
+    if (key[0] !== recordKind.state) {
+      return getSync(key);
+    }
+    multiRaft.create({ shard, configuration: votersOf(n1), isQuarantined: true });
+    throw new Error("damaged");
+  });
+  await assert.rejects(multiRaft.start(), /damaged/);
+  await lone.settle();
+  assert.deepEqual(lone.fatal, []);
 });

@@ -59,7 +59,7 @@ export class LoneGroups {
   /** Delayed calls. They run at the next `tick` or `wait`, whatever their delay. */
   #planned = new Set<() => void>();
 
-  private constructor(database: Database, changes: Partial<Config>, log: Database) {
+  constructor(database: Database, changes: Partial<Config>, log: Database) {
     this.groups = new LocalReplicas({
       config: defaultConfig({ nodeId: n1, ...changes }),
       home: { database, log, witness: null, damage: noDamage },
