@@ -30,7 +30,7 @@ const slowest = [
   "client/{combining/burst,forgotten-connections}",
   "sim/node/{broken-nodes,changed-shards,near-*,node-sim,quiet-links,reader-*,second-faults}",
   "sim/node/*-{backups,moves,recovery,watches}",
-  "storage/corruption",
+  "storage/{corruption,store-damage}",
 ];
 
 /** Returns the name of a test file: its path below test/, without `.test.ts`. */

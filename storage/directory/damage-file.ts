@@ -7,6 +7,7 @@ import {
   renameSync,
   writeFileSync,
 } from "node:fs";
+import { rm } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import { crc32c } from "../disk/checksum.ts";
@@ -44,14 +45,23 @@ export interface DamageFile {
 }
 
 const copiedMark = " copied";
-/** The record lies on a disk that has failed before, so it is stored twice. */
-const names = ["keys", "keys.copy"];
+
+/** The disk has failed before, and people delete the folder for room. So a copy lies beside it. */
+function pathsOf(folder: string): readonly string[] {
+  return [join(folder, "keys"), `${folder}.keys`];
+}
+
+/** Deletes the folder, and first the copy of its record. */
+export async function removeDamageFolder(folder: string): Promise<void> {
+  await rm(`${folder}.keys`, { force: true });
+  await rm(folder, { recursive: true, force: true });
+}
 
 /** Reads the first intact file. If both are damaged, `keys` is the range of all keys. */
 export function readDamageFile(
   folder: string,
 ): DamageFile & { readonly state: "intact" | "differing" | "destroyed" } {
-  const found = names.map((name) => readLines(join(folder, name)));
+  const found = pathsOf(folder).map(readLines);
   const lines = found.find((each) => typeof each !== "string");
   if (lines === undefined) {
     return found.includes("damaged")
@@ -90,7 +100,7 @@ export function changeDamageFile(
   const text = `${[checksumOf(lines), ...lines].join("\n")}\n`;
   try {
     mkdirSync(folder, { recursive: true });
-    for (const path of names.map((name) => join(folder, name))) {
+    for (const path of pathsOf(folder)) {
       writeFileSync(`${path}.new`, text, { flush: true });
       renameSync(`${path}.new`, path);
     }

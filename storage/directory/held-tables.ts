@@ -1,4 +1,14 @@
-import { closeSync, linkSync, mkdirSync, openSync, readSync, rmSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readSync,
+  renameSync,
+  rmSync,
+} from "node:fs";
 import { readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
@@ -41,6 +51,7 @@ export class HeldTables {
   /** The caller must have the lock of the store, or have checked that nobody has. */
   constructor(store: string, onCompacted: OnCompacted) {
     [this.#store, this.#onCompacted] = [store, onCompacted];
+    restoreDeleted(store);
     rmSync(join(store, heldFolder), { recursive: true, force: true });
   }
 
@@ -126,6 +137,7 @@ export class HeldTables {
       closeSync(this.#manifest.file);
       this.#manifest = null;
     }
+    restoreDeleted(this.#store);
     await rm(join(this.#store, heldFolder), { recursive: true, force: true });
   }
 
@@ -148,6 +160,20 @@ export class HeldTables {
     } catch {
       // The table is gone already, the disk is full, or the file system has no hard links.
       return original;
+    }
+  }
+}
+
+/**
+ * Puts back each table whose second link is its last, because somebody else may have deleted it.
+ * If LevelDB has, it deletes the table again when it opens the store.
+ */
+function restoreDeleted(store: string): void {
+  const folder = join(store, heldFolder);
+  for (const name of existsSync(folder) ? readdirSync(folder) : []) {
+    const path = tablePath(store, { number: Number(name) });
+    if (/^\d+$/.test(name) && !existsSync(path)) {
+      renameSync(join(folder, name), path);
     }
   }
 }

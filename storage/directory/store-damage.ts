@@ -1,4 +1,4 @@
-import { access, link, mkdir, mkdtemp, readFile, rename, rm } from "node:fs/promises";
+import { access, link, mkdir, mkdtemp, readFile, rename } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
@@ -16,6 +16,7 @@ import {
   damageFolder,
   keptPath,
   readDamageFile,
+  removeDamageFolder,
 } from "./damage-file.ts";
 import { writeDurably } from "./durable-file.ts";
 import { syncDirectory } from "./identity-file.ts";
@@ -260,7 +261,7 @@ export class StoreDamage implements KnownDamage {
       return;
     }
     this.#isOpen = false;
-    await rm(this.#folder, { recursive: true, force: true });
+    await removeDamageFolder(this.#folder);
   }
 
   #record(change: (file: DamageFile) => Partial<DamageFile>): void {

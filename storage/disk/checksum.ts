@@ -115,7 +115,7 @@ export function verifyRecord(key: Uint8Array, record: Uint8Array, keyStart = 0):
     throw new StoreFailure(
       "corrupt",
       `a stored record does not match its checksum (key ${Buffer.from(key.subarray(keyStart)).toString("hex").slice(0, 80)}): ` +
-        "the disk returned bytes that were never written; replace it and let the node rejoin empty",
+        "the disk returned bytes that were never written; see docs/damaged-disks.md",
     );
   }
 }

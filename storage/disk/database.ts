@@ -42,6 +42,8 @@ export interface Database {
   snapshot(): DatabaseSnapshot;
   /** The damaged ranges, whose reads throw `DamagedRead`. Absent if reads are not verified. */
   readonly lost?: DatabaseLoss | undefined;
+  /** Reports a row that does not match its seal. Throws `DamagedRead` if it is known as lost. */
+  suspect?(key: Uint8Array): void;
   /** Error that stopped the database, or null. */
   readonly failure: Error | null;
   close(): Promise<void>;

@@ -178,6 +178,10 @@ export class LevelDatabase implements Database {
     return value;
   }
 
+  suspect(key: Uint8Array): void {
+    this.guard?.verifyKey(key, performance.now());
+  }
+
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
     const { snapshot, reverse, keysOnly } = options;
     try {

@@ -5,6 +5,8 @@ import type { AppliedRecord } from "./applied-record.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "./applied-record.ts";
 import { type Database, type Databases, type KeyRange, pairsOf } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
+import { allKeys, startsWith } from "../disk/key-ranges.ts";
+import { DamagedRead } from "../disk/lost-ranges.ts";
 import type { LogChange } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { type FoundLog, replayJournal } from "./journal-replay.ts";
@@ -25,6 +27,7 @@ import {
   rungKey,
   shardOf,
   shardAndGenerationOf,
+  statePrefixBytes,
   successor,
 } from "../disk/keys.ts";
 import type { ShardHead } from "./shard-head.ts";
@@ -194,17 +197,33 @@ export async function findGenerations(database: Database): Promise<readonly Foun
   for (const kind of [recordKind.state, recordKind.stagingRung]) {
     const lt = Uint8Array.of(kind + 1);
     for (let gte: Uint8Array = Uint8Array.of(kind); ;) {
-      const iterator = database.iterate({ gte, lt }, { keysOnly: true });
-      const [first] = await iterator.next(1).finally(() => iterator.close());
+      const first = await firstKeyIn(database, { gte, lt });
       if (first === undefined) {
         break;
       }
-      const { shard, generation } = shardAndGenerationOf(first[0]);
+      const { shard, generation } = shardAndGenerationOf(first);
       found.push({ kind, shard, generation });
       gte = successor(generationPrefix(kind, shard, generation));
     }
   }
   return found;
+}
+
+/** A lost range counts as a key if it lies within one generation, and so can hide no other. */
+async function firstKeyIn(database: Database, range: KeyRange): Promise<Uint8Array | undefined> {
+  const iterator = database.iterate(range, { keysOnly: true });
+  try {
+    return (await iterator.next(1))[0]?.[0];
+  } catch (error) {
+    const lost = error instanceof DamagedRead ? error.range : allKeys;
+    const prefix = lost.gte.subarray(0, statePrefixBytes);
+    if (prefix.length === statePrefixBytes && startsWith(lost.lt, prefix)) {
+      return lost.gte;
+    }
+    throw error;
+  } finally {
+    await iterator.close();
+  }
 }
 
 /** The turn that the recovery writes. It replaces damaged replicas by empty replicas. */

@@ -85,6 +85,13 @@ export class StatePayloads extends ResolvingDatabase {
       : { rest, tail: new PayloadTail(this.table, this.readNow, { key, rest }, pointer) };
   }
 
+  suspect(key: Uint8Array): void {
+    this.inner.suspect?.(key);
+    const value = this.inner.getSync(key);
+    const stub = value === undefined ? null : decodeStub(key, value);
+    stub?.pointers.forEach(({ file }) => this.table.suspects.add(file));
+  }
+
   override async clear(range: KeyRange): Promise<void> {
     if (this.table.infos.size > 0) {
       for await (const [key, value] of pairsOf(this.inner, range)) {

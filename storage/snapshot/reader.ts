@@ -2,10 +2,10 @@ import type { SnapshotReader } from "../../cluster/multiraft/state-machine.ts";
 import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
-import { verifyRecord } from "../disk/checksum.ts";
+import { openRow } from "../disk/sealed-row.ts";
 import type { Database, DatabasePair, DatabaseSnapshot } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { appliedKey, prefixRange, statePrefix, statePrefixBytes } from "../disk/keys.ts";
+import { appliedKey, prefixRange, statePrefix } from "../disk/keys.ts";
 import {
   BlockBuilder,
   encodeFrame,
@@ -101,7 +101,7 @@ class StateSnapshot implements SnapshotReader {
     const block = new BlockBuilder();
     for await (const pairs of this.#steps(mark?.nextKey)) {
       for (const [key, value] of pairs) {
-        verifyRecord(key, value, statePrefixBytes);
+        openRow(this.#database, key, value);
         block.add(key, value);
         records++;
         if (block.isFull) {

@@ -1,6 +1,6 @@
-import { openRecord } from "../disk/checksum.ts";
+import { openRow } from "../disk/sealed-row.ts";
 import type { Database, DatabaseSnapshot, KeyRange } from "../disk/database.ts";
-import { stateKey, statePrefixBytes, stateRange } from "../disk/keys.ts";
+import { stateKey, stateRange } from "../disk/keys.ts";
 import { overlaps } from "../disk/lost-ranges.ts";
 import type { StateDigest } from "./digest.ts";
 import type { OverlayRow } from "./overlay.ts";
@@ -34,7 +34,7 @@ export class FrozenState {
     const rowKey = stateKey(this.#prefix, table, key);
     const changed = this.#overlay.get(stateRowId(rowKey));
     const record = changed ? changed.record : this.#database.getSync(rowKey, this.#snapshot);
-    return record ? openRecord(rowKey, record, statePrefixBytes) : null;
+    return record ? openRow(this.#database, rowKey, record) : null;
   }
 
   /**
@@ -45,6 +45,7 @@ export class FrozenState {
   scan(table: number, digest: StateDigest, range = this.rangeOf(table)): StateScan {
     const [first, end] = [stateRowId(range.gte), stateRowId(range.lt)];
     return new StateScan(
+      this.#database,
       this.#database.iterate(range, { snapshot: this.#snapshot }),
       [...this.#overlay.values()].filter(({ id }) => first <= id && id < end),
       digest,

@@ -1,6 +1,6 @@
-import { openRecord } from "../disk/checksum.ts";
-import type { DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
+import type { Database, DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
+import { openRow } from "../disk/sealed-row.ts";
 import type { StateDigest } from "./digest.ts";
 import { lengthOfRow, type OverlayRow } from "./overlay.ts";
 
@@ -16,6 +16,7 @@ export interface StateRow {
  * rows of the database. The caller must close the scan.
  */
 export class StateScan {
+  readonly #database: Database;
   readonly #iterator: DatabaseIterator;
   readonly #overlay: readonly OverlayRow[];
   readonly #digest: StateDigest | null;
@@ -30,12 +31,14 @@ export class StateScan {
    * `needsValue` refuses get an empty body. `isReverse` must match the iterator.
    */
   constructor(
+    database: Database,
     iterator: DatabaseIterator,
     overlay: readonly OverlayRow[],
     digest: StateDigest | null = null,
     needsValue?: IterateOptions["needsValue"],
     isReverse = false,
   ) {
+    this.#database = database;
     this.#isReverse = isReverse;
     this.#needsValue = needsValue;
     this.#digest = digest;
@@ -103,7 +106,7 @@ export class StateScan {
     if (record !== null && this.#needsValue?.(key) === false) {
       rows.push({ key: keyInTable(key), body: record.subarray(0, 0) });
     } else if (record !== null) {
-      rows.push(openRow(key, record));
+      rows.push({ key: keyInTable(key), body: openRow(this.#database, key, record) });
       this.#digest?.add(record);
     }
   }
@@ -112,13 +115,6 @@ export class StateScan {
 /** Returns the part of a state key that follows its table. */
 export function keyInTable(key: Uint8Array): Uint8Array {
   return key.subarray(statePrefixBytes + 1);
-}
-
-function openRow(key: Uint8Array, record: Uint8Array): StateRow {
-  return {
-    key: keyInTable(key),
-    body: openRecord(key, record, statePrefixBytes),
-  };
 }
 
 /**

@@ -11,7 +11,8 @@ import {
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
-import { crc32c, openRecord, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
+import { crc32c, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
+import { openRow } from "../disk/sealed-row.ts";
 import type { Database, IterateOptions, SplitRecord } from "../disk/database.ts";
 import { StateDigest } from "./digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
@@ -325,7 +326,7 @@ export class StateStore {
       return null;
     }
     return tail === undefined
-      ? openRecord(key, record, statePrefixBytes)
+      ? openRow(this.#database, key, record)
       : record.subarray(0, -sealBytes);
   }
 
@@ -459,6 +460,7 @@ export class StateStore {
       : needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
     const range = stateRange(this.#prefix, table, start, end);
     return new StateScan(
+      this.#database,
       this.#database.iterate(range, { ...how, needsValue }),
       this.#overlay.range(stateRowId(range.gte), stateRowId(range.lt)),
       null,

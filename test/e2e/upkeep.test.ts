@@ -135,6 +135,30 @@ test("a lone node starts with a damaged table, and saves its intact keys", async
   assert.equal(run("verify", folder).status, 0);
 });
 
+test("a read finds a damaged value, and a lone node saves the other keys", async (context) => {
+  const options = { nodes: 1, shards: 1, replicationFactor: 1 };
+  const { cluster, urls, directory } = await startCluster(context, options);
+  await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
+  const value = randomBytes(200_000);
+  await client.put("a", value);
+  await fill(client, "key/", 100);
+  await client.compact();
+  // After a restart, the value is in no cache.
+  await cluster.restart("n1");
+  await cluster.ready(limits.settleMs);
+  const folder = join(directory, "n1", "payloads");
+  for (const path of (await readdir(folder)).map((name) => join(folder, name))) {
+    await using file = await open(path, "r+");
+    const at = (await file.readFile()).indexOf(value.subarray(1000, 1100));
+    await (at === -1 || file.write("damage", at));
+  }
+  await assert.rejects(client.get("a"));
+  await metric(urls[0], "storage_damaged_files");
+  await assert.rejects(client.get("a"), { code: "damaged" });
+  const words = [launcher, "--endpoints", urls[0], "backup", join(directory, "rescued")];
+  assert.match(spawnSync(process.execPath, words, { encoding: "utf8" }).stderr, /other 100 keys/);
+});
+
 test("the last of two voters keeps its damaged replica, also at its next start", async (context) => {
   const options = { nodes: 2, shards: 1, replicationFactor: 2 };
   const { cluster, urls, directory, lines } = await startCluster(context, options);

@@ -35,6 +35,10 @@ test("The previous release, on a directory whose damage was cut out,", async (co
     await Promise.all([cluster.restart("n2"), cluster.restart("n3")]);
     await cluster.ready(limits.settleMs);
     assert.deepEqual(new Set(await statuses()), new Set([200]));
+    // That release leaves the copy of the lost ranges behind.
+    await use(null);
+    await cluster.ready(limits.settleMs);
+    assert.deepEqual(new Set(await statuses()), new Set([200]));
   });
 });
 

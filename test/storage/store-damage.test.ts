@@ -27,6 +27,7 @@ import {
 } from "../../storage/disk/keys.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
+import { findGenerations } from "../../storage/log/open-log.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { readApplied } from "./actor.ts";
 import { configuration } from "./workload.ts";
@@ -102,6 +103,7 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
   assert.ok(kept !== undefined, "the damaged store must be kept");
   await directory.damage.healed();
   await assert.rejects(access(join(options.path, "damaged")));
+  await assert.rejects(access(join(options.path, "damaged.keys")));
   await directory.close();
 });
 
@@ -272,6 +274,30 @@ test("keys that have returned are lost again with a table that lacks them", asyn
   assert.ok(lost > 0 && lost < 20, `${lost} rows are lost`);
 });
 
+test("a table that was deleted under an open store returns from its second link", async (context) => {
+  const { options, path } = await damagedOnlyCopy(context, (bytes) => bytes);
+  const directory = await DataDirectory.open(options);
+  await fs.promises.rm(path);
+  const crashed = { ...options, path: `${options.path}-crashed` };
+  await fs.promises.cp(options.path, crashed.path, { recursive: true });
+  await directory.close();
+  assert.deepEqual([await countLost(options), await countLost(crashed)], [0, 0]);
+});
+
+test("a start can do without the first key of a shard, but not without its border", async (context) => {
+  const directory = await DataDirectory.open(await writtenDirectory(context));
+  const { database, damage } = directory;
+  const generations = await findGenerations(database);
+  const [first, second] = generations.map(({ shard, generation }) =>
+    stateKey(statePrefix(shard, generation), 1, Buffer.from("row 0")),
+  );
+  damage.lost.add({ gte: first, lt: keyAfter(first), why: "one key" });
+  assert.deepEqual(await findGenerations(database), generations);
+  damage.lost.add({ gte: keyAfter(first), lt: second, why: "two shards" });
+  await assert.rejects(findGenerations(database), DamagedRead);
+  await directory.close();
+});
+
 test("keys stay lost if their table returns after its compaction", async (context) => {
   const { options, path, intact, victim } = await damagedOnlyCopy(context);
   const lost = await countLost(options, victim);
@@ -306,13 +332,15 @@ test("an unreadable sector is cut out, and returns when the disk recovers", asyn
 test("the record of lost keys survives damage to one of its two files", async (context) => {
   const { options } = await damagedOnlyCopy(context);
   const lost = await countLost(options);
-  const files = ["keys", "keys.copy"].map((name) => join(options.path, "damaged", name));
+  const files = ["damaged/keys", "damaged.keys"].map((name) => join(options.path, name));
   for (const file of files) {
     for (const harm of [() => flipBit(file, 12), () => fs.promises.rm(file)]) {
       await harm();
       assert.equal(await countLost(options), lost);
     }
   }
+  await fs.promises.rm(join(options.path, "damaged"), { recursive: true });
+  assert.equal(await countLost(options), lost);
   await Promise.all(files.map((file) => flipBit(file, 12)));
   await assert.rejects(DataDirectory.open(options), /damaged.keys and its copy are damaged/);
 });

@@ -175,7 +175,7 @@ async function benchReads(path: string, prefix: Uint8Array): Promise<void> {
     raw.getSync(key);
   };
   const scanOurs = async (range: KeyRange): Promise<number> => {
-    const scan = new StateScan(database.iterate(range), []);
+    const scan = new StateScan(database, database.iterate(range), []);
     const rows = await scan.next(1_000);
     await scan.close();
     return rows.length;

@@ -153,7 +153,7 @@ for (const place of ["rows", "entries"] as const) {
     test(`the only copy outlasts an unreadable ${what}`, async (context) => {
       const { spot, start } = await filled(context, place, [n1]);
       Object.assign(spot, { error: { code: "EIO" }, isWholeFile });
-      if (place === "rows" && !isWholeFile) {
+      if (place === "rows") {
         await using lone = await start([]);
         const readAll = () => values.map((_, row) => readRow(lone.payloads, row));
         assert.throws(readAll, { code: "corrupt" });
