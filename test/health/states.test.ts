@@ -1,3 +1,4 @@
+// Runs alone, because it starts several clusters from their sources at once, beside a browser.
 import assert from "node:assert/strict";
 import { rm, stat, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
