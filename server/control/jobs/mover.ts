@@ -96,7 +96,7 @@ export class Mover {
   check(): void {
     if (!this.#options.leadsMeta() || this.#isStopped) {
       this.#broken.clear();
-      this.#shards.clear();
+      this.#shards.follow(this.#options.map());
       this.#runner.stop();
       this.#stages = new Map();
       return;

@@ -74,6 +74,17 @@ test("a retired shard is deleted after ten minutes, and its id is not used again
   assert.deepEqual(idsOf(cluster), [0, 1, 3]);
 });
 
+test("a new leader of the meta shard neither prolongs nor shortens the ten minutes", async () => {
+  const cluster = await filled(3, { ...two, tickMs: 500 });
+  await checkDone(cluster, (await reshape(cluster, { type: "remove", shard: ShardId(2) })).id, 1);
+  await cluster.pass(retirementMs / 2);
+  cluster.machine(leaderOf(cluster, metaShard)).end("power");
+  await cluster.pass(retirementMs / 2 - 10_000);
+  assert.deepEqual(idsOf(cluster), [0, 1, 2]);
+  await cluster.pass(30_000);
+  assert.deepEqual(idsOf(cluster), [0, 1]);
+});
+
 const moments: Readonly<Record<string, (cluster: ScriptedCluster, job: Job) => boolean>> = {
   "it is named": (_, { ring }) => ring?.shards.length === 1,
   "it leads the group": ({ nodes }) =>

@@ -36,13 +36,14 @@ interface ShardStepsOptions extends Slicing {
 
 /**
  * Computes the steps of the jobs that change shards and the replication factor, and deletes retired
- * shards. Its times count from the moment at which this node became the leader of the meta shard.
+ * shards.
  */
 export class ShardSteps {
   readonly #options: ShardStepsOptions;
   readonly #runner: ArcRunner;
   #leaderlessSince: ReadonlyMap<ShardId, number> = new Map();
   #retiredSince: ReadonlyMap<ShardId, number> = new Map();
+  #followedMap: ClusterMap | null = null;
   #lastRemoval = { id: 0, sinceMs: -Infinity };
 
   constructor(options: ShardStepsOptions, runner: ArcRunner) {
@@ -50,10 +51,16 @@ export class ShardSteps {
     this.#runner = runner;
   }
 
-  /** Forgets all times. Must be called while this node does not lead the meta shard. */
-  clear(): void {
+  /**
+   * Must be called while this node does not lead the meta shard. It counts the time of retired
+   * shards even then. Otherwise frequent elections would keep them for ever.
+   */
+  follow(map: ClusterMap | null): void {
     this.#leaderlessSince = new Map();
-    this.#retiredSince = new Map();
+    if (map !== null && map !== this.#followedMap) {
+      this.#followedMap = map;
+      this.#retiredSince = times(this.#retiredSince, retiredIn(map), this.#options.clock());
+    }
   }
 
   /** Returns whether a retired shard is new to this node, or a shard is due to be deleted. */
@@ -70,14 +77,12 @@ export class ShardSteps {
     const { map, jobs, survey } = world;
     const { alignment, clock } = this.#options;
     const nowMs = clock();
-    const times = (before: ReadonlyMap<ShardId, number>, shards: ClusterMap["shards"]) =>
-      new Map(shards.map(({ id }) => [id, before.get(id) ?? nowMs]));
     const leaderless = map.shards.filter(
       (each) => isUnfilled(each) && !survey.hasLeader(each.id) && !alignment.awaits(each.id),
     );
-    const retired = map.shards.filter((each) => each.retired === true);
-    this.#leaderlessSince = times(this.#leaderlessSince, leaderless);
-    this.#retiredSince = times(this.#retiredSince, retired);
+    const retired = retiredIn(map);
+    this.#leaderlessSince = times(this.#leaderlessSince, leaderless, nowMs);
+    this.#retiredSince = times(this.#retiredSince, retired, nowMs);
     const id = jobs.findLast(({ kind }) => kind === "remove_shard")?.id ?? 0;
     this.#lastRemoval = id > this.#lastRemoval.id ? { id, sinceMs: nowMs } : this.#lastRemoval;
     for (const job of jobs.filter(isActive)) {
@@ -113,6 +118,19 @@ export class ShardSteps {
   #isDue(id: ShardId): boolean {
     return this.#options.clock() - (this.#retiredSince.get(id) ?? Infinity) >= retirementMs;
   }
+}
+
+function retiredIn(map: ClusterMap): readonly ShardRecord[] {
+  return map.shards.filter((shard) => shard.retired === true);
+}
+
+/** Returns for each of the shards its time in `before`, or `nowMs` if it has none. */
+function times(
+  before: ReadonlyMap<ShardId, number>,
+  shards: readonly ShardRecord[],
+  nowMs: number,
+): ReadonlyMap<ShardId, number> {
+  return new Map(shards.map(({ id }) => [id, before.get(id) ?? nowMs]));
 }
 
 /** Returns whether a job that was cut off has left a new shard without keys. */
