@@ -60,9 +60,11 @@ test("the commands for shards and replicas", async (context) => {
     }
     await client.compact();
     const metrics = async () => (await fetch(`${urls[0]}/metrics`)).text();
+    // Callers share a verdict for a moment, so the finding can come later than the number.
     await until("the advice", async () =>
-      /^flotilla_recommended_new_shards 1$/m.test(await metrics()),
+      /^flotilla_health_findings\{code="shards_recommended".* 1$/m.test(await metrics()),
     );
+    assert.match(await metrics(), /^flotilla_recommended_new_shards 1$/m);
     await expect("status", 0, /A typical shard holds .*\n.*`flotilla shards add 1`/);
     await expect("doctor", 0, /Risk: A typical shard.*\n.*`flotilla shards add 1`/);
     await expect("shards add 1", 0, /job 2 is done: 1 of 1 arc moves, [1-9]\d* keys/);
