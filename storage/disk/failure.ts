@@ -82,7 +82,8 @@ const unreadableErrors: ReadonlyMap<string, number> = new Map([
 
 /** Advice for a data directory that cannot be used. It may hold the last copy of a shard. */
 export const rejoinAdvice =
-  "move the directory aside and let the node rejoin; keep the files until `flotilla status` shows that all shards work";
+  "move the directory aside and let the node rejoin; keep the files until `flotilla status` shows that all shards work. " +
+  "A single node cannot rejoin: see docs/damaged-disks.md";
 
 const advice: Readonly<Record<StoreFailureCode, string>> = {
   disk_full: "the disk is full; free space, then start the node again",
