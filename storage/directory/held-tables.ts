@@ -126,6 +126,13 @@ export class HeldTables {
     return found;
   }
 
+  /** Returns the keys whose versions lie both in this table and in a live one. */
+  splitKeysBeside(table: LiveTable): readonly Uint8Array[] {
+    return this.overlapping(spanOf([table]))
+      .filter(({ number }) => this.#live.has(number))
+      .flatMap((other) => splitKeysOf([table, other]));
+  }
+
   /** Frees the space of a table that a compaction has read. */
   async release(table: HeldTable): Promise<void> {
     this.#compacted.delete(table);

@@ -1,6 +1,7 @@
 import { closeSync, existsSync, openSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
 import type { ReadGuard } from "../disk/level-database.ts";
 import { type LostRanges, overlaps } from "../disk/lost-ranges.ts";
 import { type HeldTable, HeldTables, spanOf } from "./held-tables.ts";
@@ -162,6 +163,26 @@ export class TableGuard implements ReadGuard {
     this.lost.add({ ...keys, why });
   }
 
+  #loseForGood(keys: KeyRange, why: string): void {
+    const range = { ...keys, why };
+    this.lost.add(range);
+    this.#damage.copied(range);
+  }
+
+  /**
+   * A lost key cannot be renewed. After a compaction of one of its two tables, a read may find an
+   * old version, even if the damaged table returns. See "Keys in two tables" in README.md.
+   */
+  #giveUpSplitKeys(table: HeldTable): void {
+    for (const key of this.lost.all.length === 0 ? [] : this.#tables.splitKeysBeside(table)) {
+      const range = { gte: key, lt: keyAfter(key) };
+      const lost = this.lost.all.find((each) => overlaps(each, range));
+      if (lost !== undefined) {
+        this.#loseForGood(range, lost.why);
+      }
+    }
+  }
+
   #nameOf(table: LiveTable): string {
     return tablePath(this.#store, table);
   }
@@ -205,13 +226,12 @@ export class TableGuard implements ReadGuard {
   #compacted(table: HeldTable, keys: KeyRange): void {
     const copied = (why: string | null | undefined): void => {
       if (typeof why === "string") {
-        const range = { ...keys, why: `${why}, and a compaction has copied the damage` };
-        this.lost.add(range);
-        this.#damage.copied(range);
+        this.#loseForGood(keys, `${why}, and a compaction has copied the damage`);
       }
     };
     const known = this.#damaged.get(table.number);
     copied(known);
+    this.#giveUpSplitKeys(table);
     this.#unchecked += 1;
     const check = async (): Promise<void> => {
       // Without a second link, the file is gone.

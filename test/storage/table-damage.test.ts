@@ -214,11 +214,14 @@ test("damage that a compaction has copied just before a crash is found", async (
   await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
 });
 
-test("a key whose versions lie in two tables keeps its newest value", async (context) => {
+const [first, split, last] = [Buffer.from(" a"), Buffer.from(" b"), Buffer.from(" c")];
+
+/** Opens a store in which `part` moves the newer versions of a key below the older ones. */
+async function withSplitKey(context: TestContext) {
   const path = join(await temporaryDirectory(context), "data");
-  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null });
+  const options = { path, nodeId: NodeId("n1"), clusterId: null };
+  const directory = await DataDirectory.open(options);
   const level = directory.levels.state;
-  const [first, split, last] = [Buffer.from(" a"), Buffer.from(" b"), Buffer.from(" c")];
   const put = async (key: Uint8Array, value: Uint8Array): Promise<void> => {
     const batch = level.batch();
     batch.put(key, value);
@@ -237,11 +240,36 @@ test("a key whose versions lie in two tables keeps its newest value", async (con
     await put(split, value);
     await put(last, last);
   }
-  await level.compact({ gte: split, lt: split });
-  await snapshot.close();
-  await put(Buffer.from(" d"), first);
-  // This moves only the table with the newer versions to level 2.
-  await level.compact({ gte: first, lt: first });
-  assert.ok(values.at(-1)?.equals(level.getSync(split) ?? first));
+  const part = async (): Promise<void> => {
+    await level.compact({ gte: split, lt: split });
+    await snapshot.close();
+    await put(Buffer.from(" d"), first);
+    // This moves only the table with the newer versions to level 2.
+    await level.compact({ gte: first, lt: first });
+  };
+  const isNewest = (value: Uint8Array | undefined) => values.at(-1)?.equals(value ?? first);
+  return { options, directory, level, put, part, isNewest };
+}
+
+test("a key whose versions lie in two tables keeps its newest value", async (context) => {
+  const { directory, level, part, isNewest } = await withSplitKey(context);
+  await part();
+  assert.ok(isNewest(level.getSync(split)));
   await directory.close();
+});
+
+test("such a key stays lost if its tables part while the disk cannot read it", async (context) => {
+  const { options, directory, level, put, part } = await withSplitKey(context);
+  directory.damage.lost.add({ gte: split, lt: last, why: "the disk cannot read a table" });
+  await part();
+  // The table with the older versions now begins with another key, so a start sees no split.
+  const [before, after] = [Buffer.from(" ab"), Buffer.from(" ba")];
+  await put(before, before);
+  await put(after, after);
+  await level.compact({ gte: after, lt: after });
+  await directory.close();
+  const again = await DataDirectory.open(options);
+  assert.throws(() => again.levels.state.getSync(split), DamagedRead);
+  assert.ok(after.equals(again.levels.state.getSync(after) ?? first));
+  await again.close();
 });
