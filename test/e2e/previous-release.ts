@@ -10,8 +10,11 @@ export interface Release {
   readonly featureLevel: number;
 }
 
-/** The previous release, 0.4.0. */
-export const previousRelease: Release = { commit: "4b5ac6a5", featureLevel: 5 };
+/** The previous release, 0.5.0. */
+export const previousRelease: Release = { commit: "56d4cbed", featureLevel: 6 };
+
+/** Release 0.4.0, which cannot run with lost keys. */
+export const releaseWithoutSalvage: Release = { commit: "4b5ac6a5", featureLevel: 5 };
 
 /** Release 0.3.0, whose machines run only one process. */
 export const releaseWithoutMachines: Release = { commit: "35b31dbc", featureLevel: 4 };

@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
+import { releaseWithoutSalvage, unpackRelease } from "../e2e/previous-release.ts";
 import { startCluster } from "../support/cluster.ts";
 import { damage, largestTable } from "../support/damaged-table.ts";
 import { eventually } from "../support/eventually.ts";
@@ -12,10 +12,10 @@ import { temporaryDirectory } from "../support/temporary.ts";
 
 const keys = Array.from({ length: 100 }, (_, at) => `key/${at}`);
 
-test("The previous release, on a directory whose damage was cut out,", async (context) => {
-  const main = await unpackRelease(previousRelease, await temporaryDirectory(context));
+test("Release 0.4.0, on a directory whose damage was cut out,", async (context) => {
+  const main = await unpackRelease(releaseWithoutSalvage, await temporaryDirectory(context));
   if (main === null) {
-    return context.diagnostic(`this copy lacks the commit ${previousRelease.commit}`);
+    return context.diagnostic(`this copy lacks the commit ${releaseWithoutSalvage.commit}`);
   }
 
   await context.test("refuses the only copy, whose intact keys stay", async (part) => {
@@ -49,7 +49,7 @@ async function startWithCutTable(context: TestContext, nodes: number) {
     nodes,
     shards: 1,
     replicationFactor: nodes,
-    flags: ["--feature-level", String(previousRelease.featureLevel)],
+    flags: ["--feature-level", String(releaseWithoutSalvage.featureLevel)],
     mainFileOf: (id) => (id === "n1" ? main : null),
   });
   const statusOf = (key: string) =>
