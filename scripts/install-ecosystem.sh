@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the programs for the tests in test/ecosystem, each into a folder of its own below
+# Installs the programs for test/ecosystem and the benchmarks, each into a folder of its own below
 # ~/.cache/flotilla/ecosystem. The arguments name the programs. Without arguments, installs all
 # of them, and also Patroni, which is a system package and needs root.
 set -euo pipefail
@@ -8,7 +8,7 @@ home=${XDG_CACHE_HOME:-${HOME:-/var}/.cache}/flotilla/ecosystem
 declare -A programs=(
   [etcd]=etcd [opentofu]=tofu [kubernetes-server]=kube-apiserver [kubernetes-client]=kubectl
   [terraform]=terraform [vault]=vault [traefik]=traefik
-  [actionlint]=actionlint [kubernetes-helm]=helm [coredns]=coredns
+  [actionlint]=actionlint [kubernetes-helm]=helm [coredns]=coredns [consul]=consul
 )
 
 fail() {

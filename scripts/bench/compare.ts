@@ -1,5 +1,7 @@
 import { counted } from "../../cluster/plural.ts";
+import { versionOf } from "../lib/ecosystem.ts";
 import { runClientLoad } from "./client-load.ts";
+import { withConsul } from "./consul-cluster.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { compileGrpcLoad } from "./grpc-load.ts";
 import type { Dialect } from "./load.ts";
@@ -24,7 +26,8 @@ interface Row {
   readonly rounds: number;
   /** Replaces the load generator of the store's protocol. */
   readonly generate?: Generator;
-  readonly hasGateway?: boolean;
+  /** Whether the requests are single puts or gets, which etcd's gateway and Consul get, too. */
+  readonly isPlain?: boolean;
 }
 
 /** A measurement of one store. */
@@ -45,18 +48,19 @@ const rowsByName: Readonly<Record<string, (load: Load, options: BenchOptions) =>
     label: `writes of ${load.valueBytes} bytes, 63 in flight`,
     load,
     rounds,
-    hasGateway: true,
+    isPlain: true,
   }),
   read: (load, { rounds }) => ({
     label: "linearizable reads, 63 in flight",
     load: { ...load, workload: "read" },
     rounds,
-    hasGateway: true,
+    isPlain: true,
   }),
   one: (load, { rounds }) => ({
     label: `writes of ${load.valueBytes} bytes, 1 in flight`,
     load: { ...load, connections: 1 },
     rounds,
+    isPlain: true,
   }),
   put: (load, { rounds }) => ({
     label: "client library, 256 concurrent puts",
@@ -103,7 +107,7 @@ const rowsByName: Readonly<Record<string, (load: Load, options: BenchOptions) =>
 export const rowNames: readonly string[] = Object.keys(rowsByName);
 
 /**
- * Measures Flotilla and etcd in turn, over several rounds. Without etcd, measures only Flotilla.
+ * Measures Flotilla, etcd and Consul in turn, over several rounds. Leaves out a missing store.
  */
 export async function compare(options: BenchOptions): Promise<Report> {
   const samples = await withStores(3, options, (stores) => measureAll(stores, options));
@@ -125,13 +129,18 @@ function withStores<T>(
   use: (stores: readonly Store[]) => Promise<T>,
 ): Promise<T> {
   const { directory, shards } = options;
+  const hasConsul = options.withConsul && versionOf("consul") !== null;
+  const andConsul = (stores: readonly Store[]): Promise<T> =>
+    hasConsul
+      ? withConsul({ directory, nodes }, (consul) => use([...stores, consul]))
+      : use(stores);
   if (!options.withEtcd || !hasEtcd()) {
-    return withFlotilla({ directory, shards, nodes }, (flotilla) => use([flotilla]));
+    return withFlotilla({ directory, shards, nodes }, (flotilla) => andConsul([flotilla]));
   }
   // A missing compiler should end the benchmark before anything is started.
   compileGrpcLoad(directory);
   return withFlotilla({ directory, shards, nodes }, (flotilla) =>
-    withEtcd({ directory, nodes }, (etcd) => use([flotilla, etcd])),
+    withEtcd({ directory, nodes }, (etcd) => andConsul([flotilla, etcd])),
   );
 }
 
@@ -154,7 +163,10 @@ async function measureAll(stores: readonly Store[], options: BenchOptions): Prom
   const samples: RowSample[] = [];
   for (const row of rowsOf(load, options)) {
     console.log(row.label);
-    const measured = row.hasGateway === true ? [...stores, ...gateways] : stores;
+    const measured =
+      row.isPlain === true
+        ? [...stores, ...gateways]
+        : stores.filter(({ dialect }) => dialect !== "consul");
     for (let round = 0; round < row.rounds; round += 1) {
       // Reverse the order in every other round, so that no store always comes first.
       for (const store of round % 2 === 0 ? measured : measured.toReversed()) {
@@ -177,7 +189,7 @@ function rowsOf(load: Load, options: BenchOptions): readonly Row[] {
       label: `${workload}, ${counted(connections, "connection")}`,
       load: { ...load, workload, connections },
       rounds,
-      hasGateway: true,
+      isPlain: true,
     })),
   );
 }
@@ -205,9 +217,11 @@ function reportOf(samples: readonly RowSample[], options: BenchOptions, what: st
     columns: [
       "workload",
       "Flotilla",
-      "etcd, gRPC",
+      `etcd ${versionOf("etcd") ?? ""}, gRPC`,
       "ratio",
       "etcd, JSON gateway",
+      `Consul ${versionOf("consul") ?? ""}`,
+      "ratio",
       "rounds",
       "p50",
       "p99",
@@ -242,8 +256,10 @@ function cellsOf(group: readonly RowSample[]): readonly string[] {
   return [
     cell(rateOf(group, "flotilla"), rate),
     cell(rateOf(group, "etcd"), rate),
-    cell(rateOf(group, "flotilla") / rateOf(group, "etcd"), hundredths),
+    ratioTo(group, "etcd"),
     cell(rateOf(group, "gateway"), rate),
+    cell(rateOf(group, "consul"), rate),
+    ratioTo(group, "consul"),
     String(samplesOf(group, "flotilla").length),
     pair((sample) => sample.p50Ms, ms),
     pair((sample) => sample.p99Ms, ms),
@@ -256,6 +272,17 @@ function cellsOf(group: readonly RowSample[]): readonly string[] {
     ),
     String(sum(group.map((sample) => sample.errors))),
   ];
+}
+
+/** Returns the ratio of the median rates, with the lowest and the highest ratio of a round. */
+function ratioTo(group: readonly RowSample[], dialect: Dialect): string {
+  const own = samplesOf(group, "flotilla");
+  const ratios = samplesOf(group, dialect).map(
+    ({ keysPerSecond }, round) => (own[round]?.keysPerSecond ?? NaN) / keysPerSecond,
+  );
+  const ratio = (rateOf(group, "flotilla") / rateOf(group, dialect)).toFixed(2);
+  const spread = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
+  return ratios.length === 0 ? "-" : `${ratio} (${spread})`;
 }
 
 /** Returns the median rate of a dialect, or NaN if it was not measured. */

@@ -1,12 +1,13 @@
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import { commandOf, versionOf } from "../lib/ecosystem.ts";
 import { endChild } from "../lib/end-child.ts";
 
 /** Returns whether etcd is installed. */
 export function hasEtcd(): boolean {
-  return spawnSync("etcd", ["--version"]).status === 0;
+  return versionOf("etcd") !== null;
 }
 
 /** With the default quota of 2 GiB, a store would refuse writes before the benchmark ends. */
@@ -15,7 +16,7 @@ export const quotaBytes = 8 * 2 ** 30;
 /** The settings that differ from etcd's defaults, as they do in most installations. */
 const settings = [
   `--quota-backend-bytes=${quotaBytes}`,
-  // kubeadm sets this, too. By default, etcd 3.4 keeps 100,000 entries of any size in memory.
+  // kubeadm sets this, too. By default, etcd keeps 100,000 entries of any size in memory.
   "--snapshot-count=10000",
   "--logger=zap",
   "--log-level=error",
@@ -62,7 +63,7 @@ export class EtcdCluster {
         ...settings,
         ...(keepsHistory ? [] : compaction),
       ];
-      this.#children.push(spawn("etcd", flags, { stdio: "ignore" }));
+      this.#children.push(spawn(commandOf("etcd"), flags, { stdio: "ignore" }));
     }
     for (const url of this.urls) {
       await healthy(url);

@@ -1,6 +1,7 @@
-import { execFileSync, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { text } from "node:stream/consumers";
+import { commandOf, versionOf } from "../lib/ecosystem.ts";
 import { hasEtcd } from "./etcd-cluster.ts";
 import { costColumns, costRow, type LineCosts, measureLine } from "./etcd-costs.ts";
 import { lines } from "./etcd-lines.ts";
@@ -31,7 +32,7 @@ export async function etcdProtocol(options: BenchOptions): Promise<Report> {
     throw new Error("the line rates needs etcd: choose other lines with --lines");
   }
   if (options.withEtcd && !hasEtcd()) {
-    throw new Error("this suite needs etcd and etcdctl (Debian: etcd-server, etcd-client)");
+    throw new Error("this suite needs etcd and etcdctl (scripts/install-ecosystem.sh etcd)");
   }
   const ofRates = hasRates ? await rates(options) : null;
   const measured: LineCosts[] = [];
@@ -55,7 +56,7 @@ function costReport(
   const failed = measured.find(({ costs }) => costs.some((cost) => cost.failure !== null));
   return {
     name: "etcd-costs",
-    title: `A namespace${options.withEtcd ? ` / etcd ${etcdVersion()}` : ""}, three nodes, medians`,
+    title: `A namespace${options.withEtcd ? ` / etcd ${versionOf("etcd")}` : ""}, three nodes, medians`,
     columns: costColumns,
     rows: measured.map(costRow),
     samples: measured,
@@ -71,10 +72,6 @@ function costReport(
     }),
     failure: failed === undefined ? failure : `a server has not completed "${failed.label}"`,
   };
-}
-
-function etcdVersion(): string | undefined {
-  return /\d[\d.]*/.exec(execFileSync("etcd", ["--version"], { encoding: "utf8" }))?.[0];
 }
 
 /**
@@ -94,10 +91,14 @@ async function rates(options: BenchOptions): Promise<Report> {
 /** Runs etcd's own check, and prints its verdicts. Returns the failure, if there is one. */
 async function checkPerf(urls: readonly string[]): Promise<string | undefined> {
   console.log("Flotilla: etcdctl check perf --load=s, for a minute");
-  const child = spawn("etcdctl", [`--endpoints=${urls.join(",")}`, "check", "perf", "--load=s"], {
-    env: { PATH: process.env["PATH"] },
-    stdio: ["ignore", "pipe", "inherit"],
-  });
+  const child = spawn(
+    commandOf("etcd", "etcdctl"),
+    [`--endpoints=${urls.join(",")}`, "check", "perf", "--load=s"],
+    {
+      env: { PATH: process.env["PATH"] },
+      stdio: ["ignore", "pipe", "inherit"],
+    },
+  );
   process.once("exit", () => child.kill("SIGKILL"));
   const [output] = await Promise.all([text(child.stdout), once(child, "exit")]);
   console.log(output.match(/(PASS|FAIL).*/g)?.join("\n") ?? output);
@@ -130,7 +131,7 @@ async function measureAll(flotilla: Store, etcd: Store, options: BenchOptions): 
 }
 
 function reportOf(rounds: readonly Round[], options: BenchOptions, failure?: string): Report {
-  const version = etcdVersion();
+  const version = versionOf("etcd");
   const groups = [...Map.groupBy(rounds, ({ etcd }) => `${etcd.workload}, 63 in flight`)];
   const medians = (group: readonly Round[], field: "requestsPerSecond" | "p50Ms" | "p99Ms") =>
     [

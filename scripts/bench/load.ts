@@ -18,8 +18,8 @@ export function writeShareOf(workload: Workload): number {
   return { write: 1, read: 0, mixed: 0.1 }[workload];
 }
 
-/** Protocol of the store under load: Flotilla's HTTP, etcd's gRPC, or etcd's JSON gateway. */
-export type Dialect = "flotilla" | "etcd" | "gateway";
+/** Protocol of the store under load: HTTP of Flotilla or Consul, etcd's gRPC, or etcd's gateway. */
+export type Dialect = "flotilla" | "consul" | "etcd" | "gateway";
 
 /** Settings of one measurement. */
 export interface LoadOptions {

@@ -44,6 +44,7 @@ combination of the two lists instead of their usual rows.
   --large-seconds N  length of a measurement of 64 KiB      (60)
   --large-rounds N   repetitions of that measurement        (as --rounds)
   --no-gateway       do not measure etcd's JSON gateway
+  --no-consul        do not measure Consul
 
 Options of values. The part rates has alternating rounds of --seconds. From 4 KiB on, warm and cold
 are one long run for each store, and delete waits for the space of values of the last size.
@@ -71,9 +72,10 @@ Options of volume:
   --big-mb N         data on each node of the other         (5000)
   --away-mb N        data written while a node is away      (200)
 
-These suites, except etcd, need wrk. They also measure etcd if it is on the PATH, with a load
-generator for gRPC that they compile first.
-On Debian: apt-get install wrk etcd-server gcc libc6-dev libnghttp2-dev`;
+These suites, except etcd, need wrk. They also measure etcd and Consul if these are installed. For
+etcd they first compile a load generator. On Debian:
+  apt-get install wrk gcc libc6-dev libnghttp2-dev
+  scripts/install-ecosystem.sh etcd consul`;
 
 const options = {
   seconds: { type: "string", default: "8" },
@@ -86,6 +88,7 @@ const options = {
   "value-bytes": { type: "string" },
   "no-etcd": { type: "boolean", default: false },
   "no-gateway": { type: "boolean", default: false },
+  "no-consul": { type: "boolean", default: false },
   rows: { type: "string" },
   "large-seconds": { type: "string", default: "60" },
   "large-rounds": { type: "string" },
@@ -187,6 +190,7 @@ function optionsOf(suite: string, values: Values, directory: string): BenchOptio
     valueBytes: number(values["value-bytes"] ?? (suite === "volume" ? "4096" : "256")),
     withEtcd: !values["no-etcd"],
     withGateway: !values["no-gateway"],
+    withConsul: !values["no-consul"] && !values["no-etcd"],
     rows: rowsOf(values),
     largeSeconds: number(values["large-seconds"]),
     largeRounds: number(values["large-rounds"] ?? values.rounds),

@@ -14,6 +14,8 @@ export interface BenchOptions {
   readonly withEtcd: boolean;
   /** Whether to measure etcd's JSON gateway, too. */
   readonly withGateway: boolean;
+  /** Whether `compare` and `single` measure Consul, too, if it is installed. */
+  readonly withConsul: boolean;
   /** Names of the rows of `compare`. Null asks for all `workloads` with all `connections`. */
   readonly rows: readonly string[] | null;
   /** The sizes that `values` measures, and the length of its long runs. */

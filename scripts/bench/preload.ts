@@ -1,4 +1,5 @@
 import { setTimeout as delay } from "node:timers/promises";
+import { consulOperationsMax } from "./consul-cluster.ts";
 import { randomText } from "./load.ts";
 import type { Store } from "./store.ts";
 
@@ -27,7 +28,8 @@ const attemptsMax = 20;
 /** Writes every key once, so that later reads find a value. Rejects if a write fails repeatedly. */
 export async function preload(store: Store, options: PreloadOptions): Promise<void> {
   const { prefix, from, to, valueBytes } = options;
-  const step = Math.max(1, Math.min(operationsMax, Math.floor(bytesMax / valueBytes)));
+  const most = store.dialect === "consul" ? consulOperationsMax : operationsMax;
+  const step = Math.max(1, Math.min(most, Math.floor(bytesMax / valueBytes)));
   let next = from;
   const writer = async (url: string): Promise<void> => {
     while (next <= to) {
@@ -55,7 +57,7 @@ async function write(
   let answer = "";
   for (let attempt = 0; attempt < attemptsMax; attempt += 1) {
     const response = await fetch(`${url}${path}`, {
-      method: "POST",
+      method: store.dialect === "consul" ? "PUT" : "POST",
       headers: { "content-type": "application/json" },
       body,
     });
@@ -78,6 +80,12 @@ function request(
   if (dialect === "flotilla") {
     const operations = keys.map((key, at) => ({ op: "put", key, value: valueOf(at) }));
     return { path: "/v1/batch", body: JSON.stringify({ operations }) };
+  }
+  if (dialect === "consul") {
+    const sets = keys.map((key, at) => ({
+      KV: { Verb: "set", Key: key, Value: btoa(valueOf(at)) },
+    }));
+    return { path: "/v1/txn", body: JSON.stringify(sets) };
   }
   const success = keys.map((key, at) => ({
     requestPut: { key: btoa(key), value: btoa(valueOf(at)) },

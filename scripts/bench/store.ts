@@ -6,7 +6,7 @@ import { LocalCluster, type LocalClusterOptions } from "../lib/local-cluster.ts"
 import { EtcdCluster, quotaBytes } from "./etcd-cluster.ts";
 import type { Dialect } from "./load.ts";
 
-/** A running store with three nodes: Flotilla or etcd. */
+/** A running store with three nodes: Flotilla, etcd or Consul. */
 export interface Store {
   readonly dialect: Dialect;
   readonly urls: readonly string[];

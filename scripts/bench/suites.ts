@@ -17,9 +17,9 @@ export type Suite =
 
 /** All suites, by their names on the command line. */
 export const suites: Readonly<Record<string, Suite>> = {
-  compare: { about: "Flotilla compared with etcd under the same load", run: compare },
+  compare: { about: "Flotilla compared with etcd and Consul under the same load", run: compare },
   single: {
-    about: "Flotilla compared with etcd, each with one node on one processor",
+    about: "Flotilla compared with etcd and Consul, each with one node on one processor",
     run: single,
   },
   etcd: { about: "a namespace compared with etcd, both over gRPC", run: etcdProtocol },
@@ -74,9 +74,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "idle watchers, and one write that all of them receive [--watchers N]",
     program: "watch.ts",
   },
-  lists: {
-    about: "reverse lists and counts beside plain lists [--keys N --rounds N]",
-    program: "lists.ts",
+  "many-keys": {
+    about:
+      "loads, lists, counts and deletions [--keys N --rounds N --rows LIST --stores LIST --release DIR --light-seconds N]",
+    program: "many-keys.ts",
   },
   queues: {
     about: "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N]",

@@ -25,7 +25,7 @@ export interface CustomLoad {
 export async function runWrk(options: LoadOptions, custom?: CustomLoad): Promise<LoadResult> {
   const file = join(options.directory, `load-${options.dialect}-${options.workload}.lua`);
   // The gateway takes values in base64, so it receives random bytes if the file has text.
-  const isBinary = options.dialect === "flotilla" && options.isBinary === true;
+  const isBinary = options.dialect !== "gateway" && options.isBinary === true;
   const script = luaScript(options, await valuesFile(options.directory, isBinary));
   await writeFile(file, script + (custom?.lua ?? ""));
   const threads = custom?.threads ?? Math.min(options.urls.length, options.connections);
@@ -71,7 +71,7 @@ local function slice(length)
   local from = math.random(#values - length)
   return values:sub(from, from + length - 1)
 end
-${dialect === "flotilla" ? flotillaLua : gatewayLua}
+${dialect === "gateway" ? gatewayLua : kvLua(dialect === "consul" ? "?consistent&raw" : "")}
 ${countRefusals === true ? refusalsLua : ""}
 local function randomKey() return string.format("${prefix}%.0f", math.random(${keys})) end
 function request()
@@ -117,11 +117,14 @@ refused = 0
 function response(status) if status == 503 then refused = refused + 1 end end
 `;
 
-const flotillaLua = `
+/** Flotilla and Consul have the same paths. `readQuery` follows the key of a read. */
+function kvLua(readQuery: string): string {
+  return `
 local headers = { ["content-type"] = "application/octet-stream" }
 function put(key) return wrk.format("PUT", "/v1/kv/" .. key, headers, slice(valueBytes)) end
-function get(key) return wrk.format("GET", "/v1/kv/" .. key) end
+function get(key) return wrk.format("GET", "/v1/kv/" .. key .. "${readQuery}") end
 `;
+}
 
 const gatewayLua = `
 local headers = { ["content-type"] = "application/json" }

@@ -1,18 +1,14 @@
 import { type ChildProcess, spawn, type SpawnOptions } from "node:child_process";
 import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
-import { homedir, tmpdir } from "node:os";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { pathOf } from "../../../scripts/lib/ecosystem.ts";
 import { endChild } from "../../../scripts/lib/end-child.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
 
-const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");
-
-/** Returns the path at which `scripts/install-ecosystem.sh` puts a program of a package. */
-export function pathOf(name: string, program = name): string {
-  return join(cache, "flotilla", "ecosystem", name, "bin", program);
-}
+export { pathOf };
 
 /** Returns the reason to skip a test that needs a program, or false if the program is there. */
 export function whyMissing(name: string, program = name): string | false {
