@@ -145,7 +145,7 @@ async function* currentState(
       const revision = record.modRevision;
       const event: ChangeEvent = { kind: "put", key, record, previous: null, revision };
       if (wants(request, event)) {
-        yield { type: "change", event, positions: told(positions) };
+        yield { type: "records", events: [event], positions: told(positions) };
       }
     }
   }

@@ -1,14 +1,10 @@
 import assert from "node:assert/strict";
 import type { ShardId } from "../../cluster/types.ts";
-import type {
-  WatchFilter,
-  WatchItem,
-  WatchPosition,
-  WatchPositions,
-} from "../../server/base/api/service.ts";
+import type { WatchFilter, WatchPosition, WatchPositions } from "../../server/base/api/service.ts";
 import { matches } from "../../server/data/watch/filter.ts";
 import { decodePositions, encodePositions, positionAt } from "../../server/data/watch/positions.ts";
 import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
+import type { SingleItem } from "../support/watch-items.ts";
 import type { WatchNodes } from "./watch-nodes.ts";
 
 /**
@@ -56,7 +52,7 @@ export class WatchClient {
     this.#telling = this.initial && !isResumed ? new Map() : null;
   }
 
-  take(item: WatchItem): void {
+  take(item: SingleItem): void {
     switch (item.type) {
       case "filler":
         return;

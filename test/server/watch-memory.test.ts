@@ -48,7 +48,7 @@ describe("the memory of a watch", { timeout: 60_000 }, () => {
     const { all, part, next } = await remoteWatch(t);
     all.write(make.put("a", large));
     const scan = t.mock.method(all.node(0), "scan");
-    assert.equal(await next(), "change");
+    assert.equal(await next(), "records");
     assert.equal(scan.mock.callCount(), 2);
     assert.equal(part.bytes, largeBytes);
     assert.deepEqual([await next(), await next(), part.bytes], ["filler", "synced", 0]);
@@ -69,7 +69,7 @@ describe("the memory of a watch", { timeout: 60_000 }, () => {
     const { all, part, next } = await remoteWatch(t, 1);
     part.refusalsLeft = Infinity;
     all.write(make.put("a", large));
-    assert.deepEqual([await next(), await next(), await next()], ["change", "filler", "synced"]);
+    assert.deepEqual([await next(), await next(), await next()], ["records", "filler", "synced"]);
     all.write(make.put("b", large), make.put("c", large));
     assert.deepEqual([await next(), await next(), await next()], ["change", "filler", "change"]);
   });

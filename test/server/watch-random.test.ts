@@ -9,6 +9,7 @@ import { seed } from "../support/seed.ts";
 import { bytes, make } from "../support/shard-harness.ts";
 import { WatchClient } from "./watch-client.ts";
 import { WatchNodes } from "./watch-nodes.ts";
+import { singleItems } from "../support/watch-items.ts";
 
 interface Totals {
   changes: number;
@@ -106,7 +107,7 @@ async function watch(world: World, client: WatchClient): Promise<void> {
     client.connected();
     totals.connections += 1;
     const pause = random.range(0, 4);
-    for await (const item of node.watch({ ...client.request, signal: abort.signal })) {
+    for await (const item of singleItems(node.watch({ ...client.request, signal: abort.signal }))) {
       client.take(item);
       items -= 1;
       if (items <= 0 || (world.isOver && client.isComplete)) {

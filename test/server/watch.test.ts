@@ -18,6 +18,7 @@ import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { bytes, make } from "../support/shard-harness.ts";
 import { type WatchNode, WatchNodes, type WatchNodesOptions } from "./watch-nodes.ts";
+import { singleItems } from "../support/watch-items.ts";
 
 const shard = ShardId(1);
 
@@ -53,7 +54,7 @@ class Reader {
 
   constructor(node: WatchNode, request: Partial<WatchRequest> = {}) {
     const stream = node.watch({ ...request, signal: this.abort.signal });
-    this.#items = stream[Symbol.asyncIterator]();
+    this.#items = singleItems(stream);
   }
 
   /** Returns the next item, or null at the end of the watch. */

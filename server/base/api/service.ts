@@ -262,7 +262,13 @@ export type WatchStream = AsyncIterable<WatchItem>;
  * order.
  */
 export type WatchItem =
-  /** A change of a key. Before `synced`, each existing key also arrives as a put. */
+  /** Some keys of the current state, as puts. Changes of them may follow before `synced`. */
+  | {
+      readonly type: "records";
+      readonly events: readonly ChangeEvent[];
+      readonly positions: WatchPositions;
+    }
+  /** A change of a key. */
   | { readonly type: "change"; readonly event: ChangeEvent; readonly positions: WatchPositions }
   /**
    * An empty item that readers ignore. It follows large changes, because a waiting loop or
@@ -275,7 +281,7 @@ export type WatchItem =
   | { readonly type: "progress"; readonly positions: WatchPositions }
   /**
    * The node no longer has the changes after the requested position. It sends the current state as
-   * puts, then `synced`.
+   * `records`, then `synced`.
    */
   | { readonly type: "reset"; readonly positions: WatchPositions };
 

@@ -44,14 +44,15 @@ export async function waitForKey(
   /** The revision of the key according to the watch. Null if the key does not exist. */
   let shown: Revision | null = null;
   for await (const item of stream) {
-    if (item.type === "change") {
-      shown = item.event.record === null ? null : item.event.revision;
+    const event = item.type === "records" ? item.events[0] : item.type === "change" && item.event;
+    if (event) {
+      shown = event.record === null ? null : event.revision;
     } else if (item.type === "reset") {
       shown = null;
     }
     // Before the first change or `synced`, the key may only seem to be missing, because the watch
     // has not sent it yet.
-    const isShown = item.type === "change" || item.type === "synced";
+    const isShown = Boolean(event) || item.type === "synced";
     const isOther = shown !== (latest.value.record?.modRevision ?? null);
     if (isShown && isOther && !signal.aborted) {
       latest = await read(call.step());

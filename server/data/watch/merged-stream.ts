@@ -228,12 +228,24 @@ export class MergedStream implements ChangeSink, WatchStream {
     }
   }
 
+  /** Sends records in runs. A run has one record, or is so small that it needs no accounting. */
   *#tellRecords(events: readonly ChangeEvent[]): Generator<WatchItem> {
-    for (const event of events) {
+    for (let from = 0; from < events.length;) {
       if (this.#interruption !== null) {
         return;
       }
-      yield this.#change(event, nowhere);
+      const run: ChangeEvent[] = [];
+      let bytes = 0;
+      for (let event; (event = events[from]) !== undefined; from++) {
+        if (run.length > 0 && bytes + eventBytes(event) > uncountedBytesMax) {
+          break;
+        }
+        bytes += eventBytes(event);
+        run.push(event);
+      }
+      this.#options.counts.events += run.length;
+      this.#toldBytes += bytes;
+      yield { type: "records", events: run, positions: nowhere };
     }
     yield* this.#tellFiller();
   }

@@ -8,6 +8,7 @@ import { ask, ended, fill, groupOf, jobOf, moveMs, place } from "./moving.ts";
 import { r1, withReader } from "./readers.ts";
 import { newestMap, reshape, startElastic } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
+import { singleItems } from "../../support/watch-items.ts";
 
 const patient = { shards: 2, replaceAfterMs: 3_600_000 };
 const [first, second] = [ShardId(1), ShardId(2)];
@@ -119,7 +120,7 @@ test("a watch has the surviving keys after a recovery has aligned the arcs of it
   const { signal } = new AbortController();
   const read = async (): Promise<void> => {
     const request = { filter, after: null, initial: true, wantPrevious: false, signal };
-    for await (const item of node.watches.watch(request)) {
+    for await (const item of singleItems(node.watches.watch(request))) {
       if (item.type === "reset") {
         items.length = 0;
       } else if (item.type === "change") {

@@ -6,6 +6,7 @@ import type { ChangeEvent } from "../../../storage/commands/commands.ts";
 import { make } from "../../support/shard-harness.ts";
 import { moveMs } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
+import { singleItems } from "../../support/watch-items.ts";
 
 /** Every write with a number that is a multiple of this deletes its key. */
 const deleteEvery = 5;
@@ -64,7 +65,7 @@ export class CountingWatcher {
     this.#isInitial ||= initial;
     const read = async (): Promise<void> => {
       const request = { filter: this.#filter, after, initial, wantPrevious: false, signal };
-      for await (const item of node.watches.watch(request)) {
+      for await (const item of singleItems(node.watches.watch(request))) {
         if (signal.aborted) {
           return;
         }

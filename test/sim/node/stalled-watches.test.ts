@@ -9,6 +9,7 @@ import { withCall } from "./calls.ts";
 import { leaderOf, moveMs, start } from "./moving.ts";
 import { r1, withReader } from "./readers.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
+import { singleItems } from "../../support/watch-items.ts";
 
 const shard = ShardId(1);
 const key = bytes("a");
@@ -44,7 +45,7 @@ function watch(
   const onLive = (): void => void (seen.isLive = true);
   const request = { selectors: [], after, initial, wantPrevious: false, signal, onLive };
   return follow(cluster, name, seen, async (call) => {
-    for await (const item of await cluster.node(name).keyspace.watch(request, call)) {
+    for await (const item of singleItems(await cluster.node(name).keyspace.watch(request, call))) {
       assert.notEqual(item.type, "reset");
       seen.after = item.positions;
       if (item.type === "change") {

@@ -1,5 +1,5 @@
 import type { ShardId } from "../../../cluster/types.ts";
-import type { WatchItem, WatchPositions } from "../../../server/base/api/service.ts";
+import type { WatchPositions } from "../../../server/base/api/service.ts";
 import type { Place, WatchSpan } from "../../checkers/watches.ts";
 import type { Prng } from "../../support/prng.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
@@ -11,6 +11,7 @@ import type { Machine, Process } from "./machine.ts";
 import { bytes } from "./simulated-door.ts";
 import { describeChange } from "./oracle.ts";
 import type { VirtualTime } from "./virtual-time.ts";
+import { type SingleItem, singleItems } from "../../support/watch-items.ts";
 
 export interface WatcherOptions {
   readonly name: string;
@@ -23,7 +24,7 @@ export interface WatcherOptions {
   readonly random: Prng;
   readonly machines: readonly Machine[];
   readonly note: (what: string) => void;
-  readonly onItem?: (item: WatchItem) => void;
+  readonly onItem?: (item: SingleItem) => void;
 }
 
 interface OpenSpan {
@@ -130,7 +131,7 @@ export class Watcher {
 
   async #read(process: Process, request: KeysWatch, call: Call): Promise<void> {
     const { time, random, machines } = this.#options;
-    for await (const item of await process.node.keyspace.watch(request, call)) {
+    for await (const item of singleItems(await process.node.keyspace.watch(request, call))) {
       const isReachable = machines.some((machine) => machine.process === process);
       if (this.#current !== request || !isReachable || this.#isStopped) {
         return;
@@ -143,7 +144,7 @@ export class Watcher {
     }
   }
 
-  #take(process: Process, item: WatchItem): void {
+  #take(process: Process, item: SingleItem): void {
     const { note, name, onItem } = this.#options;
     onItem?.(item);
     switch (item.type) {

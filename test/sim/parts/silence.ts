@@ -11,6 +11,7 @@ import type { Machine, Process } from "../node/machine.ts";
 import { text } from "../node/simulated-door.ts";
 import { passIfTemporary } from "../node/watcher.ts";
 import { check } from "../violation.ts";
+import { singleItems } from "../../support/watch-items.ts";
 
 /** The "about six seconds" of docs/watch.md. Election timeouts above one second do not occur. */
 const silenceMsMax = 7500;
@@ -135,7 +136,7 @@ class PatientWatch {
   async #read(call: Call): Promise<void> {
     const { signal } = this.#abort;
     const request = { selectors: [], after: null, initial: false, wantPrevious: false, signal };
-    for await (const item of await this.#process.node.keyspace.watch(request, call)) {
+    for await (const item of singleItems(await this.#process.node.keyspace.watch(request, call))) {
       if (item.type === "reset") {
         return;
       }

@@ -58,9 +58,20 @@ export class EventStream {
    * Sends one event. Resolves when the client has read enough for the next event to be sent. `data`
    * must be one line.
    */
-  async send(event: string, id: string, data: EventData): Promise<void> {
+  send(event: string, id: string, data: EventData): Promise<void> {
+    return this.#write(headOf(event, id), data);
+  }
+
+  /** Like `send`, for one or more events with the same name and id. They share one write. */
+  sendAll(event: string, id: string, all: readonly EventData[]): Promise<void> {
+    const head = headOf(event, id);
+    const before = all.slice(0, -1).map((data) => `${head}${data.toString()}\n\n`);
+    return this.#write(before.join("") + head, all.at(-1) ?? "");
+  }
+
+  /** Writes the text before the data of an event, that data, and the end of the event. */
+  async #write(head: string, data: EventData): Promise<void> {
     this.#isIdle = false;
-    const head = `event: ${event}\nid: ${id}\ndata: `;
     this.#exchange.countOut(head.length + data.length);
     if (this.#response.writableLength + head.length + data.length <= aheadBytesMax) {
       this.#response.write(`${head}${data.toString()}\n\n`);
@@ -120,4 +131,8 @@ export class EventStream {
   end(): void {
     this.#response.end();
   }
+}
+
+function headOf(event: string, id: string): string {
+  return `event: ${event}\nid: ${id}\ndata: `;
 }

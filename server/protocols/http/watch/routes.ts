@@ -158,7 +158,7 @@ async function sendEvents(
       if (watch.signal.aborted) {
         break;
       }
-      if (item.type === "change" && item.event.record?.large !== undefined) {
+      if (eventsOf(item).some(({ record }) => record?.large !== undefined)) {
         warnOfLargeValue(request, stream);
       }
       await sendItem(stream, item, watch);
@@ -173,13 +173,22 @@ async function sendEvents(
   }
 }
 
+function eventsOf(item: WatchItem): readonly ChangeEvent[] {
+  return item.type === "records" ? item.events : item.type === "change" ? [item.event] : [];
+}
+
 /** Sends one item. This is a separate function, because a waiting loop keeps its data alive. */
 async function sendItem(
   stream: EventStream,
   item: WatchItem,
   { wantPrevious, ids }: NamedWatch,
 ): Promise<void> {
-  if (item.type !== "filler") {
+  if (item.type === "records") {
+    const [first] = item.events;
+    const bytes = first?.record?.value.length ?? 0;
+    const data = await runWork(bytes, () => item.events.map((it) => encode(it, wantPrevious)));
+    await stream.sendAll("put", ids.of(item.positions), data);
+  } else if (item.type !== "filler") {
     const name = item.type === "change" ? item.event.kind : item.type;
     await stream.send(name, ids.of(item.positions), await dataOf(item, wantPrevious));
   }
@@ -198,21 +207,24 @@ function dataOf(item: WatchItem, wantPrevious: boolean): Written {
   const cache = wantPrevious ? writtenWithPrevious : written;
   let data = cache.get(item.event);
   if (data === undefined) {
-    const { kind, key, record, revision, home } = item.event;
-    const previous = wantPrevious ? item.event.previous : null;
-    const bytes = (record?.value.length ?? 0) + (previous?.value.length ?? 0);
-    data = runWork(bytes, () =>
-      eventData({
-        kind,
-        ...jsonKey(key),
-        ...(record === null ? { revision: String(revision) } : jsonRecord(record)),
-        ...(home === undefined ? {} : { transaction_id: transactionId(home, revision) }),
-        ...(wantPrevious ? { previous: previous && jsonRecord(previous) } : {}),
-      }),
-    );
-    cache.set(item.event, data);
+    const { event } = item;
+    const previous = wantPrevious ? event.previous : null;
+    const bytes = (event.record?.value.length ?? 0) + (previous?.value.length ?? 0);
+    data = runWork(bytes, () => encode(event, wantPrevious));
+    cache.set(event, data);
   }
   return data;
+}
+
+function encode(event: ChangeEvent, wantPrevious: boolean): EventData {
+  const { kind, key, record, previous, revision, home } = event;
+  return eventData({
+    kind,
+    ...jsonKey(key),
+    ...(record === null ? { revision: String(revision) } : jsonRecord(record)),
+    ...(home === undefined ? {} : { transaction_id: transactionId(home, revision) }),
+    ...(wantPrevious ? { previous: previous && jsonRecord(previous) } : {}),
+  });
 }
 
 function watchDocs(form: ReturnType<typeof watchForm>): RouteDocs {
