@@ -4,8 +4,8 @@ import type { Replica } from "../../cluster/multiraft/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import {
+  itemBytes,
   locksBytes,
-  metadataBytes,
   type Query,
   type QueryResult,
 } from "../../storage/commands/queries.ts";
@@ -331,10 +331,7 @@ function bytesOfList(result: QueryResult): number {
   if (result.type !== "scan") {
     return result.type === "locks" ? locksBytes(result.locks) : 0;
   }
-  return result.items.reduce(
-    (sum, item) => sum + item.key.length + item.record.value.length + metadataBytes(item),
-    0,
-  );
+  return result.items.reduce((sum, item) => sum + itemBytes(item), 0);
 }
 
 /** Returns whether a loading shard answers a query. A recovery aligns its arcs with the map. */

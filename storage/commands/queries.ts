@@ -164,6 +164,11 @@ export function metadataBytes({ record, group }: ScanItem): number {
   return objectBytes + record.contentType.length + (group?.length ?? 0);
 }
 
+/** Returns the estimated memory of an item. */
+export function itemBytes(item: ScanItem): number {
+  return item.key.length + item.record.value.length + metadataBytes(item);
+}
+
 /** A lock in a list. */
 export interface NamedLock {
   readonly name: Uint8Array;

@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
+import type { Entry } from "../../client/values.ts";
+import { type Document, entryOf } from "../../client/wire.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { make } from "../support/shard-harness.ts";
@@ -15,8 +17,11 @@ interface Page {
 
 type Query = Readonly<Record<string, string>>;
 
-const ask = (server: TestServer, query: Query) =>
-  server.request({ url: `/v1/kv?${new URLSearchParams(query).toString()}` });
+const fromHex = (text: string) => Buffer.from(text, "hex");
+const toHex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
+
+const ask = (server: TestServer, query: Query, headers: Query = {}) =>
+  server.request({ url: `/v1/kv?${new URLSearchParams(query).toString()}`, headers });
 
 /** Returns the keys and the common prefixes that a list must have, in its order. */
 function expected(keys: Iterable<string>, query: Query): string[] {
@@ -100,6 +105,49 @@ test(`every mix of list options agrees with a sorted array (seed ${seed})`, asyn
     }
     const all = expected(before.keys(), query);
     assert.deepEqual([listed, count], query["count"] ? [[], all.length] : [all, 0], what);
+    if (query["count"] === undefined && query["partial"] === undefined) {
+      const { payload } = await ask(server, query, { accept: "application/x-ndjson" });
+      const lines = payload.split("\n").slice(0, -1);
+      const streamed = lines.map((line) => JSON.parse(line)).map((it) => (it.prefix ?? it).key);
+      const first = expected(keys.keys(), query).slice(0, Number(query["limit"] ?? Infinity));
+      assert.deepEqual(streamed, first, what);
+    }
+  }
+});
+
+test(`long lists agree as pages, as lines and through the client (seed ${seed})`, async (context) => {
+  const server = await startServer({ pageItemsMax: 300 });
+  context.after(() => server.close());
+  await using client = new Flotilla({ endpoints: [(await server.listen()).url] });
+  const random = new Prng(seed);
+  // Among these are bytes that are not UTF-8, the replacement character, and escapes of JSON.
+  const pieces = ["61", "62", "2f", "22", "00", "ff", "c3a4", "efbfbd", "61".repeat(50)];
+  const hexWord = () => Array.from({ length: 5 }, () => random.pick(pieces)).join("");
+  const stored = new Map(Array.from({ length: 900 }, () => [hexWord(), hexWord()]));
+  const gathering = server.keyspace.gather();
+  const written = [...stored].map(([key, value]) => {
+    const put = { ...make.put("", ""), key: fromHex(key), value: fromHex(value) };
+    return gathering.execute(put, server.call(), null);
+  });
+  gathering.send();
+  await Promise.all(written);
+  const ascending = [...stored].sort(([a], [b]) => (a < b ? -1 : 1));
+  const pairOf = ({ keyBytes, value }: Entry) => [toHex(keyBytes), toHex(value)];
+  const entriesOf = (items: readonly Document[]) => items.map((item) => pairOf(entryOf(item)));
+  for (const reverse of [false, true]) {
+    const all = reverse ? ascending.toReversed() : ascending;
+    for (const consistency of ["linearizable", "snapshot"] as const) {
+      const url = `/v1/kv?reverse=${reverse}&consistency=${consistency}`;
+      const stream = await server.request({ url, headers: { accept: "application/x-ndjson" } });
+      const lines = stream.payload.trimEnd().split("\n");
+      assert.deepEqual(entriesOf(lines.map((line) => JSON.parse(line))), all);
+      for (const limit of [128, random.between(129, 300)]) {
+        const page = await server.request({ url: `${url}&limit=${limit}` });
+        assert.deepEqual(entriesOf(page.json<{ items: Document[] }>().items), all.slice(0, limit));
+      }
+      assert.deepEqual(await Array.fromAsync(client.list({ reverse, consistency }), pairOf), all);
+      assert.equal(await client.count({ consistency }), all.length);
+    }
   }
 });
 

@@ -209,10 +209,12 @@ describe("ranges of keys", () => {
       bytesMax: 1,
       consistency: { type: "linearizable" },
     });
-    assert.equal(Buffer.from((await scan.peek())?.key ?? []).toString(), "k/000");
-    await scan.skipTo(Buffer.from("k/250"));
-    assert.equal(Buffer.from((await scan.peek())?.key ?? []).toString(), "k/250");
-    await scan.skipTo(Buffer.from("k/zzz"));
-    assert.equal(await scan.peek(), null);
+    const next = async () =>
+      (await scan.fill()) ? Buffer.from(scan.peek()?.key ?? []).toString() : null;
+    assert.equal(await next(), "k/000");
+    scan.skipTo(Buffer.from("k/250"));
+    assert.equal(await next(), "k/250");
+    scan.skipTo(Buffer.from("k/zzz"));
+    assert.equal(await next(), null);
   });
 });

@@ -75,8 +75,6 @@ async function countOnRing(guard: Guard, range: ScanRange, call: Call): Promise<
 /** Counts up to `limit` results of a list. Shards cannot do so: they share common prefixes. */
 export async function countListed(listing: Listing, limit: number): Promise<CountPage> {
   let count = 0;
-  while (count < limit && (await listing.next()) !== null) {
-    count += 1;
-  }
+  await listing.forEach(() => ++count < limit);
   return { count, next: (await listing.hasMore()) ? listing.position : null, listing };
 }

@@ -101,7 +101,7 @@ async function deleteScanned(
   const scan = scanFrom(start);
   let position = start;
   let count = 0;
-  let next = await scan.peek();
+  let next = (await scan.fill()) ? scan.peek() : null;
   for (let left = limit; left > 0 && next !== null;) {
     const keys: Uint8Array[] = [];
     const first = next.key;
@@ -109,8 +109,8 @@ async function deleteScanned(
       while (next !== null && keys.length < Math.min(left, deletionsMax)) {
         keys.push(next.key);
         position = keyAfter(next.key);
-        await scan.take();
-        next = await scan.peek();
+        scan.take();
+        next = scan.peek() ?? ((await scan.fill()) ? scan.peek() : null);
       }
     } catch (error) {
       if (count === 0) {
@@ -187,12 +187,12 @@ async function deleteOnce(
 /** Returns the position after the next keys of a scan, empty at its end, and then these keys. */
 async function choose(scan: MergedScan, limit: number): Promise<readonly Uint8Array[]> {
   const keys: Uint8Array[] = [];
-  let next = await scan.peek();
+  let next = (await scan.fill()) ? scan.peek() : null;
   for (let bytes = 0; next !== null && keys.length < limit && bytes < choiceBytes;) {
     keys.push(next.key);
     bytes += next.key.length + 2;
-    await scan.take();
-    next = await scan.peek();
+    scan.take();
+    next = scan.peek() ?? ((await scan.fill()) ? scan.peek() : null);
   }
   const last = keys.at(-1);
   return [next === null || last === undefined ? new Uint8Array(0) : keyAfter(last), ...keys];

@@ -28,15 +28,15 @@ export async function listJobs(
   const request = { ...common, end, keysOnly: true, bytesMax, delimiter: null };
   const listing = await keyspace.scan(request, call);
   const jobs: ListedJob[] = [];
-  for (let bytes = 0; jobs.length < range.limit && bytes < bytesMax;) {
-    const item = await listing.next();
-    if (item?.type !== "item") {
-      return { jobs, next: end };
+  let bytes = 0;
+  await listing.forEach((item) => {
+    if ("key" in item) {
+      const { key, record } = item;
+      const state = taken.has(latin1Of(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
+      jobs.push({ ...(record.job ?? newJob), key, state });
+      bytes += key.length + (record.job?.error.length ?? 0);
     }
-    const { key, record } = item;
-    const state = taken.has(latin1Of(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
-    jobs.push({ ...(record.job ?? newJob), key, state });
-    bytes += key.length + (record.job?.error.length ?? 0);
-  }
+    return jobs.length < range.limit && bytes < bytesMax;
+  });
   return { jobs, next: (await listing.hasMore()) ? listing.position : end };
 }

@@ -12,9 +12,7 @@ export interface ScanRequest extends ScanRange {
 }
 
 /** One result of a scan: a key, or the common prefix of several keys. */
-export type Listed =
-  | ({ readonly type: "item" } & ScanItem)
-  | { readonly type: "prefix"; readonly prefix: Uint8Array };
+export type Listed = ScanItem | { readonly prefix: Uint8Array };
 
 /** Size of the results that a scan lists before it lets other requests continue. */
 const bytesPerStep = 256 * 1024;
@@ -37,7 +35,7 @@ export function rangeOf(
 
 /**
  * Lists the keys of a range. Keys with the same beginning up to the delimiter are listed as one
- * prefix.
+ * prefix. Only `hasMore` waits. After it, `take` returns a run of results.
  */
 export class Listing {
   readonly #scan: MergedScan;
@@ -46,14 +44,15 @@ export class Listing {
   readonly #prefixLength: number;
   readonly #delimiter: Uint8Array | null;
   readonly #isReverse: boolean;
-  /** The `start` of the next page, or its `end` in a reverse list. */
-  position: Uint8Array;
+  /** The last result, or the bound at which the next one is searched. */
+  #passed: ScanItem | { readonly bound: Uint8Array };
+  #hasEnded = false;
   /** The moment that the list shows, if it is a snapshot. */
   readonly moment: ListMoment | undefined;
 
   constructor(guard: Guard, request: ScanRequest, call: Call) {
     const range = rangeOf(request.prefix, request.start, request.end);
-    this.position = range.start;
+    this.#passed = { bound: range.start };
     this.moment = request.moment;
     this.#prefixLength = request.prefix.length;
     this.#delimiter = request.delimiter?.length === 0 ? null : request.delimiter;
@@ -72,35 +71,53 @@ export class Listing {
     return this.#scan.lost;
   }
 
-  async hasMore(): Promise<boolean> {
-    return (await this.#scan.peek()) !== null;
+  /** The `start` of the next page, or its `end` in a reverse list. */
+  get position(): Uint8Array {
+    return "bound" in this.#passed ? this.#passed.bound : this.#scan.boundAfter(this.#passed.key);
   }
 
-  async next(): Promise<Listed | null> {
+  /** Resolves to whether results are left. `take` then returns at least one. */
+  async hasMore(): Promise<boolean> {
     if (this.#stepBytes >= bytesPerStep) {
       this.#stepBytes = 0;
       await this.#call.nextSlice();
     }
-    const item = await this.#scan.peek();
+    return !this.#hasEnded && this.#scan.fill();
+  }
+
+  /** Returns the next result, or null if `hasMore` is due. */
+  take(): Listed | null {
+    const item = this.#stepBytes >= bytesPerStep || this.#hasEnded ? null : this.#scan.peek();
     if (item === null) {
       return null;
     }
-    const folded = this.#fold(item);
-    this.#stepBytes +=
-      folded === null ? resultBytes.item + item.record.value.length : resultBytes.prefix;
-    if (folded === null) {
-      await this.#scan.take();
-      this.position = this.#scan.boundAfter(item.key);
-      return { type: "item", ...item };
+    const prefix = this.#fold(item);
+    if (prefix === null) {
+      this.#stepBytes += resultBytes.item + item.record.value.length;
+      this.#passed = item;
+      return this.#scan.take();
     }
-    const end = this.#isReverse ? folded : endOfPrefix(folded);
-    if (end === null) {
-      await this.#takeAll();
+    this.#stepBytes += resultBytes.prefix;
+    const bound = this.#isReverse ? prefix : endOfPrefix(prefix);
+    if (bound === null) {
+      // The prefix has only 0xff bytes, so all remaining keys begin with it.
+      this.#hasEnded = true;
     } else {
-      await this.#scan.skipTo(end);
-      this.position = end;
+      this.#scan.skipTo(bound);
+      this.#passed = { bound };
     }
-    return { type: "prefix", prefix: folded };
+    return { prefix };
+  }
+
+  /** Passes results to `visit` until it returns false, or until none are left. */
+  async forEach(visit: (listed: Listed) => boolean): Promise<void> {
+    while (await this.hasMore()) {
+      for (let listed = this.take(); listed !== null; listed = this.take()) {
+        if (!visit(listed)) {
+          return;
+        }
+      }
+    }
   }
 
   #fold({ key }: ScanItem): Uint8Array | null {
@@ -112,15 +129,5 @@ export class Listing {
       this.#prefixLength,
     );
     return at < 0 ? null : key.subarray(0, at + this.#delimiter.length);
-  }
-
-  /**
-   * Skips all remaining keys. The current prefix has only 0xff bytes, so all remaining keys begin
-   * with it.
-   */
-  async #takeAll(): Promise<void> {
-    while ((await this.#scan.peek()) !== null) {
-      await this.#scan.take();
-    }
   }
 }

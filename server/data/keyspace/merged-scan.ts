@@ -1,6 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import type { ScanItem } from "../../../storage/commands/queries.ts";
+import type { QueryResultOf, ScanItem } from "../../../storage/commands/queries.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, HeldPart } from "../../base/api/service.ts";
@@ -25,6 +25,8 @@ export interface ScanRange {
   /** Number of keys that the caller expects to read. */
   readonly limit: number;
   readonly bytesMax: number;
+  /** Reads the next chunks while the caller handles these. Not for a `partial` scan. */
+  readonly readsAhead?: boolean;
   readonly consistency: Consistency;
   /** If set, all chunks show this moment. The consistency must be linearizable. */
   readonly moment?: ListMoment | undefined;
@@ -37,13 +39,22 @@ interface Bounds {
   end: Uint8Array | null;
 }
 
+/** A chunk that was requested before it is needed. It is null if that has failed. */
+interface Ahead {
+  readonly held: HeldPart;
+  readonly chunk: Promise<QueryResultOf<"scan"> | null>;
+}
+
 /**
  * The keys of one shard in the range. `items` is the current chunk, `at` the position in it, and
  * the bounds are those of the keys that no chunk has had yet.
  */
 interface ShardPart extends Bounds {
   readonly shard: ShardId;
-  readonly held: HeldPart;
+  /** Counts the memory of `items`. */
+  held: HeldPart;
+  /** The chunk that begins at the bounds. */
+  ahead: Ahead | null;
   items: readonly ScanItem[];
   at: number;
   hasMore: boolean;
@@ -53,13 +64,15 @@ interface ShardPart extends Bounds {
   takenBefore: number;
 }
 
-const chunkItemsMin = 8;
 const chunkBytesMin = 64 * 1024;
+const shortKeyBytes = 48;
 
 /**
  * Reads a range of keys from several shards in byte order. Reads each shard in chunks and merges
  * them. Each chunk has the requested consistency, but only a `moment` makes the whole result a
  * snapshot. When the ring changes, it drops its chunks and continues with the new shards.
+ *
+ * Only `fill` waits. After it, the caller takes keys until a chunk is used up.
  */
 export class MergedScan {
   /** The shards whose keys a partial scan has left out, wholly or from some key on. */
@@ -69,22 +82,22 @@ export class MergedScan {
   readonly #guard: Guard;
   readonly #call: Call;
   readonly #range: ScanRange;
-  readonly #held = new Map<ShardId, HeldPart>();
   readonly #chunkItems: number;
   readonly #chunkBytes: number;
-  /**
-   * The shards that still have keys in the range, ordered by their next key. Null if all must be
-   * read anew.
-   */
-  #parts: ShardPart[] | null = null;
+  /** The parts of all shards, also those that have no keys left. */
+  #parts: readonly ShardPart[] = [];
+  /** The parts whose chunks have keys. The part with the next key is the last one. */
+  #ready: ShardPart[] = [];
+  /** The parts that need a chunk before the next key is known. */
+  #drained: ShardPart[] = [];
   /** Number of keys that the scan has returned. */
   #taken = 0;
   /** The last key that the scan has returned, unless it has skipped since. */
   #last: Uint8Array | null = null;
   /** The range without the keys that the scan has skipped. */
   readonly #rest: Bounds;
-  /** `Router.lastMove` when the parts were chosen. */
-  #lastMove = 0;
+  /** `Router.lastMove` when the parts were chosen. Null before the first `fill`. */
+  #lastMove: number | null = null;
 
   constructor(guard: Guard, call: Call, range: ScanRange) {
     this.#guard = guard;
@@ -94,45 +107,60 @@ export class MergedScan {
     this.missing = all.filter((shard) => range.partial?.skipped.includes(shard));
     this.#rest = { start: range.start, end: range.end };
     const shards = Math.max(1, all.length - this.missing.length);
-    this.#chunkItems = Math.min(range.limit, chunkItemsMin + Math.ceil(range.limit / shards));
+    this.#chunkItems = Math.min(range.limit, withMargin(range.limit / shards));
     this.#chunkBytes = Math.max(chunkBytesMin, Math.ceil(range.bytesMax / shards));
   }
 
-  /** Returns the next key without removing it. Returns null at the end of the range. */
-  async peek(): Promise<ScanItem | null> {
-    const [first] = await this.#filled();
-    return first?.items[first.at] ?? null;
+  /** Reads chunks until `peek` has a key. Resolves to false at the end of the range. */
+  async fill(): Promise<boolean> {
+    while (this.#hasMoved || this.#drained.length > 0) {
+      if (this.#hasMoved) {
+        this.#chooseParts();
+      }
+      await Promise.all(this.#drained.map((part) => this.#refill(part)));
+      this.#drained.splice(0).forEach((part) => this.#place(part));
+    }
+    if (this.#lastMove !== (this.#range.moment?.lastMove ?? this.#lastMove)) {
+      throw snapshotExpired("keys have moved to another shard");
+    }
+    return this.#ready.length > 0;
   }
 
-  /** Removes the next key, so that `peek` returns the key after it. */
-  async take(): Promise<void> {
-    const parts = await this.#filled();
-    const first = parts.shift();
-    if (first !== undefined) {
-      this.#last = first.items[first.at]?.key ?? null;
-      first.at += 1;
+  /** Returns the next key without removing it. Returns null if `fill` is due. */
+  peek(): ScanItem | null {
+    const part = this.#drained.length === 0 ? this.#ready.at(-1) : undefined;
+    return part?.items[part.at] ?? null;
+  }
+
+  /** Like `peek`, but removes the key. */
+  take(): ScanItem | null {
+    const item = this.peek();
+    const part = item && this.#ready.pop();
+    if (item !== null && part) {
+      this.#last = item.key;
       this.#taken += 1;
-      await this.#reinsert(parts, first);
+      part.at += 1;
+      this.#place(part);
     }
+    return item;
   }
 
   /** Skips all keys below `key`. A reverse scan skips all others. */
-  async skipTo(key: Uint8Array): Promise<void> {
-    const parts = await this.#filled();
-    this.#parts = [];
+  skipTo(key: Uint8Array): void {
     this.#last = null;
     this.#narrow(this.#rest, key);
     const isSkipped = (item: ScanItem | undefined): boolean =>
-      item !== undefined && Buffer.compare(item.key, key) < 0 !== (this.#range.reverse === true);
-    for (const part of parts) {
+      item !== undefined && compareKeys(item.key, key) < 0 !== (this.#range.reverse === true);
+    for (const part of [...this.#ready.splice(0), ...this.#drained.splice(0)]) {
       while (isSkipped(part.items[part.at])) {
         part.at += 1;
       }
       if (part.at >= part.items.length && this.#narrow(part, key)) {
         part.items = [];
+        dropAhead(part);
       }
+      this.#place(part);
     }
-    await this.#refillAll(parts);
   }
 
   /** Moves the bound at which the scan reads forward to `key`. Returns whether it has moved. */
@@ -152,75 +180,67 @@ export class MergedScan {
     return this.#range.reverse ? key : keyAfter(key);
   }
 
-  /** Orders two parts by their next keys. */
-  #compare(one: ShardPart | undefined, other: ShardPart): number {
-    const [a, b] = [one?.items[one.at], other.items[other.at]];
-    const order = a === undefined || b === undefined ? 0 : Buffer.compare(a.key, b.key);
-    return this.#range.reverse ? -order : order;
-  }
-
   get #hasMoved(): boolean {
     return this.#guard.map.lastMove !== this.#lastMove;
   }
 
-  async #refillAll(parts: readonly ShardPart[]): Promise<void> {
-    await Promise.all(parts.map((part) => this.#refill(part)));
-    const filled = parts.filter((part) => part.at < part.items.length);
-    this.#parts = this.#hasMoved ? null : filled.sort((a, b) => this.#compare(a, b));
+  /** Drops all chunks, and continues after the last key with the shards of the present ring. */
+  #chooseParts(): void {
+    const { map } = this.#guard;
+    if (this.#last !== null) {
+      this.#narrow(this.#rest, this.boundAfter(this.#last));
+    }
+    this.#lastMove = map.lastMove;
+    for (const part of this.#parts) {
+      part.held.release();
+      dropAhead(part);
+    }
+    const shards = map.shardsOf(this.#range.prefix).filter((id) => !this.missing.includes(id));
+    this.#parts = shards.map((shard) => ({
+      shard,
+      held: this.#call.part(),
+      ahead: null,
+      items: [],
+      at: 0,
+      start: this.#rest.start,
+      end: this.#rest.end,
+      hasMore: true,
+      takenBefore: this.#taken,
+    }));
+    this.#ready = [];
+    this.#drained = [...this.#parts];
   }
 
-  async #filled(): Promise<ShardPart[]> {
-    while (this.#parts === null) {
-      const { map } = this.#guard;
-      if (this.#last !== null) {
-        this.#narrow(this.#rest, this.boundAfter(this.#last));
+  /** Adds a part to `#ready` or to `#drained`, unless it has no keys left. */
+  #place(part: ShardPart): void {
+    const item = part.items[part.at];
+    if (item === undefined) {
+      if (part.hasMore || part.gap !== undefined) {
+        this.#drained.push(part);
+      } else {
+        part.items = [];
+        part.held.release();
       }
-      this.#lastMove = map.lastMove;
-      this.#held.forEach((held) => held.release());
-      const shards = map.shardsOf(this.#range.prefix).filter((id) => !this.missing.includes(id));
-      const parts = shards.map((shard): ShardPart => {
-        const held = this.#held.get(shard) ?? this.#call.part();
-        this.#held.set(shard, held);
-        const { start, end } = this.#rest;
-        return {
-          shard,
-          held,
-          items: [],
-          at: 0,
-          start,
-          end,
-          hasMore: true,
-          takenBefore: this.#taken,
-        };
-      });
-      await this.#refillAll(parts);
-    }
-    if (this.#lastMove !== (this.#range.moment?.lastMove ?? this.#lastMove)) {
-      throw snapshotExpired("keys have moved to another shard");
-    }
-    return this.#parts;
-  }
-
-  async #reinsert(parts: ShardPart[], part: ShardPart): Promise<void> {
-    await this.#refill(part);
-    if (this.#hasMoved) {
-      this.#parts = null;
       return;
     }
-    if (part.at >= part.items.length) {
-      return;
-    }
+    const ready = this.#ready;
+    const direction = this.#range.reverse ? -1 : 1;
     let low = 0;
-    let high = parts.length;
+    let high = ready.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      if (this.#compare(parts[middle], part) < 0) {
+      const other = ready[middle];
+      if (direction * compareKeys(other?.items[other.at]?.key ?? item.key, item.key) > 0) {
         low = middle + 1;
       } else {
         high = middle;
       }
     }
-    parts.splice(low, 0, part);
+    ready.push(part);
+    for (let at = ready.length - 1; at > low; at--) {
+      ready[at] = ready[at - 1] ?? part;
+    }
+    ready[low] = part;
   }
 
   /** Reads the next chunk of a shard if the current chunk has no more keys. */
@@ -239,7 +259,8 @@ export class MergedScan {
       if (keys !== null && !this.#range.reverse && isAhead(keys, part)) {
         part.gap = keys;
       } else {
-        [part.hasMore, part.gap] = [false, undefined];
+        part.hasMore = false;
+        part.gap = undefined;
         this.missing.push(part.shard);
       }
     }
@@ -249,30 +270,54 @@ export class MergedScan {
     }
     if (!part.hasMore) {
       this.lost.push(gap);
-      [part.start, part.hasMore, part.gap] = [gap.end ?? part.start, gap.end !== null, undefined];
+      part.start = gap.end ?? part.start;
+      part.hasMore = gap.end !== null;
+      part.gap = undefined;
     }
     await this.#refill(part);
   }
 
   async #read(part: ShardPart): Promise<void> {
+    const { ahead } = part;
+    const limit = this.#nextChunkItems(part);
+    part.items = [];
+    part.ahead = null;
     part.held.release();
-    if (!part.hasMore) {
-      return;
-    }
-    const { keysOnly, withGroups, consistency } = this.#range;
+    part.held = ahead?.held ?? part.held;
     const end = part.gap?.start ?? part.end;
-    if (end !== null && Buffer.compare(part.start, end) >= 0) {
+    if (!part.hasMore || (end !== null && Buffer.compare(part.start, end) >= 0)) {
       part.hasMore = false;
       return;
     }
+    const chunk = (ahead && (await ahead.chunk)) ?? (await this.#ask(part, limit, part.held));
+    const last = chunk.items.at(-1);
+    part.items = chunk.items;
+    part.at = 0;
+    part.takenBefore = this.#taken;
+    part.hasMore = chunk.more;
+    if (last !== undefined) {
+      this.#narrow(part, this.boundAfter(last.key));
+    }
+    // A chunk that has ended at its size in bytes is large, and only saves one short wait.
+    const isSmall = chunk.items.length >= this.#chunkItems;
+    const hasRoom = this.#call.spareBytes > this.#range.bytesMax;
+    if (this.#range.readsAhead === true && chunk.more && isSmall && hasRoom) {
+      const held = this.#call.part();
+      part.ahead = { held, chunk: this.#ask(part, limit, held).catch(() => null) };
+    }
+  }
+
+  /** Reads the first keys within the bounds of a part. */
+  async #ask(part: ShardPart, limit: number, held: HeldPart): Promise<QueryResultOf<"scan">> {
+    const { keysOnly, withGroups, consistency } = this.#range;
     const hasGroups = hasFeature(this.#guard.map.featureLevel, "listed_groups");
     const value = await this.#guard.queryShard(
       part.shard,
       {
         type: "scan",
         start: part.start,
-        end,
-        limit: this.#nextChunkItems(part),
+        end: part.gap?.start ?? part.end,
+        limit,
         bytesMax: this.#chunkBytes,
         keysOnly,
         withGroups: hasGroups ? withGroups : undefined,
@@ -280,17 +325,10 @@ export class MergedScan {
         mode: this.#range.reverse ? "reverse" : undefined,
       },
       consistency,
-      { ...this.#call.step(), hold: part.held.hold },
+      { ...this.#call.step(), hold: held.hold },
     );
     this.#call.saw({ shard: part.shard, lastMove: this.#guard.map.lastMove, value });
-    const last = value.items.at(-1);
-    part.items = value.items;
-    part.at = 0;
-    part.takenBefore = this.#taken;
-    part.hasMore = value.more;
-    if (last !== undefined) {
-      this.#narrow(part, this.boundAfter(last.key));
-    }
+    return value;
   }
 
   /**
@@ -300,9 +338,34 @@ export class MergedScan {
   #nextChunkItems({ items, takenBefore }: ShardPart): number {
     const { limit } = this.#range;
     const share = items.length / Math.max(1, items.length, this.#taken - takenBefore);
-    const expected = chunkItemsMin + Math.ceil(share * (limit - (this.#taken % limit)));
+    const expected = withMargin(share * (limit - (this.#taken % limit)));
     return Math.max(this.#chunkItems, Math.min(limit, expected));
   }
+}
+
+/**
+ * Returns how many keys to ask of a shard that has `expected` keys of a page on average. With two
+ * standard deviations more, few pages need a second query.
+ */
+function withMargin(expected: number): number {
+  return Math.ceil(expected + 2 * Math.sqrt(expected)) + 1;
+}
+
+function dropAhead(part: ShardPart): void {
+  const { ahead } = part;
+  part.ahead = null;
+  void ahead?.chunk.then(ahead.held.release);
+}
+
+/** Orders keys like `Buffer.compare`, whose call takes longer than a few bytes do. */
+function compareKeys(one: Uint8Array, other: Uint8Array): number {
+  const length = Math.min(one.length, other.length, shortKeyBytes);
+  for (let at = 0; at < length; at++) {
+    if (one[at] !== other[at]) {
+      return (one[at] ?? 0) - (other[at] ?? 0);
+    }
+  }
+  return Buffer.compare(one, other);
 }
 
 /** Returns whether damaged keys are among those that a part reads next, so that skipping helps. */

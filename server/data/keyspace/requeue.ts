@@ -1,5 +1,6 @@
 import type { Fence, KeyRecord } from "../../../storage/commands/commands.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
+import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { afterWrite, isRefusal } from "../../base/api/writes.ts";
@@ -45,15 +46,15 @@ export async function requeue(
   let moved = 0;
   try {
     for (let left = limit; left > 0 && (await listing.hasMore());) {
-      const items = [];
-      for (let bytes = 0; items.length < Math.min(left, movesMax) && bytes < movingBytes;) {
-        const item = await listing.next();
-        if (item?.type !== "item") {
-          break;
+      const items: ScanItem[] = [];
+      let bytes = 0;
+      await listing.forEach((item) => {
+        if ("key" in item) {
+          items.push(item);
+          bytes += item.record.large?.sizeBytes ?? item.record.value.length;
         }
-        items.push(item);
-        bytes += item.record.large?.sizeBytes ?? item.record.value.length;
-      }
+        return items.length < Math.min(left, movesMax) && bytes < movingBytes;
+      });
       left -= items.length;
       const moves = items.map(async ({ key, record }) => {
         const name = Buffer.concat([to, key.subarray(from.length)]);

@@ -56,8 +56,10 @@ export async function* keysBelow(
     { ...rangeOf(prefix, null, null), ...page, consistency },
     call,
   );
-  for (let item = await listing.next(); item?.type === "item"; item = await listing.next()) {
-    yield item;
+  while (await listing.hasMore()) {
+    for (let item = listing.take(); item !== null && "key" in item; item = listing.take()) {
+      yield item;
+    }
   }
 }
 

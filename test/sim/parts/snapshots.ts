@@ -44,9 +44,9 @@ export function snapshotLists(stage: Stage): Part {
         async ({ keyspace }, call) => {
           const listing = await keyspace.snapshot(request, call);
           const page: SeenKey[] = [];
-          for (let next; page.length < limit && (next = await listing.next())?.type === "item";) {
-            page.push({ key: next.key, ...next.record });
-          }
+          await listing.forEach(
+            (item) => "key" in item && page.push({ key: item.key, ...item.record }) < limit,
+          );
           return {
             page,
             hasMore: await listing.hasMore(),

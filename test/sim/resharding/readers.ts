@@ -51,13 +51,9 @@ export async function readPage(
 ): Promise<Page> {
   const listing = await keyspace.scan({ ...defaults, ...range, prefix: bytes(range.prefix) }, call);
   const keys: SeenKey[] = [];
-  while (keys.length < range.limit) {
-    const item = await listing.next();
-    if (item?.type !== "item") {
-      break;
-    }
-    keys.push({ key: item.key, ...item.record });
-  }
+  await listing.forEach(
+    (item) => "key" in item && keys.push({ key: item.key, ...item.record }) < range.limit,
+  );
   return { keys, next: (await listing.hasMore()) ? listing.position : null };
 }
 

@@ -31,12 +31,12 @@ const listQuery = /\?prefix=[^&]*(&consistency=(linearizable|stale))?(&cursor=[^
 const plainLsQuery = /\?prefix=(&cursor=[^&]*)?$/;
 
 /**
- * Like `guardedRecord`, for an item of a list with values. Throws an error that the old client
- * shows. A plain `ls` gets a note in place of the value, with a content type that no write accepts.
- * `ls PREFIX` cannot, because a program that copies these keys sends the same request.
+ * Like `guardedRecord`, for a large value in a list with values. Throws an error that the old
+ * client shows. A plain `ls` gets a note in place of the value, with a content type that no write
+ * accepts. `ls PREFIX` cannot, because a program that copies these keys sends the same request.
  */
 export function guardedItem(request: Request & { readonly url: string }, item: object): object {
-  if (!("large" in item) || !mayBeOldNodeClient(request) || !listQuery.test(request.url)) {
+  if (!mayBeOldNodeClient(request) || !listQuery.test(request.url)) {
     return guardedRecord(request, item);
   }
   if (plainLsQuery.test(request.url)) {

@@ -1,5 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
+import { jobJson } from "../../../../storage/backup/job-json.ts";
 import {
   groupTtlMs,
   type KeyMetadata,
@@ -7,7 +8,7 @@ import {
   type TransactionOperationResult,
 } from "../../../../storage/commands/commands.ts";
 import type { LargeValue } from "../../../../storage/commands/manifest.ts";
-import type { LiveRecord } from "../../../../storage/commands/queries.ts";
+import type { LiveRecord, ScanItem } from "../../../../storage/commands/queries.ts";
 
 /** Converts a value to JSON: to text if it is UTF-8, otherwise to base64. */
 export function jsonValue(value: Uint8Array): { value: string; encoding: "utf8" | "base64" } {
@@ -23,15 +24,6 @@ export function jsonKey(key: Uint8Array): { key: string } | { key64: string } {
   return isUtf8(buffer)
     ? { key: buffer.toString("utf8") }
     : { key64: buffer.toString("base64url") };
-}
-
-/** Converts the name of a key's TTL group to JSON, like a key: to `ttl_group` or `ttl_group64`. */
-export function jsonGroup(name: Uint8Array | undefined): object {
-  if (name === undefined) {
-    return {};
-  }
-  const json = jsonKey(name);
-  return "key" in json ? { ttl_group: json.key } : { ttl_group64: json.key64 };
 }
 
 /** Returns the id of a transaction. Its home shard uses each revision only once. */
@@ -82,6 +74,39 @@ export function jsonLiveRecord(record: LiveRecord, withValue: boolean) {
   };
 }
 
+/**
+ * Converts a key of a list to JSON, with the members of `jsonKey` and `jsonLiveRecord`. It is one
+ * literal, because lists have keys by the thousand. JSON leaves out what is undefined.
+ */
+export function jsonItem({ key, record, group }: ScanItem, withValue: boolean): object {
+  const { large, job, ttlMs, expiresInMs } = record;
+  const keyText = textIfUtf8(key);
+  const hasValue = withValue && large === undefined;
+  const valueText = hasValue ? textIfUtf8(record.value) : undefined;
+  const groupText = group && textIfUtf8(group);
+  return {
+    key: keyText,
+    key64: keyText === undefined ? asBuffer(key).toString("base64url") : undefined,
+    value: hasValue ? (valueText ?? asBuffer(record.value).toString("base64")) : undefined,
+    encoding: hasValue ? (valueText === undefined ? "base64" : "utf8") : undefined,
+    large: large && jsonLarge(large),
+    content_type: record.contentType,
+    revision: String(record.modRevision),
+    create_revision: String(record.createRevision),
+    version: String(record.version),
+    ttl_ms: ttlMs === groupTtlMs ? null : ttlMs,
+    expires_in_ms: expiresInMs === null ? null : Math.ceil(expiresInMs),
+    ttl_group: groupText,
+    ttl_group64:
+      groupText === undefined ? group && asBuffer(group).toString("base64url") : undefined,
+    job_state: job && jobJson(job),
+  };
+}
+
+function textIfUtf8(bytes: Uint8Array): string | undefined {
+  return isUtf8(bytes) ? asBuffer(bytes).toString() : undefined;
+}
+
 /** Converts the result of a put or delete to JSON. */
 export function jsonWrite(
   result: Extract<TransactionOperationResult, { type: "put" | "delete" }>,
@@ -109,7 +134,9 @@ export function jsonUpdate(
 }
 
 function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  return Buffer.isBuffer(bytes)
+    ? bytes
+    : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
 
 /** Schema of a version in an answer. */
@@ -174,7 +201,7 @@ export function jobStateSchema(description: string) {
   };
   return Type.Optional(Type.Object(members, { description }));
 }
-/** Schema of the result of `jsonLiveRecord` together with the key. */
+/** Schema of the result of `jsonItem`. */
 export const liveRecordSchema = Type.Object(
   {
     ...keySchema,

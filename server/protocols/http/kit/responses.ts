@@ -67,7 +67,17 @@ export function sendJson(
   document: object,
   more: HeaderList = [],
 ): void {
-  const body = Buffer.from(JSON.stringify(document));
+  sendJsonBytes(reply, exchange, status, Buffer.from(JSON.stringify(document)), more);
+}
+
+/** Like `sendJson`, for a document that is encoded already. */
+export function sendJsonBytes(
+  reply: FastifyReply,
+  exchange: Exchange,
+  status: number,
+  body: Uint8Array,
+  more: HeaderList,
+): void {
   const headers = commonHeaders(exchange);
   headers.push("Content-Type", "application/json", "Content-Length", String(body.length), ...more);
   headers.push(...sessionHeader(reply.request.headers, exchange.seen));

@@ -1,9 +1,9 @@
 import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
-import { metadataBytes, type ScanItem } from "../../../../storage/commands/queries.ts";
+import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.ts";
 import { guardedItem } from "../deprecated/large-values.ts";
-import { jsonGroup, jsonKey, jsonLiveRecord } from "../forms/json-values.ts";
+import { jsonItem, jsonKey } from "../forms/json-values.ts";
 import {
   type Listed,
   type Listing,
@@ -22,7 +22,6 @@ import {
 import { sessionHeader } from "../forms/session-token.ts";
 import { runWork } from "../../../base/runtime/long-work.ts";
 import { asServiceError } from "../kit/problems.ts";
-import { jobJson } from "../../../../storage/backup/job-json.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Consistency } from "../../../base/api/service.ts";
 import {
@@ -36,8 +35,9 @@ import {
 } from "../forms/query.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import type { Exchange } from "../kit/exchange.ts";
-import { commonHeaders, sendJson } from "../kit/responses.ts";
+import { commonHeaders, sendJson, sendJsonBytes } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type RouteKit } from "../kit/route-kit.ts";
+import { PageBody } from "./page-body.ts";
 
 /** Returns the query parameters of a scan. */
 export function scanForm(kit: RouteKit) {
@@ -124,32 +124,43 @@ export async function scan(
     sendLines(request, reply, listing, { limit, withValues: !form.keys_only });
     return;
   }
-  const items: object[] = [];
-  const prefixes: object[] = [];
-  let bytes = 0;
-  let hasRoom = true;
-  while (items.length + prefixes.length < limit && bytes < form.max_bytes && hasRoom) {
-    const listed = await listing.next();
-    if (listed === null) {
-      break;
-    }
-    if (listed.type === "item") {
-      const item = jsonItem(listed, !form.keys_only);
-      items.push(form.keys_only ? item : guardedItem(request, item));
-      const itemBytes = listed.key.length + listed.record.value.length;
-      bytes += itemBytes;
-      // If the client has reached its memory limit, end the page early instead of failing.
-      hasRoom = request.exchange.hold(formsOfItem * itemBytes + metadataBytes(listed)) === null;
-    } else {
-      prefixes.push(jsonKey(listed.prefix));
-      bytes += listed.prefix.length;
-      hasRoom = request.exchange.hold(formsOfItem * listed.prefix.length) === null;
-    }
-  }
+  const { body, prefixes } = await readPage(request, listing, form, limit);
   const next = (await listing.hasMore()) ? listing.position : null;
   const { rest, links } = endOfPage(kit, request, range, next, listing);
-  const page = { items, ...(form.delimiter === null ? {} : { prefixes }), ...rest };
-  await runWork(bytes, () => sendJson(reply, request.exchange, 200, page, links));
+  const others = form.delimiter === null ? rest : { prefixes, ...rest };
+  await runWork(body.pendingBytes, () =>
+    sendJsonBytes(reply, request.exchange, 200, body.end(others), links),
+  );
+}
+
+/** Converts the first results to JSON, until the page is full or the client has no room. */
+async function readPage(request: FastifyRequest, listing: Listing, form: ScanForm, limit: number) {
+  const body = new PageBody();
+  const prefixes: object[] = [];
+  let bytes = 0;
+  let count = 0;
+  let unheldBytes = 0;
+  await listing.forEach((listed) => {
+    const isItem = "key" in listed;
+    const size = isItem ? listed.key.length + listed.record.value.length : listed.prefix.length;
+    if (isItem) {
+      const item = jsonItem(listed, !form.keys_only);
+      body.add(form.keys_only || !listed.record.large ? item : guardedItem(request, item), size);
+    } else {
+      prefixes.push(jsonKey(listed.prefix));
+    }
+    bytes += size;
+    unheldBytes += formsOfItem * size + (isItem ? metadataBytes(listed) : 0);
+    if (unheldBytes >= heldAtOnceBytes) {
+      // If the client has reached its memory limit, end the page early instead of failing.
+      if (request.exchange.hold(unheldBytes) !== null) {
+        return false;
+      }
+      unheldBytes = 0;
+    }
+    return ++count < limit && bytes < form.max_bytes;
+  });
+  return { body, prefixes };
 }
 
 /** Returns the fields and headers that say what a page lacks. `next` is null on the last page. */
@@ -201,6 +212,7 @@ async function rangeOfForm(
     withGroups: true,
     limit,
     bytesMax: form.max_bytes,
+    readsAhead: limit === Infinity && wantsLines && form.delimiter === null,
     partial: partialOf(form, wantsLines),
   } as const;
   if (consistency !== "snapshot") {
@@ -232,8 +244,12 @@ function partialOf({ partial, skip_shard: skipped }: ScanForm, wantsLines: boole
  * in the JSON document, and in the bytes of the answer.
  */
 const formsOfItem = 3;
-/** Number of lines that a stream and its socket keep while the client does not read. */
-const bufferedLines = 4;
+/** Less memory needs no reservation: that of every request covers it. */
+const heldAtOnceBytes = 8 * 1024;
+/** Size from which the lines of a stream are sent as one piece. */
+const pieceBytes = 16 * 1024;
+/** Number of pieces that a stream and its socket keep while the client does not read. */
+const bufferedPieces = 4;
 
 interface LineOptions {
   readonly limit: number;
@@ -268,18 +284,17 @@ async function* lines(
   { limit, withValues }: LineOptions,
 ): AsyncGenerator<string> {
   try {
-    for (let count = 0; count < limit; count++) {
-      const listed = await listing.next();
-      if (listed === null) {
-        return;
-      }
-      const bytes = listed.type === "item" ? listed.record.value.length : 0;
+    for (let left = limit; left > 0 && (await listing.hasMore());) {
+      const { results, bytes } = takePiece(listing, left);
+      left -= results.length;
       exchange.holdAnswer(bytes);
-      const line = await runWork(bytes, () => lineOf(listed, withValues));
-      exchange.holdAnswer(bufferedLines * line.length);
+      const piece = await runWork(bytes, () =>
+        results.map((it) => lineOf(it, withValues)).join(""),
+      );
+      exchange.holdAnswer(bufferedPieces * piece.length);
       await exchange.pace();
-      exchange.countOut(line.length);
-      yield line;
+      exchange.countOut(piece.length);
+      yield piece;
     }
   } catch (error) {
     // The status has already been sent, so report the error in the last line.
@@ -287,17 +302,18 @@ async function* lines(
   }
 }
 
-function lineOf(listed: Listed, withValue: boolean): string {
-  const line =
-    listed.type === "item" ? jsonItem(listed, withValue) : { prefix: jsonKey(listed.prefix) };
-  return `${JSON.stringify(line)}\n`;
+/** Takes the results for one piece of a stream, without waiting. */
+function takePiece(listing: Listing, limit: number) {
+  const results: Listed[] = [];
+  let bytes = 0;
+  for (let listed; results.length < limit && bytes < pieceBytes && (listed = listing.take());) {
+    results.push(listed);
+    bytes += "key" in listed ? itemBytes(listed) : listed.prefix.length;
+  }
+  return { results, bytes };
 }
 
-function jsonItem(item: ScanItem, withValue: boolean): object {
-  return {
-    ...jsonKey(item.key),
-    ...jsonLiveRecord(item.record, withValue),
-    ...jsonGroup(item.group),
-    ...(item.record.job && { job_state: jobJson(item.record.job) }),
-  };
+function lineOf(listed: Listed, withValue: boolean): string {
+  const line = "key" in listed ? jsonItem(listed, withValue) : { prefix: jsonKey(listed.prefix) };
+  return `${JSON.stringify(line)}\n`;
 }

@@ -1,0 +1,43 @@
+/** Number of items that are encoded together. */
+const runItems = 128;
+/** Size of keys and values up to which encoding a run takes less than a millisecond. */
+const runBytesMax = 128 * 1024;
+
+/**
+ * The JSON of a page that begins with the member `items`. It encodes small items in runs while they
+ * arrive, so that a long page does not block the event loop at its end.
+ */
+export class PageBody {
+  readonly #pieces: Uint8Array[] = [Buffer.from('{"items":[')];
+  #run: object[] = [];
+  #runBytes = 0;
+
+  /** Size of the keys and values that `end` still has to encode. */
+  get pendingBytes(): number {
+    return this.#runBytes;
+  }
+
+  /** Adds an item whose key and value have this size. */
+  add(item: object, bytes: number): void {
+    this.#runBytes += bytes;
+    if (this.#run.push(item) === runItems && this.#runBytes <= runBytesMax) {
+      this.#encodeRun();
+    }
+  }
+
+  /** Returns the whole page. `rest` has its other members, and at least one. */
+  end(rest: object): Uint8Array {
+    this.#encodeRun();
+    return Buffer.concat([...this.#pieces, Buffer.from(`],${JSON.stringify(rest).slice(1)}`)]);
+  }
+
+  #encodeRun(): void {
+    if (this.#run.length > 0) {
+      // The bracket at the start becomes the comma after the previous run.
+      const list = Buffer.from(JSON.stringify(this.#run)).fill(",", 0, 1);
+      this.#pieces.push(list.subarray(this.#pieces.length === 1 ? 1 : 0, -1));
+    }
+    this.#run = [];
+    this.#runBytes = 0;
+  }
+}
