@@ -40,7 +40,7 @@ import { runTransaction } from "./calls/transaction.ts";
 import { ClusterAdmin } from "./calls/cluster-admin.ts";
 import { NamespaceAdmin } from "./calls/namespaces.ts";
 import { TerraformStates } from "./calls/terraform.ts";
-import { stoppable } from "./calls/ending.ts";
+import { stoppable, stoppableRuns } from "./calls/ending.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { JsonUpdates, parseEntry, replacementOf, type JsonChange } from "./json.ts";
 import { signalsOf } from "./large/attempts.ts";
@@ -282,8 +282,10 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
   list(given: ListOptions = {}): AsyncGenerator<Entry> {
-    return stoppable(given?.signal ? [given.signal] : [], (signal) =>
-      listEntries(this.#caller, { ...checkOptions("list", given), signal }),
+    return stoppableRuns(
+      given?.signal ? [given.signal] : [],
+      (signal) => listEntries(this.#caller, { ...checkOptions("list", given), signal }),
+      (signal) => signal.throwIfAborted(),
     );
   }
 

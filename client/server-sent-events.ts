@@ -7,35 +7,38 @@ export interface ServerSentEvent {
 
 /**
  * Parses server-sent events (WHATWG HTML, section 9.2). Browsers have `EventSource` for this, but
- * it can neither send headers nor switch to another node.
+ * it can neither send headers nor switch to another node. Yields the events of each chunk together.
  */
 export async function* parseEvents(
   chunks: AsyncIterable<Uint8Array>,
-): AsyncGenerator<ServerSentEvent> {
+): AsyncGenerator<ServerSentEvent[]> {
   const decoder = new TextDecoder();
   let pending: string[] = [];
   let fields = new Map<string, string>();
   for await (const chunk of chunks) {
     const [first = "", ...others] = decoder.decode(chunk, { stream: true }).split("\n");
+    const events: ServerSentEvent[] = [];
     pending.push(first);
     for (const next of others) {
       // Large events arrive in many chunks. They are joined only once.
-      const line = pending.join("").replace(/\r$/, "");
+      const whole = pending.length === 1 ? (pending[0] ?? "") : pending.join("");
+      const line = whole.endsWith("\r") ? whole.slice(0, -1) : whole;
       pending = [next];
       if (line !== "") {
         addField(fields, line);
       } else if (fields.size > 0) {
-        yield eventOf(fields);
+        events.push(eventOf(fields));
         fields = new Map();
       }
     }
+    yield events;
   }
 }
 
 function addField(fields: Map<string, string>, line: string): void {
   const colon = line.indexOf(":");
   const name = colon < 0 ? line : line.slice(0, colon);
-  const value = colon < 0 ? "" : line.slice(colon + 1).replace(/^ /, "");
+  const value = colon < 0 ? "" : line.slice(colon + (line[colon + 1] === " " ? 2 : 1));
   const earlier = fields.get(name);
   if (name === "data" && earlier !== undefined) {
     fields.set(name, `${earlier}\n${value}`);

@@ -2,23 +2,23 @@ import { messageOf } from "../cluster/errors.ts";
 import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
-import { stoppable } from "./calls/ending.ts";
+import { stoppableRuns } from "./calls/ending.ts";
 import { limitedPauseMs } from "./calls/rounds.ts";
 import type { Endpoint } from "./endpoints.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError, type Failure } from "./errors.ts";
 import { signalsOf } from "./large/attempts.ts";
 import { loadPatiently } from "./large/load.ts";
-import { parseEvents } from "./server-sent-events.ts";
+import { parseEvents, type ServerSentEvent } from "./server-sent-events.ts";
 import { after, now, sleep, unlessAborted } from "./time.ts";
 import { TlsError } from "./transport.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import {
   answerNames,
+  documentOf,
   entryOf,
   headerNames,
   keyOf,
   keysOf,
-  parseDocument,
   text,
   transactionIdOf,
   watchPath,
@@ -90,6 +90,9 @@ interface Watching {
   hasAnswered: boolean;
   /** Whether the last node has failed to deliver. The next one must then show that it can. */
   isInDoubt: boolean;
+  /** The id of the last event, after which the next connection continues. */
+  position: string | undefined;
+  isSynced: boolean;
 }
 
 /**
@@ -104,21 +107,29 @@ export function watch(
   options: WatchOptions,
   waitsForNodes = options.onConnection !== undefined,
 ): AsyncGenerator<WatchEvent> {
-  return stoppable(signalsOf(caller, options), (signal) => {
+  const start = (signal: AbortSignal) => {
     const reporter = new ConnectionReporter(options.onConnection);
     signal.addEventListener("abort", () => reporter.end());
-    const watching = { caller, options, signal, reporter, hasAnswered: false, isInDoubt: false };
+    const watching: Watching = {
+      caller,
+      options,
+      signal,
+      reporter,
+      hasAnswered: false,
+      isInDoubt: false,
+      position: options.after,
+      isSynced: options.after !== undefined,
+    };
     return follow(watching, waitsForNodes ? Infinity : now() + caller.timeoutMs);
-  });
+  };
+  return stoppableRuns(signalsOf(caller, options), start, () => {});
 }
 
-async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent> {
+async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent[]> {
   const { caller, options, signal, reporter } = watching;
   const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
-  let position = options.after;
-  let isSynced = options.after !== undefined;
   /** The most informative failure since the last event. */
   let best: Failure | null = null;
   /** Number of nodes in a row that the settings of TLS do not fit. */
@@ -127,27 +138,15 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
     await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
     const endpoint = caller.endpoints.choose(key, tried, true);
     try {
-      for await (const event of receive(watching, endpoint, position)) {
-        position = event.id === "" ? position : event.id;
-        const known = eventOf(event.name, event.data, position ?? "", isSynced);
-        if (event.name !== "") {
+      for await (const events of receive(watching, endpoint)) {
+        if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
           best = null;
           tried.clear();
         }
-        if (known?.type === "put" && known.entry.large !== undefined) {
-          await loadPatiently(caller, known.entry, { ...options, signal });
-        }
+        yield* runsOf(watching, events);
         if (isEnded()) {
           return;
-        }
-        if (known !== null) {
-          isSynced ||= known.type === "synced";
-          // The other shards of a node may deliver while one does not.
-          if (!watching.isInDoubt) {
-            reporter.connected();
-          }
-          yield known;
         }
       }
       reporter.failed(`${endpoint.url} has ended the watch`);
@@ -183,6 +182,38 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   }
 }
 
+/** Yields the events to report. Those before an error or a large value are a run of their own. */
+async function* runsOf(watching: Watching, events: readonly ServerSentEvent[]) {
+  const { caller, options, signal, reporter } = watching;
+  const run: WatchEvent[] = [];
+  for (const { name, id, data } of events) {
+    watching.position = id === "" ? watching.position : id;
+    try {
+      const known = eventOf(name, data, watching.position ?? "", watching.isSynced);
+      if (known?.type === "put" && known.entry.large !== undefined) {
+        yield run.splice(0);
+        await loadPatiently(caller, known.entry, { ...options, signal });
+      }
+      if (name === "live") {
+        yield run.splice(0);
+        recordWorking(watching);
+      }
+      if (known !== null) {
+        watching.isSynced ||= known.type === "synced";
+        // The other shards of a node may deliver while one does not.
+        if (!watching.isInDoubt && !signal.aborted) {
+          reporter.connected();
+        }
+        run.push(known);
+      }
+    } catch (error) {
+      yield run;
+      throw error;
+    }
+  }
+  yield run;
+}
+
 /** Resolves to whether the error is the user's limit. The node works, so the watch stays there. */
 async function waitIfLimited(error: unknown, earlier: number, signal: AbortSignal) {
   if (!hasCode(error, "rate_limited")) {
@@ -193,8 +224,8 @@ async function waitIfLimited(error: unknown, earlier: number, signal: AbortSigna
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(watching: Watching, endpoint: Endpoint, position: string | undefined) {
-  const { caller, options, signal, reporter } = watching;
+async function* receive(watching: Watching, endpoint: Endpoint) {
+  const { caller, options, signal, reporter, position } = watching;
   const connection = new AbortController();
   const end = (): void => {
     timer.cancel();
@@ -249,12 +280,7 @@ async function* receive(watching: Watching, endpoint: Endpoint, position: string
     if (!hasLiveness && (!watching.isInDoubt || (await caller.isReady(endpoint.url)))) {
       recordWorking(watching);
     }
-    for await (const event of parseEvents(timed(answer.chunks()))) {
-      if (event.name === "live") {
-        recordWorking(watching);
-      }
-      yield event;
-    }
+    yield* parseEvents(timed(answer.chunks()));
   } catch (error) {
     throw connection.signal.aborted ? connection.signal.reason : error;
   } finally {
@@ -285,13 +311,13 @@ function eventOf(
 ): WatchEvent | null {
   switch (name) {
     case "put": {
-      const document = parseDocument(keyBytes(data));
+      const document = documentOf(JSON.parse(data));
       const entry = entryOf(document);
       return { type: "put", key: entry.key, entry, position, ...transactionIdOf(document) };
     }
     case "delete":
     case "expire": {
-      const document = parseDocument(keyBytes(data));
+      const document = documentOf(JSON.parse(data));
       const revision = text(document["revision"]);
       const bytes = keyOf(document);
       return {
@@ -309,7 +335,7 @@ function eventOf(
     case "progress":
       return isSynced ? null : { type: "synced", position };
     case "error": {
-      const problem = parseDocument(keyBytes(data));
+      const problem = documentOf(JSON.parse(data));
       const message = text(problem["detail"] ?? problem["title"]);
       throw new NotDoneError({ code: text(problem["code"]), message, problem });
     }

@@ -297,12 +297,30 @@ export function entryOf(document: Document, key: Uint8Array = keyOf(document)): 
 /** Reads the key in a JSON document. */
 export function keyOf(document: Document): Uint8Array {
   const { key, key64 } = document;
-  return typeof key64 === "string" ? fromBase64(key64) : keyBytes(text(key));
+  return typeof key64 === "string" ? fromBase64(key64) : receivedBytes(text(key));
 }
 
 /** Reads the value in a JSON document. */
 export function valueOf({ value, encoding }: Document): Uint8Array {
-  return encoding === "base64" ? fromBase64(text(value)) : keyBytes(text(value));
+  return encoding === "base64" ? fromBase64(text(value)) : receivedBytes(text(value));
+}
+
+/** V8 keeps an array up to this length in its heap. `TextEncoder` always takes memory outside. */
+const heapArrayBytes = 64;
+
+function receivedBytes(received: string): Uint8Array {
+  if (received.length > heapArrayBytes) {
+    return keyBytes(received);
+  }
+  const bytes = new Uint8Array(received.length);
+  for (let at = 0; at < bytes.length; at++) {
+    const code = received.charCodeAt(at);
+    if (code > 0x7f) {
+      return keyBytes(received);
+    }
+    bytes[at] = code;
+  }
+  return bytes;
 }
 
 /** Reads the answer to a put. */

@@ -9,11 +9,9 @@ export function interruptible<T>(
   items: AsyncGenerator<T>,
   interrupt: () => void,
 ): AsyncGenerator<T> {
-  const [next, end, fail] = [
-    items.next.bind(items),
-    items.return.bind(items),
-    items.throw.bind(items),
-  ];
+  const next = items.next.bind(items);
+  const end = items.return.bind(items);
+  const fail = items.throw.bind(items);
   let isLeft = false;
   const leave = (): void => {
     isLeft = true;
@@ -38,6 +36,22 @@ export function stoppable<T>(
   signals: readonly AbortSignal[],
   start: (signal: AbortSignal) => AsyncIterable<T>,
 ): AsyncGenerator<T> {
+  return stoppableRuns(signals, async function* (signal) {
+    for await (const item of start(signal)) {
+      yield [item];
+    }
+  });
+}
+
+/**
+ * Like `stoppable`, for a generator of runs of items. The program gets the items one by one. After
+ * an abort, `onAborted` is called in place of the next item, and the iteration ends.
+ */
+export function stoppableRuns<T>(
+  signals: readonly AbortSignal[],
+  start: (signal: AbortSignal) => AsyncIterable<Iterable<T>>,
+  onAborted?: (signal: AbortSignal) => void,
+): AsyncGenerator<T> {
   const stop = new AbortController();
   async function* run(): AsyncGenerator<T> {
     const listeners = signals.map((signal) => onAbort(signal, () => stop.abort(signal.reason)));
@@ -45,7 +59,14 @@ export function stoppable<T>(
     stop.signal.addEventListener("abort", () => listeners.forEach((remove) => remove()));
     signals.forEach((signal) => signal.aborted && stop.abort(signal.reason));
     try {
-      yield* start(stop.signal);
+      for await (const items of start(stop.signal)) {
+        for (const item of items) {
+          if (onAborted !== undefined && stop.signal.aborted) {
+            return onAborted(stop.signal);
+          }
+          yield item;
+        }
+      }
     } finally {
       stop.abort();
     }

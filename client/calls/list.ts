@@ -1,36 +1,45 @@
 import type { Caller } from "../caller.ts";
 import { loadAll, loadNewest } from "../large/load.ts";
+import { limit } from "../time.ts";
 import type { Entry } from "../values.ts";
 import * as wire from "../wire.ts";
 import type { ListOptions, RangeOptions, ReadOptions } from "./options.ts";
 import { PageSize } from "./page-size.ts";
+import { pagesOf } from "./pages.ts";
 import { consistencyQuery, isLocalRead, sessionHeaders } from "./read.ts";
 
-/** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
-export async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry> {
+/**
+ * Lists entries in the order of their keys, in runs. A run is a page, or a part of one. An entry
+ * whose large value is loaded is a run of its own, and is loaded when the run before it is done.
+ */
+export async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry[]> {
   const { keysOnly, reverse, consistency } = given;
   const { options, read } = readerOf(caller, given);
   const size = new PageSize();
-  let cursor: string | undefined;
-  do {
+  const pages = pagesOf(async (cursor, ended) => {
+    const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
     const query = { keys_only: keysOnly, reverse, cursor };
-    const page = await size.read(cursor, (limit) => read({ ...query, limit }));
+    const send = (items?: number) => read({ ...query, limit: items }, time.signal);
+    return size.read(cursor, send).finally(() => time.end());
+  });
+  for await (const page of pages) {
+    const run: Entry[] = [];
     for (const item of wire.listOf(page["items"])) {
-      let entry: Entry | null = wire.entryOf(item);
-      if (entry.large !== undefined && keysOnly !== true) {
-        // A snapshot must not show the value that has replaced this one.
-        entry =
-          consistency === "snapshot"
-            ? await loadAll(caller, [entry], options).then(() => entry)
-            : await loadNewest(caller, entry, options);
+      const entry = wire.entryOf(item);
+      if (entry.large === undefined || keysOnly === true) {
+        run.push(entry);
+        continue;
       }
-      options.signal?.throwIfAborted();
-      if (entry !== null) {
-        yield entry;
-      }
+      yield run.splice(0);
+      // A snapshot must not show the value that has replaced this one.
+      const loaded =
+        consistency === "snapshot"
+          ? await loadAll(caller, [entry], options).then(() => entry)
+          : await loadNewest(caller, entry, options);
+      yield loaded === null ? [] : [loaded];
     }
-    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-  } while (cursor !== undefined);
+    yield run;
+  }
 }
 
 /** Counts keys, with as many requests as that needs. */
@@ -39,27 +48,24 @@ export async function countKeys(caller: Caller, given: RangeOptions): Promise<nu
   let count = 0;
   let cursor: string | undefined;
   do {
-    const page = await read({ count: true, cursor });
+    const page = wire.parseDocument(await read({ count: true, cursor }));
     count += Number(page["count"]);
     cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
   } while (cursor !== undefined);
   return count;
 }
 
-/** Returns a function that reads a page of the range, and the options for reads of its keys. */
+/** Returns a function that reads the body of a page, and the options for reads of its keys. */
 function readerOf(caller: Caller, given: RangeOptions) {
   const { prefix, start, end, consistency } = given;
   const isSnapshot = consistency === "snapshot";
   const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
   const how = { headers: sessionHeaders(caller, options), isLocal: isLocalRead(options) };
   const range = { prefix, start, end, ...consistencyQuery(options), consistency };
-  const read = async (query: wire.Query) => {
+  const read = async (query: wire.Query, signal = options.signal) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });
-    const { body } = await caller.call(
-      { method: "GET", kind: "repeatable", path, ...how },
-      options,
-    );
-    return wire.parseDocument(body);
+    const request = { method: "GET", kind: "repeatable", path, ...how } as const;
+    return (await caller.call(request, signal ? { ...options, signal } : options)).body;
   };
   return { options, read };
 }

@@ -60,8 +60,8 @@ async function* follow(caller: Caller): AsyncGenerator<ServerSentEvent> {
         note(`connected to ${endpoint.url}; the events that this node has seen follow`);
       }
       isConnected = true;
-      for await (const event of parseEvents(timed(answer.chunks()))) {
-        if (event.name === "message") {
+      for await (const events of parseEvents(timed(answer.chunks()))) {
+        for (const event of events.filter(({ name }) => name === "message")) {
           lastIds.set(endpoint.url, event.id);
           yield event;
         }

@@ -1,5 +1,6 @@
 import { constants } from "node:os";
 import { counted } from "../../cluster/plural.ts";
+import { listEntries } from "../calls/list.ts";
 import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import type { Entry, Key } from "../values.ts";
@@ -19,6 +20,8 @@ import {
   valueText,
   write,
 } from "./output.ts";
+
+const lineFeed = Buffer.from("\n");
 import type { Connection } from "./settings.ts";
 
 /** Maximum number of requests at the same time that delete single keys. */
@@ -165,7 +168,7 @@ async function listDeletions(input: Input, entries: AsyncIterable<Entry>): Promi
 }
 
 function writeKey({ keyBytes }: Entry): Promise<void> {
-  return write(Buffer.concat([keyBytes, Buffer.from("\n")]));
+  return write(Buffer.concat([keyBytes, lineFeed]));
 }
 
 /** Adds to a number. */
@@ -197,31 +200,38 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
     const count = await client.count(range);
     return print(format === "json" ? JSON.stringify({ count }) : String(count));
   }
-  const listing = client.list({
+  const runs = listEntries(caller, {
     ...range,
     keysOnly: format === "raw",
     reverse: input.has("reverse"),
   });
   const rows: string[][] = [];
-  let count = 0;
-  for await (const entry of listing) {
-    if (++count > max) {
-      break;
-    }
+  let left = max;
+  for await (const run of runs) {
+    const entries = run.slice(0, left);
+    const [first] = entries;
     if (format === "raw") {
-      await writeKey(entry);
-    } else if (format === "json") {
-      await (input.has("omitLarge")
-        ? write(`${JSON.stringify(entryJson(entry))}\n`)
-        : writeEntryJson(caller, entry, { isStale: options.consistency === "stale" }));
+      await write(Buffer.concat(entries.flatMap(({ keyBytes }) => [keyBytes, lineFeed])));
+    } else if (format === "table") {
+      rows.push(...entries.map(tableRowOf));
+    } else if (first?.large !== undefined && !input.has("omitLarge")) {
+      await writeEntryJson(caller, first, { isStale: options.consistency === "stale" });
     } else {
-      const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
-      rows.push([keyText(entry.keyBytes), valueText(entry), entry.revision, expires]);
+      await write(entries.map((entry) => `${JSON.stringify(entryJson(entry))}\n`).join(""));
+    }
+    left -= entries.length;
+    if (left === 0) {
+      break;
     }
   }
   if (format === "table") {
     await printTable(["key", "value", "revision", "expires in"], rows);
   }
+}
+
+function tableRowOf(entry: Entry): string[] {
+  const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
+  return [keyText(entry.keyBytes), valueText(entry), entry.revision, expires];
 }
 
 function ttlOf(input: Input): number | undefined {

@@ -12,7 +12,7 @@ import { Entry } from "../../values.ts";
 import { bytesType } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";
 
-/** An entry, and the bytes of its large value. They can be read until the next entry is. */
+/** An entry, and the bytes of its large value. They can be read until the next run is. */
 export interface ExportedKey {
   readonly entry: Entry;
   /** The `job_state` of the key, if it has one. */
@@ -20,17 +20,18 @@ export interface ExportedKey {
   readonly chunks?: AsyncIterable<Uint8Array>;
 }
 
-/** Yields the keys with a prefix from the stream of a backup. */
+/** Yields the keys with a prefix from the stream of a backup, in runs. */
 export async function* keysOfBackup(
   stream: AsyncIterable<Uint8Array>,
   prefix: Buffer,
-): AsyncGenerator<ExportedKey> {
+): AsyncGenerator<readonly ExportedKey[]> {
   const remainingMs = new Map<string, number>();
   const isWanted = (key: Uint8Array): boolean => prefix.equals(key.subarray(0, prefix.length));
   // The record of a key follows its chunks, but its line of the export precedes them.
   let spool: FileHandle | null = null;
   try {
     for await (const records of decodeRecordBatches(stream)) {
+      const run: ExportedKey[] = [];
       for (const record of records) {
         if (record.type === "group") {
           remainingMs.set(nameOf(record), record.remainingMs);
@@ -43,13 +44,19 @@ export async function* keysOfBackup(
           const leftMs = group ? remainingMs.get(nameOf({ name: group })) : record.remainingMs;
           const entry = entryOf(record, leftMs ?? null);
           const job = record.job && jobJson(record.job);
-          yield spool && large
-            ? { entry, job, chunks: chunksOfFile(spool, large.sizeBytes) }
-            : { entry, job };
-          await spool?.close();
-          spool = null;
+          run.push(
+            spool && large
+              ? { entry, job, chunks: chunksOfFile(spool, large.sizeBytes) }
+              : { entry, job },
+          );
+          if (spool !== null) {
+            yield run.splice(0);
+            await spool.close();
+            spool = null;
+          }
         }
       }
+      yield run;
     }
   } finally {
     await spool?.close();

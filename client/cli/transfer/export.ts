@@ -1,6 +1,7 @@
 import { counted } from "../../../cluster/plural.ts";
 import type { Caller } from "../../caller.ts";
 import { PageSize } from "../../calls/page-size.ts";
+import { pagesOf } from "../../calls/pages.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
 import { download } from "../../large/download.ts";
 import { Entry } from "../../values.ts";
@@ -14,7 +15,6 @@ import { startProgress } from "../progress.ts";
 import type { Connection } from "../settings.ts";
 import type { ExportedKey } from "./backup-entries.ts";
 import { quoted, ttlMsMax } from "./items.ts";
-import { pagesOf } from "./pages.ts";
 
 /** Number of characters that are collected for one write. */
 const chunkLength = 64 * 1024;
@@ -36,28 +36,20 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
   let count = 0;
   let lost = 0;
   try {
-    for await (const key of keysOf(input, connection, salvage)) {
-      const { entry } = key;
-      if (entry.large === undefined && key.chunks === undefined) {
-        await file.add(fieldsOf(key));
-        progress?.set(count++);
-        continue;
-      }
-      try {
-        let isWritten = false;
-        for await (const line of linesOf(caller, key, salvage !== null)) {
-          await file.add(line);
+    for await (const keys of keysOf(input, connection, salvage)) {
+      for (const key of keys) {
+        if (key.entry.large === undefined && key.chunks === undefined) {
+          file.add(fieldsOf(key));
+          count++;
+        } else {
+          const outcome = await addLarge(file, caller, key, salvage !== null);
+          count += outcome === "written" ? 1 : 0;
+          lost += outcome === "lost" ? 1 : 0;
+        }
+        if (file.isFull) {
+          await file.writeChunk();
           progress?.set(count);
-          isWritten = true;
         }
-        count += isWritten ? 1 : 0;
-      } catch (error) {
-        // The chunks of a value are on all shards, also on those that are lost.
-        if (salvage === null || !(error instanceof FlotillaError)) {
-          throw error;
-        }
-        note(`the value of ${quoted(entry.key)} cannot be read: ${error.message}`);
-        lost++;
       }
     }
     const missing = salvage?.missing ?? [];
@@ -86,23 +78,43 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
   }
 }
 
+/** Adds the lines of a key with a large value. That value may be gone by now. */
+async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSalvage: boolean) {
+  let isWritten = false;
+  try {
+    for await (const line of linesOf(caller, key, isSalvage)) {
+      file.add(line);
+      await file.writeChunk();
+      isWritten = true;
+    }
+    return isWritten ? "written" : "gone";
+  } catch (error) {
+    // The chunks of a value are on all shards, also on those that are lost.
+    if (!isSalvage || !(error instanceof FlotillaError)) {
+      throw error;
+    }
+    note(`the value of ${quoted(key.entry.key)} cannot be read: ${error.message}`);
+    return "lost";
+  }
+}
+
 async function* keysOf(
   input: Input,
   { client, caller }: Connection,
   salvage: Salvage | null,
-): AsyncGenerator<ExportedKey> {
+): AsyncGenerator<readonly ExportedKey[]> {
   const prefix = input.args[0] ?? "";
   if (input.has("snapshot")) {
     // Unlike a list of one moment, a backup lasts as long as it is read.
     const { keysOfBackup } = await import("./backup-entries.ts");
     return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
   }
-  const [size, query] = [new PageSize(), { prefix, consistency: "linearizable" }];
+  const size = new PageSize();
+  const query = { prefix, consistency: "linearizable" };
   for await (const page of salvage?.pages() ??
     pagesOf((cursor, signal) => readPage(caller, size, query, cursor, signal))) {
-    for (const item of wire.listOf(page["items"])) {
-      yield { entry: wire.entryOf(item), job: item["job_state"] };
-    }
+    const items = wire.listOf(page["items"]);
+    yield items.map((item) => ({ entry: wire.entryOf(item), job: item["job_state"] }));
   }
 }
 
@@ -139,12 +151,13 @@ class ExportFile {
   /** The first line leaves at once, because a killed export must not leave an empty file. */
   #chunkLength = 1;
 
-  async add(line: object): Promise<void> {
+  /** Whether `writeChunk` is due. */
+  get isFull(): boolean {
+    return this.#chunk.length >= this.#chunkLength;
+  }
+
+  add(line: object): void {
     this.#release();
-    if (this.#chunk.length >= this.#chunkLength) {
-      this.#chunkLength = chunkLength;
-      await this.flush();
-    }
     this.#held = this.#hasBegun ? line : { ...line, export_start: true };
     this.#hasBegun = true;
   }
@@ -155,16 +168,22 @@ class ExportFile {
       this.#held &&= { ...this.#held, export_count: count };
     } else if (!this.#hasBegun) {
       // An empty file would be a complete export without keys.
-      await this.add({});
+      this.add({});
     }
     await this.flush();
   }
 
   async flush(): Promise<void> {
     this.#release();
+    await this.writeChunk();
+  }
+
+  /** Writes all lines but the last one. */
+  async writeChunk(): Promise<void> {
     const chunk = this.#chunk;
     this.#chunk = "";
     if (chunk !== "") {
+      this.#chunkLength = chunkLength;
       await write(chunk);
     }
   }

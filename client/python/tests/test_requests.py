@@ -191,6 +191,15 @@ def test_later_pages_keep_the_options_and_a_partial_deletion_is_unknown():
     assert isinstance(error, flotilla.LockLostError)
 
 
+def test_later_pages_are_long_unless_the_node_refuses_that():
+    page = answer({"items": [], "more": True, "next_cursor": "c"})
+    sent, _ = run(keys.scan(CLUSTER), page, refusal("bad_request"), page)
+    assert [query_of(each).get("limit") for each in sent] == [None, "1000", None, None]
+    sent, error = run(keys.scan(CLUSTER, page_size=5), page, refusal("bad_request"))
+    assert [query_of(each)["limit"] for each in sent] == ["5", "5"]
+    assert isinstance(error, flotilla.NotDoneError)
+
+
 def test_a_group_may_be_new_after_a_lost_answer():
     lost, old = Miss("unreachable", "lost", unknown=True), answer({"created": False})
     cases = [[old], [answer({"created": True})], [lost, old]]

@@ -28,6 +28,9 @@ from .values import (
     written_of,
 )
 
+#: The largest page that nodes allow by default. The first page is shorter, so that it comes soon.
+_LONG_PAGE = 1000
+
 #: The TTL groups that tests have renewed, in base64. No route lists groups that have no keys.
 groups_of_tests: set[str] = set()
 
@@ -182,13 +185,22 @@ def scan(
         "limit": page_size,
         "consistency": consistency_text(consistency),
     }
+    later_size: int | None = page_size or _LONG_PAGE
     while True:
-        page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
-        for item in page["items"]:
-            yield Emit(entry_of(key_of(item), item))
+        try:
+            page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
+        except FlotillaError as error:
+            if query["limit"] == page_size or error.code != "bad_request":
+                raise
+            # The node allows no long pages.
+            query["limit"] = later_size = page_size
+            continue
+        if entries := [entry_of(key_of(item), item) for item in page["items"]]:
+            yield Emit(entries[0], entries[1:])
         if not page["more"]:
             return
         query["cursor"] = page["next_cursor"]
+        query["limit"] = later_size
 
 
 def count(

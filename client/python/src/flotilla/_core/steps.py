@@ -5,7 +5,7 @@ asyncio, and sends back their results. So every rule exists once for both client
 """
 
 import json
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
@@ -68,9 +68,10 @@ class Sleep:
 
 @dataclass(frozen=True)
 class Emit(Generic[T_co]):
-    """Hands an item to the loop of the program."""
+    """Hands an item to the loop of the program, and then those in `rest`."""
 
     item: T_co
+    rest: Sequence[T_co] = ()
 
 
 @dataclass

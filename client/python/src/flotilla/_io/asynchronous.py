@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import threading
+from collections import deque
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any, TypeVar
@@ -186,11 +187,14 @@ class Items(AsyncIterator[T]):
         self._process = this_process()
         self._running: tuple[Step, float, asyncio.Task[Outcome]] | None = None
         self._turn = asyncio.Lock()
+        self._rest = deque[T]()
 
     async def __anext__(self) -> T:
         self._exchange.check_process()
+        if self._rest and not self._turn.locked():
+            return self._rest.popleft()
         async with self._turn:
-            while True:
+            while not self._rest:
                 outcome = await self._outcome()
                 self._running = None
                 try:
@@ -202,8 +206,10 @@ class Items(AsyncIterator[T]):
                     self._exchange.close()
                     raise
                 if isinstance(step, Emit):
+                    self._rest.extend(step.rest)
                     return step.item
                 self._start(step)
+            return self._rest.popleft()
 
     def _start(self, step: Step) -> None:
         task = asyncio.create_task(self._driver.perform(self._exchange, step))
@@ -234,6 +240,7 @@ class Items(AsyncIterator[T]):
 
     async def aclose(self) -> None:
         self._flow.close()
+        self._rest.clear()
         running, self._running = self._running, None
         task: asyncio.Task[Any] | None = running[2] if running else None
         if task is None or task.done() or self._process != this_process():

@@ -6,6 +6,7 @@ import select
 import sys
 import threading
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
@@ -66,6 +67,7 @@ class Items(Iterator[T]):
         self._closed = closed = list[None]()
         self._exchange = Exchange(pool, lambda: bool(closed))
         self._is_busy = False
+        self._rest = deque[T]()
 
     def __next__(self) -> T:
         self._exchange.check_process()
@@ -75,6 +77,10 @@ class Items(Iterator[T]):
             message = "the wait for an earlier item was interrupted, or runs in another thread"
             raise NotDoneError(message, "interrupted")
         self._is_busy = True
+        if self._rest:
+            item = self._rest.popleft()
+            self._is_busy = False
+            return item
         try:
             outcome: Outcome = None
             while not isinstance(step := self._flow.send(outcome), Emit):
@@ -85,6 +91,7 @@ class Items(Iterator[T]):
             self._is_busy = not isinstance(error, StopIteration | FlotillaError)
             self._exchange.close()
             raise
+        self._rest.extend(step.rest)
         self._is_busy = False
         return step.item
 

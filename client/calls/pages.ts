@@ -1,5 +1,5 @@
-import { now, soon } from "../../time.ts";
-import * as wire from "../../wire.ts";
+import { now, soon } from "../time.ts";
+import * as wire from "../wire.ts";
 
 /** Reads the page of a list at `cursor`. Resolves to its body. */
 export type PageReader = (cursor: string | undefined, signal: AbortSignal) => Promise<Uint8Array>;
@@ -8,9 +8,9 @@ export type PageReader = (cursor: string | undefined, signal: AbortSignal) => Pr
 const stallMs = 1000;
 
 /**
- * Yields the pages of a list, and requests each one while the caller handles the one before. Only
- * the body of that one page waits in memory. A failure is thrown when its page is due, and leaving
- * the loop cancels the request.
+ * Yields the pages of a list. Many callers want only the first one. From the second one on, the
+ * next page is requested while the caller handles this one. Only the body of that one page waits in
+ * memory. A failure is thrown when its page is due, and leaving the loop cancels the request.
  *
  * @param onPage sees a page before the next one is requested
  */
@@ -22,6 +22,12 @@ export async function* pagesOf(
   const parsed = async (body: Promise<Uint8Array>) => wire.parseDocument(await body);
   try {
     let page = await parsed(read(undefined, stop.signal));
+    onPage(page);
+    yield page;
+    if (page["more"] !== true) {
+      return;
+    }
+    page = await parsed(read(wire.text(page["next_cursor"]), stop.signal));
     for (onPage(page); page["more"] === true; onPage(page)) {
       const cursor = wire.text(page["next_cursor"]);
       const startedMs = now();
