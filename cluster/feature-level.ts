@@ -146,6 +146,8 @@ export const featureLevels = {
   job_states: 6,
   /** A user can have login rules and a limit. */
   user_terms: 6,
+  /** The writes of a batch share one kept answer in each shard. */
+  batch_answers: 7,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -28,6 +28,18 @@ export interface MovingTable {
   readonly distinct?: (body: Uint8Array) => Uint8Array;
   /** Stores a packed row, or deletes a row if `body` is null. Makes no event. */
   readonly store?: (key: Uint8Array, body: Uint8Array | null) => void;
+  readonly shared?: SharedRows;
+}
+
+/**
+ * The rows of a table that stand for the rows of several names. Such a row stays in its shard, and
+ * the taker gets its parts. Changes are not copied, so it must gain no part during a move.
+ */
+export interface SharedRows {
+  readonly is: (body: Uint8Array) => boolean;
+  readonly partsOf: (row: StateRow) => readonly StateRow[];
+  /** Removes the parts whose names have moved. */
+  readonly purge: (row: StateRow, moves: (name: Uint8Array) => boolean) => void;
 }
 
 /** The sum of no rows. */
@@ -35,9 +47,26 @@ export const noRows: RowSum = { count: 0, sum: 0 };
 
 const sumModulus = 2 ** 48;
 
-/** Returns the name that decides the shard of a row. */
-export function nameOf(table: MovingTable, { key, body }: StateRow): Uint8Array {
-  return table.nameInBody?.(body) ?? table.nameInKey?.(key) ?? key;
+/** Returns whether a row belongs to a name that moves. A shared row never does. */
+export function rowMoves(
+  table: MovingTable,
+  { key, body }: StateRow,
+  moves: (name: Uint8Array) => boolean,
+): boolean {
+  return (
+    table.shared?.is(body) !== true &&
+    moves(table.nameInBody?.(body) ?? table.nameInKey?.(key) ?? key)
+  );
+}
+
+/** Returns the parts of a shared row that move. Any other row has none. */
+export function movingParts(
+  table: MovingTable,
+  row: StateRow,
+  moves: (name: Uint8Array) => boolean,
+): readonly StateRow[] {
+  const parts = table.shared?.is(row.body) === true ? table.shared.partsOf(row) : [];
+  return parts.filter((part) => rowMoves(table, part, moves));
 }
 
 /** Returns a row as it travels, or null. */

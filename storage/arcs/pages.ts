@@ -11,7 +11,15 @@ import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { DonorChanges } from "./changes.ts";
-import { added, type MovingTable, nameOf, noRows, packed, sumOf } from "./moving-table.ts";
+import {
+  added,
+  type MovingTable,
+  movingParts,
+  noRows,
+  packed,
+  rowMoves,
+  sumOf,
+} from "./moving-table.ts";
 
 /** The rows of a shard that one move concerns. */
 export interface MovingRows {
@@ -53,10 +61,12 @@ export async function copyPage(
   let obstacle: string | null = null;
   const next = await walk(source, [...source.tables.keys()], from, (table, row, isMoving) => {
     obstacle ??= table.obstacle?.(row, source.moves) ?? null;
-    const body = isMoving ? packed(table, row, true) : null;
-    if (body !== null) {
-      rows.push({ table: table.table, key: row.key, body });
-      bytes += row.key.length + body.length;
+    for (const each of isMoving ? [row] : movingParts(table, row, source.moves)) {
+      const body = packed(table, each, true);
+      if (body !== null) {
+        rows.push({ table: table.table, key: each.key, body });
+        bytes += each.key.length + body.length;
+      }
     }
     return bytes < pageBytesMax && rows.length < pageRowsMax;
   });
@@ -115,10 +125,10 @@ export async function leftoversPage(source: MovingRows, from: RowCursor): Promis
     ...(hasForeignRows(source.transfer, source) ? source.tables.keys() : []),
   ];
   const next = await walk(source, tables, from, (table, row, isMoving) => {
-    if (isMoving) {
+    if (isMoving || movingParts(table, row, source.moves).length > 0) {
       rows.push({ table: table.table, key: row.key, body: null });
       bytes += row.key.length + row.body.length;
-      const body = source.tables.has(table.table) ? packed(table, row, false) : null;
+      const body = isMoving && source.tables.has(table.table) ? packed(table, row, false) : null;
       sum = body === null ? sum : added(sum, sumOf(table, { key: row.key, body }));
     }
     return bytes < leftoverBytesMax && rows.length < pageRowsMax;
@@ -157,7 +167,7 @@ async function walk(
     try {
       for (let rows; (rows = await scan.next(rowsPerStep)).length > 0;) {
         for (const row of rows) {
-          const isMoving = !tables.has(number) || moves(nameOf(table, row));
+          const isMoving = !tables.has(number) || rowMoves(table, row, moves);
           const goesOn = !(isMoving || needsAll) || take(table, row, isMoving);
           scanned += 1;
           if (!goesOn || scanned >= scannedRowsMax) {

@@ -29,7 +29,7 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { Ledger } from "../transactions/ledger.ts";
 import { isPrepared } from "../transactions/steps.ts";
 import { DonorChanges } from "./changes.ts";
-import { type MovingTable, nameOf, noRows } from "./moving-table.ts";
+import { type MovingTable, noRows, rowMoves } from "./moving-table.ts";
 import { type Ownership, type OwnershipRow, ownershipOf, pastMovesMax } from "./ownership.ts";
 import { changesPage, copyPage, heldPage, leftoversPage, type MovingRows } from "./pages.ts";
 
@@ -284,7 +284,7 @@ export class ShardArcs {
     const moves = (name: Uint8Array): boolean => containsKey(arcs, name);
     if (table !== undefined) {
       this.#obstacle ??= table.obstacle?.(row, moves) ?? null;
-      if (moves(nameOf(table, row))) {
+      if (rowMoves(table, row, moves)) {
         this.changes.note(number, row.key, row.body.length);
       }
     }

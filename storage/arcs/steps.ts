@@ -14,7 +14,7 @@ import type { CommandOf, Result } from "../commands/commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { Ledger } from "../transactions/ledger.ts";
-import { added, type MovingTable, nameOf, storeRow, sumOf } from "./moving-table.ts";
+import { added, type MovingTable, rowMoves, storeRow, sumOf } from "./moving-table.ts";
 import { changesPage, hasForeignRows, type MovingRows, scratchTables } from "./pages.ts";
 import type { ShardArcs } from "./shard-arcs.ts";
 
@@ -220,7 +220,7 @@ function isValid({ tables, moves }: MovingRows, { table, key, body }: MovedRow):
   }
   try {
     moving.essence?.({ key, body });
-    return moves(nameOf(moving, { key, body }));
+    return rowMoves(moving, { key, body }, moves);
   } catch (error) {
     if (error instanceof CodecError) {
       return false;
@@ -237,7 +237,10 @@ function imported(
 ): ArcTransfer {
   const moving = target.tables.get(table);
   const old = target.store.get(table, key);
-  if (moving === undefined || (old !== null && !target.moves(nameOf(moving, { key, body: old })))) {
+  if (
+    moving === undefined ||
+    (old !== null && !rowMoves(moving, { key, body: old }, target.moves))
+  ) {
     return before;
   }
   const without =
@@ -257,8 +260,10 @@ function purge(source: MovingRows, { table, key }: MovedRow): void {
   const { store, tables, transfer, moves } = source;
   const moving = hasForeignRows(transfer, source) ? tables.get(table) : undefined;
   const body = moving === undefined ? null : store.get(table, key);
-  if (moving !== undefined && body !== null && moves(nameOf(moving, { key, body }))) {
+  if (moving !== undefined && body !== null && rowMoves(moving, { key, body }, moves)) {
     write(store, moving, key, null);
+  } else if (body !== null && moving?.shared?.is(body) === true) {
+    moving.shared.purge({ key, body }, moves);
   } else if (scratchTables.includes(table)) {
     storeRow(store, table, key, null);
   }

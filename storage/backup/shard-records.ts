@@ -1,7 +1,7 @@
 import type { AccessState } from "../access/access.ts";
 import { type Ownership, ownershipOf } from "../arcs/ownership.ts";
 import { StoreFailure } from "../disk/failure.ts";
-import { decodeAnswer } from "../retries/kept-answers.ts";
+import { answersOfRow } from "../retries/answer-rows.ts";
 import {
   decodeKeyDeadline,
   decodeStoredRecord,
@@ -156,12 +156,13 @@ async function* recordsOf(
     intact.lose("the writes of any transactions in progress");
   }
   yield* keysOf(intact, isOwn, writes ?? new DecidedWrites(noRows, commitOf), clockMs ?? 0);
-  const isOwnAnswer = ({ body }: StateRow): boolean => ownership.owns(decodeAnswer(body).resource);
-  for await (const rows of intact.of(stateTable.answers, isOwnAnswer)) {
-    yield rows.map(({ key, body }) => {
-      const { resource, client, fingerprint, outcome } = decodeAnswer(body);
-      return { type: "answer", name: key, resource, client, fingerprint, outcome };
-    });
+  for await (const rows of intact.of(stateTable.answers)) {
+    // The row of a batch has many answers, so a step takes only a few rows.
+    for (let at = 0; at < rows.length; at += 16) {
+      const answers = rows.slice(at, at + 16).flatMap(answersOfRow);
+      const own = answers.filter(({ resource }) => ownership.owns(resource));
+      yield own.map((answer) => ({ type: "answer", ...answer }));
+    }
   }
   // The digest also covers the rows that a backup leaves out.
   for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {

@@ -7,7 +7,14 @@ import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import { decodeOutcome } from "../commands/outcome-codec.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
-import { decodeAnswer, nameBytes } from "../retries/kept-answers.ts";
+import {
+  answersOfRow,
+  decodeAnswer,
+  decodeSharedAnswer,
+  isBatchRow,
+  nameBytes,
+  writeAnswer,
+} from "../retries/answer-rows.ts";
 import { expiryClockOf, remainingAt, type StoredTime } from "../state/expiry-clock.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -138,6 +145,15 @@ function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
         : field.refuse("malformed", "not the name of an answer");
     },
     store: (name, body) => idempotency.replace(name, body && decodeAnswer(body)),
+    shared: {
+      is: isBatchRow,
+      partsOf: (row) =>
+        answersOfRow(row).map(({ name, ...answer }) => ({
+          key: name,
+          body: encodeWith(writeAnswer, { page: 0, ...answer }),
+        })),
+      purge: ({ body }, moves) => idempotency.dropMoved(decodeSharedAnswer(body).key, moves),
+    },
   };
 }
 

@@ -1,7 +1,6 @@
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import { ShardArcs } from "../arcs/shard-arcs.ts";
 import { ArcSteps } from "../arcs/steps.ts";
-import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import { StoredFeed } from "../feed/feed.ts";
 import { LargeTables } from "../large/large-tables.ts";
 import { Idempotency } from "../retries/idempotency.ts";
@@ -55,7 +54,7 @@ export function tablesOf(
 ): ShardTables {
   const { limits, shard } = options;
   const { clock } = options.deadlines;
-  const data = dataTablesOf(store, options, floor, (key) => arcs.ownership.owns(key));
+  const data = dataTablesOf(store, options, floor, () => arcs);
   const { features, locks, groups, deadlines, queues, idempotency } = data;
   const arcs: ShardArcs = new ShardArcs(store, movingTablesOf(data), () => {
     groups.endEntry();
@@ -92,7 +91,7 @@ function dataTablesOf(
   store: StateStore,
   options: KvStateMachineOptions,
   floor: () => Revision,
-  owns: (key: Uint8Array) => boolean,
+  arcs: () => ShardArcs,
 ): DataTables {
   const { limits } = options;
   const { clock, reofferMs } = options.deadlines;
@@ -115,14 +114,22 @@ function dataTablesOf(
     onClaimLost: (key) => queues.returned(key),
     onClaimExpired: (key, terms) => queues.expired(key, terms),
   });
+  const owns = (key: Uint8Array): boolean => arcs().ownership.owns(key);
   const queues: Queues = new Queues({ store, keys, locks, features, owns, nextRevision });
-  const onAnswer = ({ name: key, ...answer }: RestoredAnswer, before: Revision): void => {
-    if (feed.isOn && features.has("fed_answers")) {
+  const idempotency = new Idempotency({
+    store,
+    features,
+    limits,
+    clock,
+    reofferMs,
+    isExporting: () => arcs().transfer?.stage === "exporting",
+    reportsAnswers: () => feed.isOn && features.has("fed_answers"),
+    onAnswer: ({ name: key, ...answer }, before) => {
       // A segment may already end at the revision before the command.
       const revision = store.revision > before ? store.revision : nextRevision();
       feed.add({ type: "answer", key, revision, ...answer });
-    }
-  };
+    },
+  });
   return {
     store,
     features,
@@ -133,7 +140,7 @@ function dataTablesOf(
     locks,
     groups,
     queues,
-    idempotency: new Idempotency({ store, features, limits, onAnswer, clock, reofferMs }),
+    idempotency,
     nextRevision,
     revision: () => store.revision,
     transactionAnswerBytesMax: limits.transactionAnswerBytesMax,

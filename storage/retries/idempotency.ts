@@ -6,7 +6,8 @@ import { type AppliedOutcome, asReplayed } from "../commands/outcome-codec.ts";
 import { resourceOf } from "../commands/command-table.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
-import { type Answer, KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
+import { type Answer, nameOfAnswer } from "./answer-rows.ts";
+import { KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
 import { RememberedKeys } from "./remembered-keys.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 
@@ -20,6 +21,10 @@ export interface IdempotencyOptions {
   readonly store: StateStore;
   readonly features: ShardFeatures;
   readonly limits: StateLimits;
+  /** Returns whether the shard is copying arcs to another one. */
+  readonly isExporting: () => boolean;
+  /** Returns whether `onAnswer` must be called. */
+  readonly reportsAnswers: () => boolean;
   /**
    * Gets each new answer, and each acknowledged one with an empty outcome. `before` is the revision
    * of the shard before the command.
@@ -45,9 +50,11 @@ export class Idempotency {
   #offeredAtMs = -Infinity;
 
   constructor(options: IdempotencyOptions) {
-    const { store, limits, clock } = options;
+    const { store, features, limits, clock, isExporting } = options;
+    // An arc move copies the row of a batch only once, and would miss later writes in it.
+    const mayShare = (): boolean => features.has("batch_answers") && !isExporting();
     this.#options = options;
-    this.#answers = new KeptAnswers(store, limits);
+    this.#answers = new KeptAnswers(store, limits, mayShare);
     this.#remembered = new RememberedKeys(store, limits);
     this.#movedAtMs = clock();
   }
@@ -99,10 +106,13 @@ export class Idempotency {
       return outcome;
     }
     if (kept?.type === "new") {
-      const [{ client, fingerprint }, bytes] = [idempotency, keep(outcome)];
-      this.#answers.record(kept.place, resource, idempotency, bytes);
-      const { name } = kept.place;
-      this.#options.onAnswer({ name, resource, client, fingerprint, outcome: bytes }, before);
+      const write = { resource, outcome: keep(outcome) };
+      this.#answers.record(kept.place, idempotency, write);
+      if (this.#options.reportsAnswers()) {
+        const { key, client, fingerprint } = idempotency;
+        const name = kept.place.own?.name ?? nameOfAnswer(resource, key);
+        this.#options.onAnswer({ name, client, fingerprint, ...write }, before);
+      }
     } else {
       this.#remembered.record(idempotency, keep(outcome), index);
     }
@@ -120,7 +130,7 @@ export class Idempotency {
   /** Removes an answer that the client has received. */
   acknowledge({ key, idempotencyKey }: AcknowledgeCommand): void {
     const name = this.#answers.remove(key, idempotencyKey);
-    if (name !== null) {
+    if (name !== null && this.#options.reportsAnswers()) {
       const none = { client: "", fingerprint: "", outcome: new Uint8Array(0) };
       this.#options.onAnswer({ name, resource: key, ...none }, this.#options.store.revision);
     }
@@ -143,6 +153,11 @@ export class Idempotency {
   /** Replaces the answer with this hash by one from another shard, or by none. */
   replace(name: Uint8Array, answer: Answer | null): void {
     this.#answers.replace(name, answer);
+  }
+
+  /** Removes the writes whose keys have moved to another shard from the answer of a batch. */
+  dropMoved(batchKey: string, hasMoved: (name: Uint8Array) => boolean): void {
+    this.#answers.dropFromBatch(batchKey, ({ resource }) => hasMoved(resource));
   }
 
   /** Removes some answers of an abandoned restore. Returns 0 if there are none. */

@@ -1,7 +1,6 @@
-import { hash } from "node:crypto";
 import * as field from "../codec/fields.ts";
 import type { IdempotencyKey } from "../commands/commands.ts";
-import { answerNameBytes, type RestoredAnswer } from "../commands/restore-commands.ts";
+import type { RestoredAnswer } from "../commands/restore-commands.ts";
 import type { TimePassedCommand } from "../commands/time-commands.ts";
 import { keyOfNumber } from "../disk/keys.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -13,6 +12,23 @@ import {
   decodeWith,
   expectVersion,
 } from "../codec/wire-codec.ts";
+import {
+  type Answer,
+  type SharedAnswer,
+  type BatchPlace,
+  batchPlaceOf,
+  bytesOfRow,
+  bytesOfWrite,
+  decodeAnswer,
+  decodeAnswerRow,
+  decodeSharedAnswer,
+  nameBytes,
+  nameOfAnswer,
+  nameOfBatch,
+  type KeptWrite,
+  writeAnswer,
+  writeSharedAnswer,
+} from "./answer-rows.ts";
 
 /** State of an Idempotency-Key when a command with this key is applied. */
 export type KeyState =
@@ -23,21 +39,26 @@ export type KeyState =
   /** The key is new, but its client has used up its share of the space. */
   | { readonly type: "refused"; readonly retryAfterMs: number };
 
-/** The row for the answer to a new key. Valid until the next answer is recorded. */
+/** The places for the answer to a new key. Valid until the next answer is recorded. */
 export interface AnswerPlace {
+  /** A row of its own. Null if `find` has not needed to read that row. */
+  readonly own: NamedRow | null;
+  /** Null unless the key is that of a write in a batch. */
+  readonly inBatch: BatchPlace | null;
+}
+
+interface NamedRow {
   readonly name: Uint8Array;
   readonly row: FoundRow;
 }
 
-/** The first outcome of a command with an Idempotency-Key. */
-export interface Answer {
-  /** Number of the page that lists the answer. */
-  readonly page: number;
-  readonly client: string;
-  /** The resource of the command; see `resourceOf`. */
-  readonly resource: Uint8Array;
-  readonly fingerprint: string;
-  readonly outcome: Uint8Array;
+/** The row of a batch, in memory. It is written once for all writes that follow each other. */
+interface OpenBatch extends NamedRow {
+  readonly key: string;
+  /** Null while the batch has no answer in this shard. */
+  answer: SharedAnswer | null;
+  bytes: number;
+  isChanged: boolean;
 }
 
 /** The list of the answers that one log entry added. */
@@ -68,21 +89,17 @@ export const timePassedMsMax = 30_000;
 const removedMax = 128;
 /** The same limit for a shard that serves no clients. */
 const discardedMax = 1000;
-/**
- * Estimated disk space of an answer without its strings: the row's key and checksum, and numbers.
- */
-const answerBytesMin = 100;
+/** Limits of the row of a batch. Further writes get rows of their own. */
+const batchWritesMax = 256;
+const batchBytesMax = 32 * 1024;
+/** Key of the row with `KeptAnswers.#mixedBelow`, in the table of the totals. */
+const mixedKey = Uint8Array.of(1);
 /**
  * Maximum ratio of the space that a client uses to the free space. So a single client can use three
  * quarters of the space, many clients get equal shares, and there is always some space for a new
  * client.
  */
 const shareOfFree = 3;
-/**
- * Length of the hash that identifies an answer. Its disk space is not part of `answerBytesMin`,
- * because a page still contains the hash after an answer was removed early.
- */
-export const nameBytes = answerNameBytes;
 
 /**
  * Keeps the first outcome of each Idempotency-Key for a guaranteed time. An answer is never removed
@@ -90,12 +107,13 @@ export const nameBytes = answerNameBytes;
  * refused.
  *
  * All data is in the database, so neither memory nor the time to open a shard grows with the number
- * of answers. An answer is found by the hash of its key and resource. Answers expire in the order
- * in which they were added, page by page.
+ * of answers. An answer is found by the hash of its key and resource, or in the row of its batch.
+ * Rows expire in the order in which they were added, page by page.
  */
 export class KeptAnswers {
   readonly #store: StateStore;
   readonly #limits: StateLimits;
+  readonly #mayShare: () => boolean;
   #totals: Totals = { head: 0, tail: 0, bytes: 0, clockMs: 0 };
   #isChanged = false;
   /** Hashes of the answers that the current log entry has added. */
@@ -105,8 +123,16 @@ export class KeptAnswers {
    */
   readonly #clients = new Map<string, number>();
   #oldest: Page | null = null;
+  #open: OpenBatch | null = null;
+  /**
+   * Only the pages below this number can list a write of a batch that has a row of its own. Null
+   * before the first row of a batch, when any page can.
+   */
+  #mixedBelow: number | null = null;
 
-  constructor(store: StateStore, limits: StateLimits) {
+  /** @param mayShare returns whether the writes of a batch may share a row now */
+  constructor(store: StateStore, limits: StateLimits, mayShare: () => boolean) {
+    this.#mayShare = mayShare;
     this.#store = store;
     this.#limits = limits;
     this.reload();
@@ -140,49 +166,60 @@ export class KeptAnswers {
     this.#names = [];
     this.#clients.clear();
     this.#oldest = null;
+    this.#open = null;
+    const mixed = this.#store.get(stateTable.answerTotals, mixedKey);
+    this.#mixedBelow = mixed && decodeWith(mixedField.read, mixed);
   }
 
+  /** Looks for the answer to a key. Only a log entry may call it. */
   find(resource: Uint8Array, { key, fingerprint, client }: IdempotencyKey): KeyState {
-    const name = nameOf(resource, key);
-    const row = this.#store.find(stateTable.answers, name);
-    const body = this.#store.body(row);
+    const inBatch = batchPlaceOf(key);
+    if (inBatch !== null) {
+      const { answer } = this.#openBatch(inBatch.key);
+      const write = writeIn(answer, inBatch, resource);
+      if (write !== null) {
+        return stateOf(answer?.fingerprint === fingerprint, write);
+      }
+    }
+    const mayHaveRow = inBatch === null || this.#totals.head < (this.#mixedBelow ?? Infinity);
+    const own = mayHaveRow ? this.#rowOf(nameOfAnswer(resource, key)) : null;
+    const body = own && this.#store.body(own.row);
     if (body !== null) {
-      const answer = decodeWith(readAnswer, body);
-      return answer.fingerprint === fingerprint
-        ? { type: "answered", outcome: answer.outcome }
-        : { type: "mismatch" };
+      const answer = decodeAnswer(body);
+      return stateOf(answer.fingerprint === fingerprint, answer);
     }
     const free = this.#limits.answersBytesMax - this.#totals.bytes;
     return this.#bytesOf(client) < shareOfFree * free
-      ? { type: "new", place: { name, row } }
+      ? { type: "new", place: { own, inBatch } }
       : { type: "refused", retryAfterMs: Math.max(1000, this.isEmpty ? 0 : this.#leftMs()) };
   }
 
   /** Returns whether an answer is kept for this key. Changes nothing. */
   has(resource: Uint8Array, { key }: IdempotencyKey): boolean {
-    return this.#store.lengthOf(stateTable.answers, nameOf(resource, key)) > 0;
+    const inBatch = batchPlaceOf(key);
+    return (
+      (inBatch !== null &&
+        writeIn(this.#batchOf(inBatch.key).answer, inBatch, resource) !== null) ||
+      this.#store.lengthOf(stateTable.answers, nameOfAnswer(resource, key)) > 0
+    );
   }
 
   /** Keeps the outcome of a key for which `find` returned `new`. */
-  record(
-    { name, row }: AnswerPlace,
-    resource: Uint8Array,
-    { fingerprint, client }: Omit<IdempotencyKey, "key">,
-    outcome: Uint8Array,
-  ): void {
-    const answer = { page: this.#totals.tail, client, resource, fingerprint, outcome };
-    this.#store.put(row, writeAnswer, answer);
-    this.#names.push(name);
-    this.#totals.bytes += nameBytes;
-    this.#count(answer, 1);
+  record({ own, inBatch }: AnswerPlace, idempotency: IdempotencyKey, write: KeptWrite): void {
+    if (inBatch !== null && this.#mayShare() && this.#addToBatch(inBatch, idempotency, write)) {
+      return;
+    }
+    const { key, client, fingerprint } = idempotency;
+    const { resource, outcome } = write;
+    const row = own ?? this.#rowOf(nameOfAnswer(resource, key));
+    this.#addRow(row, { client, resource, fingerprint, outcome }, inBatch !== null);
   }
 
   /** Keeps an answer from a backup for the full time, unless its key has an answer. */
   restore(answer: RestoredAnswer): void {
-    const { name, resource, outcome } = answer;
-    const row = this.#store.find(stateTable.answers, name);
-    if (row.record === null) {
-      this.record({ name, row }, resource, answer, outcome);
+    const own = this.#rowOf(answer.name);
+    if (own.row.record === null) {
+      this.#addRow(own, answer, true);
     }
   }
 
@@ -190,8 +227,24 @@ export class KeptAnswers {
   replace(name: Uint8Array, answer: Omit<Answer, "page"> | null): void {
     this.#remove(name, null);
     if (answer !== null) {
-      const row = this.#store.find(stateTable.answers, name);
-      this.record({ name, row }, answer.resource, answer, answer.outcome);
+      this.#addRow(this.#rowOf(name), answer, true);
+    }
+  }
+
+  /** Removes some writes from the row of a batch. */
+  dropFromBatch(key: string, isDropped: (write: KeptWrite, at: number) => boolean): void {
+    const batch = this.#openBatch(key);
+    const { answer } = batch;
+    answer?.writes.forEach((write, at) => {
+      if (isDropped(write, at)) {
+        answer.writes.delete(at);
+        batch.isChanged = true;
+        this.#count(answer.client, -bytesOfWrite(write));
+      }
+    });
+    this.#closeBatch();
+    if (answer?.writes.size === 0) {
+      this.#remove(batch.name, null);
     }
   }
 
@@ -206,12 +259,19 @@ export class KeptAnswers {
 
   /** Removes the answer to a key. Returns its hash, or null if there is none. */
   remove(resource: Uint8Array, key: string): Uint8Array | null {
-    const name = nameOf(resource, key);
-    return this.#remove(name, null) ? name : null;
+    const name = nameOfAnswer(resource, key);
+    const hadRow = this.#remove(name, null);
+    const inBatch = batchPlaceOf(key);
+    if (inBatch !== null && writeIn(this.#batchOf(inBatch.key).answer, inBatch, resource)) {
+      this.dropFromBatch(inBatch.key, (_write, at) => at === inBatch.at);
+      return name;
+    }
+    return hadRow ? name : null;
   }
 
   /** Writes the page of the current log entry. Call after the entry's last command. */
   endEntry(): void {
+    this.#closeBatch();
     if (this.#names.length > 0) {
       const page = { clockMs: this.#totals.clockMs, names: this.#names };
       this.#store.put(this.#pageRow(this.#totals.tail), writePage, page);
@@ -257,6 +317,91 @@ export class KeptAnswers {
     }
   }
 
+  #rowOf(name: Uint8Array): NamedRow {
+    return { name, row: this.#store.find(stateTable.answers, name) };
+  }
+
+  /** Gives an answer a row of its own. */
+  #addRow({ name, row }: NamedRow, answer: Omit<Answer, "page">, mayBeOfBatch: boolean): void {
+    const { client, resource, fingerprint, outcome } = answer;
+    const listed = { page: this.#list(name), client, resource, fingerprint, outcome };
+    this.#store.put(row, writeAnswer, listed);
+    this.#count(client, bytesOfRow(listed));
+    if (mayBeOfBatch && this.#mixedBelow !== null) {
+      this.#setMixedBelow(listed.page + 1);
+    }
+  }
+
+  /** Returns false if the row of the batch is full, or belongs to another request. */
+  #addToBatch({ key, at }: BatchPlace, idempotency: IdempotencyKey, write: KeptWrite): boolean {
+    const { client, fingerprint } = idempotency;
+    const batch = this.#openBatch(key);
+    const answer = batch.answer ?? { page: -1, client, fingerprint, key, writes: new Map() };
+    const added = bytesOfWrite(write) + (batch.answer === null ? bytesOfRow(answer) : 0);
+    const isSame = answer.client === client && answer.fingerprint === fingerprint;
+    const isFull = answer.writes.size >= batchWritesMax || batch.bytes + added > batchBytesMax;
+    if (!isSame || isFull || answer.writes.has(at)) {
+      return false;
+    }
+    const { tail } = this.#totals;
+    if (this.#mixedBelow === null) {
+      this.#setMixedBelow(this.isEmpty && this.#names.length === 0 ? tail : tail + 1);
+    }
+    if (answer.page !== tail) {
+      // The earlier writes now stay as long as this one.
+      answer.page = this.#list(batch.name);
+    }
+    answer.writes.set(at, write);
+    batch.answer = answer;
+    batch.bytes += added;
+    batch.isChanged = true;
+    this.#count(client, added);
+    return true;
+  }
+
+  #batchOf(key: string): OpenBatch {
+    if (this.#open?.key === key) {
+      return this.#open;
+    }
+    const { name, row } = this.#rowOf(nameOfBatch(key));
+    const body = this.#store.body(row);
+    const answer = body && decodeSharedAnswer(body);
+    return { name, row, key, answer, bytes: answer ? bytesOfRow(answer) : 0, isChanged: false };
+  }
+
+  #openBatch(key: string): OpenBatch {
+    if (this.#open?.key !== key) {
+      this.#closeBatch();
+    }
+    this.#open = this.#batchOf(key);
+    return this.#open;
+  }
+
+  #closeBatch(): void {
+    const batch = this.#open;
+    this.#open = null;
+    if (batch?.isChanged === true && batch.answer !== null) {
+      this.#store.put(batch.row, writeSharedAnswer, batch.answer);
+    }
+  }
+
+  #setMixedBelow(page: number): void {
+    if (page !== this.#mixedBelow) {
+      this.#mixedBelow = page;
+      this.#store.put(this.#store.find(stateTable.answerTotals, mixedKey), mixedField.write, page);
+    }
+  }
+
+  /**
+   * Adds a row to the page of the current log entry, and returns the number of that page. The space
+   * of the hash belongs to no client, because the page keeps it if the row is removed early.
+   */
+  #list(name: Uint8Array): number {
+    this.#names.push(name);
+    this.#totals.bytes += nameBytes;
+    return this.#totals.tail;
+  }
+
   /**
    * Returns the time until the oldest answer expires. The clock stands still between two
    * `time_passed` commands, so an answer may have been added up to `timePassedMsMax` after the time
@@ -293,23 +438,21 @@ export class KeptAnswers {
    * @param page if not null, the answer is removed only if this page lists it
    */
   #remove(name: Uint8Array, page: number | null): boolean {
+    this.#closeBatch();
     const row = this.#store.find(stateTable.answers, name);
     const body = this.#store.body(row);
-    const answer = body === null ? null : decodeWith(readAnswer, body);
+    const answer = body === null ? null : decodeAnswerRow(body);
     // If the answer was removed early and the key was used again, a later page lists the new
     // answer. The new answer must stay.
     if (answer === null || (page !== null && answer.page !== page)) {
       return false;
     }
     this.#store.delete(row);
-    this.#count(answer, -1);
+    this.#count(answer.client, -bytesOfRow(answer));
     return true;
   }
 
-  #count(answer: Answer, sign: 1 | -1): void {
-    const { client, resource, fingerprint, outcome } = answer;
-    const texts = client.length + resource.length + fingerprint.length + outcome.length;
-    const bytes = sign * (answerBytesMin + texts);
+  #count(client: string, bytes: number): void {
     this.#clients.set(client, this.#bytesOf(client) + bytes);
     this.#totals.bytes += bytes;
     this.#isChanged = true;
@@ -343,40 +486,20 @@ export class KeptAnswers {
   }
 }
 
-/** Returns the hash that identifies an answer. It is short even if the key is long. */
-function nameOf(resource: Uint8Array, key: string): Uint8Array {
-  const length = Buffer.allocUnsafe(4);
-  length.writeUInt32BE(resource.length, 0);
-  const text = Buffer.concat([length, resource, Buffer.from(key)]);
-  return hash("sha256", text, "buffer").subarray(0, nameBytes);
+function writeIn(
+  batch: SharedAnswer | null,
+  { at }: BatchPlace,
+  resource: Uint8Array,
+): KeptWrite | null {
+  const write = batch?.writes.get(at);
+  return write !== undefined && Buffer.compare(write.resource, resource) === 0 ? write : null;
+}
+
+function stateOf(isSameRequest: boolean, { outcome }: KeptWrite): KeyState {
+  return isSameRequest ? { type: "answered", outcome } : { type: "mismatch" };
 }
 
 const version = 1;
-
-function writeAnswer(writer: ByteWriter, answer: Answer): void {
-  writer.u8(version);
-  writer.varuint(answer.page);
-  writer.string(answer.client);
-  writer.bytes(answer.resource);
-  writer.string(answer.fingerprint);
-  writer.bytes(answer.outcome);
-}
-
-/** Decodes a row of the table of answers. Bytes are views of `body`. */
-export function decodeAnswer(body: Uint8Array): Answer {
-  return decodeWith(readAnswer, body);
-}
-
-function readAnswer(reader: ByteReader): Answer {
-  expectVersion(reader, version, "a kept answer");
-  return {
-    page: reader.varuint(),
-    client: reader.string(),
-    resource: reader.bytes(),
-    fingerprint: reader.string(),
-    outcome: reader.bytes(),
-  };
-}
 
 function writePage(writer: ByteWriter, { clockMs, names }: Page): void {
   writer.u8(version);
@@ -404,5 +527,7 @@ const totalsField = field.versioned(
     clockMs: field.uint,
   }),
 );
+
+const mixedField = field.versioned("the pages with writes of batches", version, field.uint);
 
 const bytesField = field.versioned("what a client has kept", version, field.uint);

@@ -15,7 +15,7 @@ import type {
   RestoredTime,
 } from "../../../storage/commands/restore-commands.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
-import { nameBytes } from "../../../storage/retries/kept-answers.ts";
+import { nameBytes } from "../../../storage/retries/answer-rows.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { checkLargest } from "../../base/api/restores.ts";
 import {

@@ -43,6 +43,15 @@ function send(cluster: ScriptedCluster, key: string, ...success: Operation[]): P
   );
 }
 
+/** Sends the writes of a batch, which share their kept answer in each shard. */
+async function sendBatch(cluster: ScriptedCluster, key: string, names: string[]) {
+  const results: string[] = [];
+  for (const [at, name] of names.entries()) {
+    results.push(await send(cluster, `${key}/${at}`, add(name, 1)));
+  }
+  return results;
+}
+
 const acknowledge = (cluster: ScriptedCluster, key: string, name: string) =>
   on(cluster, "n1", (node) =>
     withCall(node, cluster.context("n1"), signal, (call) =>
@@ -100,7 +109,7 @@ for (const [shards, featureLevel] of [[1], [5], [3, 5]]) {
       for (const [at, request] of requests.entries()) {
         results.push(await send(cluster, round + at, ...request));
       }
-      return new Set(results);
+      return new Set([...results, ...(await sendBatch(cluster, round, [a, b, c]))]);
     };
     await sendAll(source, "before");
     await send(source, "received", add("other", 1));

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { decodeStoredRecord, groupOf } from "../../../storage/machine/key-table.ts";
-import { decodeAnswer } from "../../../storage/retries/kept-answers.ts";
+import { answersOfRow } from "../../../storage/retries/answer-rows.ts";
 import { StateDigest } from "../../../storage/state/digest.ts";
 import type { FrozenState } from "../../../storage/state/frozen-state.ts";
 import type { StateRow } from "../../../storage/state/state-scan.ts";
@@ -49,7 +49,7 @@ export async function checkLeftovers({ meta, replicas }: ClusterNode): Promise<t
       const runs = !isOwn || machine.view.hasDeadline("key", key);
       check(runs, "deadlines run", () => `${text(key)} will never expire in shard ${id}`);
     }
-    await none("answers", ({ body }) => !ownership.owns(decodeAnswer(body).resource));
+    await none("answers", (row) => answersOfRow(row).some((it) => !ownership.owns(it.resource)));
     const [names, all] = [await rowsOf(state, "groupNames"), await rowsOf(state, "groups")];
     check(names.length === all.length, "no leftovers", () => `shard ${id} has other group names`);
     await state.close();
