@@ -100,6 +100,8 @@ export interface ApiRequest {
    * or a time to live. A request with a `waitMs` above 0 always does.
    */
   readonly isUrgent?: boolean;
+  /** Whether `upgrade_pending` ends the call at once, because there is an older way. */
+  readonly hasFallback?: boolean;
 }
 
 /** A successful answer. */
@@ -270,7 +272,8 @@ export class Caller {
       const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
-      const mayRetry = outcome.isRetryable && (!isWrite || hasKey || !isUnknown);
+      const isTooNew = request.hasFallback === true && outcome.failure.code === "upgrade_pending";
+      const mayRetry = outcome.isRetryable && !isTooNew && (!isWrite || hasKey || !isUnknown);
       if (!mayRetry || now() + pauseMs >= lastStartMs(0)) {
         throw errorOf(failure);
       }

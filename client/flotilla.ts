@@ -9,7 +9,7 @@ import {
   checkTransaction,
 } from "./calls/checks.ts";
 import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
-import { deletePrefixOnce, PrefixDeletion } from "./calls/delete-prefix.ts";
+import { deletePrefix } from "./calls/delete-prefix.ts";
 import { enqueue } from "./calls/enqueue.ts";
 import { countKeys, listEntries } from "./calls/list.ts";
 import type {
@@ -245,11 +245,8 @@ export class FlotillaClient implements AsyncDisposable {
       const message = "the prefix must not be empty, because that would delete all keys";
       throw new NotDoneError({ code: "bad_request", message, status: 400 });
     }
-    if (options.idempotencyKey) {
-      return deletePrefixOnce(this.#caller, prefix, options);
-    }
-    const keys = this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
-    return new PrefixDeletion(this.#caller, prefix, options).run(keys);
+    const list = () => this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
+    return deletePrefix(this.#caller, prefix, options, list);
   }
 
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */

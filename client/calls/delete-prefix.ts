@@ -1,49 +1,88 @@
 import type { ApiAnswer, Caller } from "../caller.ts";
 import { NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { keyBytes } from "../values.ts";
 import * as wire from "../wire.ts";
 import { batchAttemptsMax } from "./batch.ts";
+import { countKeys } from "./list.ts";
 import type { DeletePrefixOptions } from "./options.ts";
 
 /** Keys in one request. The number is halved if a node has a lower limit. */
 const keysPerBatch = 100;
 
-/** Deletes a prefix once for the program's idempotency key, and returns the number of its keys. */
-export async function deletePrefixOnce(
+type Listing = AsyncIterable<{ readonly keyBytes: Uint8Array }>;
+
+/** Deletes the keys with a prefix, and returns their number. `list` lists these keys. */
+export async function deletePrefix(
   caller: Caller,
   prefix: string,
   options: DeletePrefixOptions,
+  list: () => Listing,
 ): Promise<number> {
-  const headers = wire.fenceHeaders(options.fence);
+  if (options.idempotencyKey) {
+    return deletePages(caller, prefix, options, 0);
+  }
+  try {
+    // The count of a page is lost with its answer. Idempotency keys would keep it, but a large
+    // deletion would use up the client's share of them.
+    const found = await countKeys(caller, { ...options, prefix }, true);
+    if (found === 0) {
+      return 0;
+    }
+    return await deletePages(caller, prefix, options, found);
+  } catch (error) {
+    if (error instanceof NotDoneError && needsNames.has(error.code)) {
+      return new NamedDeletion(caller, prefix, options).run(list());
+    }
+    throw error;
+  }
+}
+
+/** Release 0.4.0 cannot count, and a fenced page needs the lock's tag in the prefix itself. */
+const needsNames: ReadonlySet<string> = new Set(["bad_request", "upgrade_pending", "cross_shard"]);
+
+/** Lets the nodes delete page by page. If a count gets lost, the result is at least `found`. */
+async function deletePages(
+  caller: Caller,
+  prefix: string,
+  options: DeletePrefixOptions,
+  found: number,
+): Promise<number> {
+  const request = {
+    method: "DELETE",
+    kind: options.idempotencyKey ? "write" : "repeatable",
+    headers: wire.fenceHeaders(options.fence),
+    key: keyBytes(prefix),
+  } as const;
   let count = 0;
+  let isExact = true;
   let cursor: string | undefined;
   try {
     do {
-      const path = wire.pathWith("/v1/kv", { prefix, cursor });
-      const { body } = await caller.call(
-        { method: "DELETE", path, kind: "write", headers },
-        options,
-      );
+      const path = wire.pathWith(wire.paths.range, { prefix, cursor });
+      const { body, followsLostAnswer } = await caller.call({ ...request, path }, options);
       const page = wire.parseDocument(body);
-      count += Number(page["deleted_keys"]);
-      options.onDeleted?.(count);
       cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+      isExact &&= followsLostAnswer !== true && page["at_least"] !== true;
+      count += Number(page["deleted_keys"]);
+      if (cursor === undefined && !isExact) {
+        count = Math.max(count, found);
+      }
+      options.onDeleted?.(count);
     } while (cursor !== undefined);
     return count;
   } catch (error) {
-    throw count > 0 && error instanceof NotDoneError
+    // Earlier pages are deleted, so the call has changed something.
+    throw (count > 0 || !isExact) && error instanceof NotDoneError
       ? new OutcomeUnknownError(error, options.idempotencyKey ?? null)
       : error;
   }
 }
 
 /**
- * Deletes keys page by page, and counts them.
- *
- * It names each key instead of using `DELETE /v1/kv?prefix=`, whose count is lost with its answer.
- * It sends no idempotency keys, because a large deletion would use up the client's share of them.
- * A header names the prefix, so that the cluster can record the deletion.
+ * Deletes listed keys in batches, and counts them. A header names the prefix, so that the cluster
+ * can record the deletion.
  */
-export class PrefixDeletion {
+class NamedDeletion {
   readonly #caller: Caller;
   readonly #options: DeletePrefixOptions;
   readonly #prefix: string;
@@ -57,7 +96,7 @@ export class PrefixDeletion {
   }
 
   /** Deletes the keys of a listing, and returns their number. */
-  async run(entries: AsyncIterable<{ readonly keyBytes: Uint8Array }>): Promise<number> {
+  async run(entries: Listing): Promise<number> {
     try {
       const keys: Uint8Array[] = [];
       for await (const { keyBytes } of entries) {

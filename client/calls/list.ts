@@ -43,8 +43,12 @@ export async function* listEntries(caller: Caller, given: ListOptions): AsyncGen
 }
 
 /** Counts keys, with as many requests as that needs. */
-export async function countKeys(caller: Caller, given: RangeOptions): Promise<number> {
-  const { read } = readerOf(caller, given);
+export async function countKeys(
+  caller: Caller,
+  given: RangeOptions,
+  hasFallback = false,
+): Promise<number> {
+  const { read } = readerOf(caller, given, hasFallback);
   let count = 0;
   let cursor: string | undefined;
   do {
@@ -56,11 +60,15 @@ export async function countKeys(caller: Caller, given: RangeOptions): Promise<nu
 }
 
 /** Returns a function that reads the body of a page, and the options for reads of its keys. */
-function readerOf(caller: Caller, given: RangeOptions) {
+function readerOf(caller: Caller, given: RangeOptions, hasFallback = false) {
   const { prefix, start, end, consistency } = given;
   const isSnapshot = consistency === "snapshot";
   const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
-  const how = { headers: sessionHeaders(caller, options), isLocal: isLocalRead(options) };
+  const how = {
+    headers: sessionHeaders(caller, options),
+    isLocal: isLocalRead(options),
+    hasFallback,
+  };
   const range = { prefix, start, end, ...consistencyQuery(options), consistency };
   const read = async (query: wire.Query, signal = options.signal) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });

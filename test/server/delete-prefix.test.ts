@@ -1,28 +1,46 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { setImmediate, setTimeout } from "node:timers/promises";
+import type { Command } from "../../storage/commands/commands.ts";
+import type { Query } from "../../storage/commands/queries.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { DeletionLog } from "../../server/data/keyspace/deletion-log.ts";
-import { ServiceError } from "../../server/base/api/errors.ts";
+import { type ErrorCode, ServiceError } from "../../server/base/api/errors.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 interface Page {
   readonly deleted_keys: number;
+  readonly at_least?: true;
   readonly more: boolean;
   readonly next_cursor?: string;
 }
 
+/** Returns the keys of a batch command. Anything else has none. */
+function namesOf(operation: Command | Query): string[] {
+  return operation.type === "batch"
+    ? operation.writes.map((it) => `${Buffer.from(it.command.key)}`)
+    : [];
+}
+
 describe("DELETE /v1/kv?prefix=", () => {
   let server: TestServer;
-  before(async () => (server = await startServer()));
+  before(async () => (server = await startServer({ pageBytesMax: 64 * 1024 })));
   after(() => server.close());
 
   const put = (key: string) =>
     server.request({ method: "PUT", url: `/v1/kv/${encodeURIComponent(key)}`, payload: "x" });
+  const fill = async (prefix: string, count: number) => {
+    for (let from = 0; from < count; from += 100) {
+      const keys = Array.from({ length: Math.min(100, count - from) }, (_, at) => from + at);
+      const operations = keys.map((at) => ({ op: "put", key: prefix + (1000 + at), value: "x" }));
+      await server.request({ method: "POST", url: "/v1/batch", payload: { operations } });
+    }
+  };
   const remove = (query: string, headers: Record<string, string> = {}) =>
     server.request({ method: "DELETE", url: `/v1/kv?${query}`, headers });
   const countOf = async (prefix: string): Promise<number> => {
-    const response = await server.request({ url: `/v1/kv?prefix=${prefix}&limit=1000` });
-    return response.json<{ items: object[] }>().items.length;
+    const response = await server.request({ url: `/v1/kv?prefix=${prefix}&count=true` });
+    return response.json<{ count: number }>().count;
   };
 
   test("deletes page by page, counts, and leaves other keys alone", async () => {
@@ -41,40 +59,86 @@ describe("DELETE /v1/kv?prefix=", () => {
   });
 
   test("answers with what was deleted before a failure, and resumes there", async () => {
-    await Promise.all(Array.from({ length: 100 }, (_, at) => put(`f/${100 + at}`)));
-    server.service.intercept = (_, { type, ...of }) => {
-      if (
-        type === "delete" &&
-        "key" in of &&
-        of.key !== null &&
-        Buffer.from(of.key).toString() === "f/160"
-      ) {
-        throw new ServiceError("no_leader", "there is no leader");
-      }
+    await fill("f/", 100);
+    const failWith = (code: ErrorCode) => {
+      server.service.intercept = (_, operation) => {
+        if (operation.type === "batch" && namesOf(operation).includes("f/1060")) {
+          throw new ServiceError("key_locked", "a transaction has locked a key");
+        }
+        if (operation.type === "delete" && `${Buffer.from(operation.key)}` === "f/1060") {
+          throw new ServiceError(code, "there is no leader");
+        }
+      };
     };
+    failWith("no_leader");
     const cut = (await remove("prefix=f/")).json<Page>();
-    assert.deepEqual([cut.deleted_keys, cut.more], [99, true]);
+    assert.deepEqual([cut.deleted_keys, cut.at_least, cut.more], [99, undefined, true]);
     const stuck = await remove(`prefix=f/&cursor=${cut.next_cursor}`);
     assert.equal(stuck.statusCode, 503);
+    await put("f/2000");
+    failWith("outcome_unknown");
+    const unsure = (await remove(`prefix=f/&cursor=${cut.next_cursor}`)).json<Page>();
+    assert.deepEqual(unsure, { ...cut, deleted_keys: 1, at_least: true });
     server.service.intercept = () => {};
     const last = await remove(`prefix=f/&cursor=${cut.next_cursor}`);
     assert.deepEqual(last.json(), { deleted_keys: 1, more: false });
   });
 
   test("does not answer that nothing was done if the search for further keys fails", async () => {
-    await Promise.all(Array.from({ length: 600 }, (_, at) => put(`g/{one shard}${100 + at}`)));
+    await fill("g/".padEnd(1000, "x"), 900);
     let hasDeleted = false;
-    server.service.intercept = (_, { type }) => {
-      hasDeleted ||= type === "delete";
-      if (type === "scan" && hasDeleted) {
+    server.service.intercept = (_, operation) => {
+      hasDeleted ||= operation.type === "batch";
+      if (operation.type === "scan" && hasDeleted) {
         throw new ServiceError("no_leader", "there is no leader");
       }
     };
-    const cut = (await remove("prefix=g/&limit=1000")).json<Page>();
+    const cut = (await remove("prefix=g/")).json<Page>();
     server.service.intercept = () => {};
-    assert.deepEqual([cut.deleted_keys, cut.more], [600 - (await countOf("g/")), true]);
-    const last = await remove(`prefix=g/&limit=1000&cursor=${cut.next_cursor}`);
-    assert.deepEqual(last.json(), { deleted_keys: 600 - cut.deleted_keys, more: false });
+    assert.deepEqual([cut.deleted_keys, cut.more], [900 - (await countOf("g/")), true]);
+    const last = await remove(`prefix=g/&cursor=${cut.next_cursor}`);
+    assert.deepEqual(last.json(), { deleted_keys: 900 - cut.deleted_keys, more: false });
+  });
+
+  test("sends a few commands, and smaller ones if a leader finds them too heavy", async () => {
+    for (const [headers, heavyFrom, expected] of [
+      [{}, Infinity, [128, 128, 44]],
+      [{ "idempotency-key": "k" }, Infinity, [128, 128, 44]],
+      [{}, 100, [44, ...Array(16).fill(16)]],
+      [{}, 2, Array(300).fill(1)],
+    ] as const) {
+      await fill("{h}/", 300);
+      const sizes: number[] = [];
+      let running = 0;
+      server.service.intercept = async (_, operation) => {
+        const size = operation.type === "delete" ? 1 : namesOf(operation).length;
+        if (size >= heavyFrom) {
+          throw new ServiceError("overloaded", "too heavy");
+        }
+        sizes.push(...(size > 0 ? [size] : []));
+        assert.ok(++running <= 50);
+        await setImmediate();
+        running -= 1;
+      };
+      const page = (await remove("prefix=%7Bh%7D/", headers)).json();
+      server.service.intercept = () => {};
+      assert.deepEqual([page, sizes], [{ deleted_keys: 300, more: false }, expected]);
+    }
+  });
+
+  test("ends with a cursor when half of its time has passed", async () => {
+    await fill("slow/", 120);
+    server.service.intercept = async (_, { type }) => {
+      if (type === "batch") {
+        throw new ServiceError("overloaded", "too heavy");
+      }
+      await (type === "delete" && setTimeout(1000));
+    };
+    const cut = (await remove("prefix=slow/&timeout=1900ms")).json<Page>();
+    server.service.intercept = () => {};
+    assert.deepEqual([cut.deleted_keys, cut.at_least, cut.more], [50, undefined, true]);
+    const last = await remove(`prefix=slow/&cursor=${cut.next_cursor}`);
+    assert.deepEqual(last.json(), { deleted_keys: 70, more: false });
   });
 
   test("refuses an empty prefix, conditions, and cursors of other prefixes", async () => {

@@ -120,7 +120,7 @@ describe("A request on a prefix with an Idempotency-Key", () => {
     // These names need more than one kept answer.
     const names = Array.from({ length: 70 }, (_, at) => `q/${at}`.padEnd(1000, "x"));
     await Promise.all(names.map((key) => put(key)));
-    failOnce("delete", 40);
+    failOnce("batch", 6);
     assert.equal((await remove()).json().code, "outcome_unknown");
     await put(names[0] ?? "");
     assert.deepEqual((await remove()).json(), { deleted_keys: 70, more: false });

@@ -11,6 +11,7 @@ import { runSeed as runHistories } from "./archive/run.ts";
 import { Archiving } from "./parts/archive.ts";
 import { owners } from "./parts/arcs.ts";
 import { Backups } from "./parts/backups.ts";
+import { Bulk } from "./parts/bulk.ts";
 import { Disaster, type Manner } from "./parts/disaster.ts";
 import { drains, factor, joins, shards } from "./parts/jobs.ts";
 import { keys } from "./parts/keys.ts";
@@ -40,6 +41,8 @@ const namespaces: PartMaker = (stage) => new NamespaceWork(stage);
 const wholeRestore: PartMaker = (stage) => new WholeRestore(stage);
 const queues: PartMaker = (stage) =>
   new Queues(stage, new Prng(stage.scenario.seed ^ 0x70b ^ stage.generations.length));
+const bulk: PartMaker = (stage) =>
+  new Bulk(stage, new Prng(stage.scenario.seed ^ 0xb01c ^ stage.generations.length));
 const steps =
   (...chosen: ProcedureName[]): PartMaker =>
   (stage) =>
@@ -178,6 +181,7 @@ function all(seed: number, random: Prng): Plan {
   const flips = !recovers && !parts.includes(factor) && new Prng(seed ^ 0xb17).chance(0.6);
   moments.push(flips && flippedBits, new Prng(seed ^ 0x511).chance(0.4) && silence);
   moments.push(new Prng(seed ^ 0x9e0).chance(0.45 * density) && queues);
+  moments.push(new Prng(seed ^ 0xb01).chance(0.35 * density) && bulk);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
   return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });
@@ -270,7 +274,7 @@ function resharding(seed: number, random: Prng): Plan {
   const parts: Parts = [
     ...[steps("arcs"), shards(4), owners(isDead), movesReplicas && drains, movesReplicas && factor],
     ...[!isCalm && random.chance(0.3) && randomHarms, random.chance(0.5) && backups],
-    ...[keys, reads, transactions(false), watches],
+    ...[keys, reads, transactions(false), watches, new Prng(seed ^ 0xb01).chance(0.5) && bulk],
   ];
   return planOf(isCalm ? patient(scenario, 5000) : scenario, random, parts, { isCalm });
 }

@@ -456,6 +456,11 @@ export class Call {
     return { requestId, principal, client, deadlineMs, signal, trace, timings, hold };
   }
 
+  /** The time until the deadline of `context`. */
+  get leftMs(): number {
+    return this.#deadlineMs === null ? this.timeoutMs : this.#deadlineMs - this.#options.clock();
+  }
+
   /** Whether the deadline of `context` has passed. */
   get isOverdue(): boolean {
     return this.#deadlineMs !== null && this.#options.clock() >= this.#deadlineMs;

@@ -4,6 +4,12 @@ import type { Choices } from "../../base/api/service.ts";
 import type { Guard } from "./guard.ts";
 import { successOf } from "./results.ts";
 
+/** `Choices` for a caller that sends the commands of a step itself. */
+export interface KeyedChoices extends Choices {
+  /** Returns the Idempotency-Key for the commands of the present step. */
+  key(): IdempotencyKey;
+}
+
 /**
  * Returns the steps of a request on a prefix. Returns null if the request has no Idempotency-Key,
  * or if the cluster cannot keep choices yet.
@@ -12,7 +18,7 @@ export function choicesOf(
   guard: Guard,
   prefix: Uint8Array,
   idempotency: IdempotencyKey | null,
-): Choices | null {
+): KeyedChoices | null {
   if (idempotency === null || !hasFeature(guard.map.featureLevel, "kept_choices")) {
     return null;
   }
@@ -31,6 +37,7 @@ export function choicesOf(
       successOf(command.type, served);
       return served;
     },
+    key: () => named(String(step)),
     next: () => void (step += 1),
   };
 }

@@ -46,7 +46,7 @@ import { isKeyMoving } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
-import { type IndependentWrite, JointCommand } from "./joint-command.ts";
+import { type Dispatch, type IndependentWrite, JointCommand } from "./joint-command.ts";
 import { isRefusal } from "../../base/api/writes.ts";
 import type { OpenGrant, OpenGrants } from "./open-grants.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
@@ -144,13 +144,22 @@ export class Guard {
   executeTogether(
     writes: readonly IndependentWrite[],
     shared: RequestContext,
+    dispatch: Dispatch | null = null,
   ): readonly Promise<Served<CommandOutcome>>[] {
-    const joint = new JointCommand(this.#options.router);
-    const isJoint = writes.length > 1 && this.hasStarted;
+    const direct = this.#options.router;
+    const router: Pick<Router, "execute"> =
+      dispatch === null
+        ? direct
+        : {
+            execute: (key, command, context, idempotency) =>
+              dispatch((own) => direct.execute(key, command, own, idempotency), context),
+          };
+    const joint = new JointCommand(router);
+    const { hasStarted } = this;
     const answers = writes.map(({ command, idempotency, context = shared }) => {
       try {
-        return isJoint
-          ? this.#execute(joint, command, context, idempotency)
+        return hasStarted
+          ? this.#execute(writes.length > 1 ? joint : router, command, context, idempotency)
           : this.execute(command, context, idempotency);
       } catch (error) {
         return Promise.reject(error);

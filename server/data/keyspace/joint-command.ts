@@ -1,11 +1,13 @@
 import { assert } from "../../../cluster/assert.ts";
-import { isBatched } from "../../../storage/commands/batch-command.ts";
+import { lightBytesMax } from "../../../cluster/multiraft/turn-limits.ts";
+import { batchReadBytesMax, isBatched } from "../../../storage/commands/batch-command.ts";
 import type {
   BatchedWrite,
   Command,
   CommandOutcome,
   IdempotencyKey,
 } from "../../../storage/commands/commands.ts";
+import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import { mayPassAlone } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
@@ -19,6 +21,15 @@ export interface IndependentWrite {
 }
 
 type Answer = Served<CommandOutcome>;
+
+/** Sends one command with `send`, possibly later or with another context. */
+export type Dispatch = (
+  send: (context: RequestContext) => Promise<Answer>,
+  context: RequestContext,
+) => Promise<Answer>;
+
+/** Number of light writes that are never too much for one command. */
+const partWrites = batchReadBytesMax / lightBytesMax;
 
 interface Gathered extends BatchedWrite {
   readonly context: RequestContext;
@@ -49,28 +60,41 @@ export class JointCommand {
 
   /**
    * Sends the writes. If the command is refused, for example for a full disk, each write is sent by
-   * itself. So no write fails for a limit that only another write has reached.
+   * itself. So no write fails for a limit that only another write has reached. A long command that
+   * may have been too heavy is first sent in parts.
    */
   send(): void {
     this.#isSent = true;
-    const [writes, router] = [this.#writes, this.#router];
-    const [first] = writes;
-    if (first === undefined) {
-      return;
-    }
-    const sendAlone = ({ command, idempotency, context, resolve }: Gathered): void =>
-      resolve(router.execute(command.key, command, context, idempotency));
-    router
-      .execute(first.command.key, { type: "batch", writes }, first.context, null)
-      .then((answer) => this.#deliver(answer))
-      .catch((error: unknown) =>
-        writes.forEach(mayPassAlone(error) ? sendAlone : ({ reject }) => reject(error)),
-      );
+    this.#send(this.#writes);
   }
 
-  #deliver({ value: whole, shard, servedBy, lastMove }: Answer): void {
+  #send(writes: readonly Gathered[]): void {
+    const [first] = writes;
+    if (first !== undefined) {
+      this.#router
+        .execute(first.command.key, { type: "batch", writes }, first.context, null)
+        .then((answer) => this.#deliver(writes, answer))
+        .catch((error: unknown) => this.#refused(writes, error));
+    }
+  }
+
+  #refused(writes: readonly Gathered[], error: unknown): void {
+    if (!mayPassAlone(error)) {
+      writes.forEach(({ reject }) => reject(error));
+    } else if (writes.length > partWrites && isOverload(error)) {
+      for (let at = 0; at < writes.length; at += partWrites) {
+        this.#send(writes.slice(at, at + partWrites));
+      }
+    } else {
+      for (const { command, idempotency, context, resolve } of writes) {
+        resolve(this.#router.execute(command.key, command, context, idempotency));
+      }
+    }
+  }
+
+  #deliver(writes: readonly Gathered[], { value: whole, shard, servedBy, lastMove }: Answer): void {
     const { result, replayed } = whole;
-    this.#writes.forEach(({ resolve }, at) => {
+    writes.forEach(({ resolve }, at) => {
       // Any other result, such as `stale_request`, applies to all writes.
       const own = result.type === "batch" ? result.outcomes[at] : whole;
       assert(own !== undefined, "each write has an outcome");
@@ -83,4 +107,8 @@ export class JointCommand {
       });
     });
   }
+}
+
+function isOverload(error: unknown): boolean {
+  return error instanceof ServiceError && error.code === "overloaded";
 }

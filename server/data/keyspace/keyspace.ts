@@ -270,7 +270,7 @@ export class Keyspace {
     return answer;
   }
 
-  /** Deletes the first keys with a prefix, each by a command of its own. */
+  /** Deletes the first keys with a prefix. */
   async deletePrefix(request: DeletePrefixRequest, call: Call): Promise<Deleted> {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const { prefix } = request;

@@ -8,6 +8,7 @@ export const workloads = [
   "transactions",
   "large",
   "namespaces",
+  "bulk",
 ] as const;
 
 /** The features whose pairs `--coverage` counts. */

@@ -44,12 +44,13 @@ export async function deletePrefix(
   }
   const start = form.cursor === null ? null : readCursor(form.cursor, prefix, endOfPrefix(prefix));
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  const { count, next, replayed } = await kit.keyspace.deletePrefix(
+  const { count, isAtLeast, next, replayed } = await kit.keyspace.deletePrefix(
     { prefix, start, limit: form.limit, fence: fenceOf(request.headers), idempotency },
     callOf(request, form.timeout),
   );
   const body = {
     deleted_keys: count,
+    ...(isAtLeast ? { at_least: true } : {}),
     more: next !== null,
     ...(next === null ? {} : { next_cursor: writeCursor(next) }),
   };

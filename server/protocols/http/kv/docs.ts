@@ -299,6 +299,7 @@ function deletePrefixDocs(
         "How many keys were deleted, and whether there are more.",
         Type.Object({
           deleted_keys: Type.Integer(),
+          at_least: Type.Optional(Type.Boolean("Further keys may have been deleted.")),
           more: Type.Boolean(),
           next_cursor: Type.Optional(Type.String()),
         }),

@@ -1,0 +1,101 @@
+import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
+import { errorForClient, ServiceError } from "../../base/api/errors.ts";
+import { Slots } from "../../base/runtime/slots.ts";
+import type { Call } from "./call.ts";
+import { isUnknown } from "./deletion-log.ts";
+import type { Guard } from "./guard.ts";
+import type { Dispatch } from "./joint-command.ts";
+import { groupsOf, servedOf } from "./joint-writes.ts";
+import { successOf } from "./results.ts";
+
+/** The outcome of deleting some keys. */
+export interface KeysDeleted {
+  /** Number of keys that have certainly been deleted, also by an earlier attempt. */
+  readonly deleted: number;
+  readonly errors: readonly ServiceError[];
+  /** The lowest key with an error. */
+  readonly firstFailed: Uint8Array | null;
+}
+
+/** Maximum number of commands at the same time. Each may have to read a large value. */
+const commandsMax = 50;
+
+/**
+ * Deletes the keys that a deletion by prefix has found. Those of a shard share a few commands. If a
+ * leader refuses one, for example because its values are large, its keys follow in smaller ones.
+ */
+export class KeyDeletions {
+  readonly #guard: Guard;
+  readonly #call: Call;
+  readonly #fence: Fence | null;
+  readonly #onDeleted: (count: number, isExact: boolean) => void;
+  readonly #slots = new Slots(commandsMax);
+  #hasAnswer = false;
+
+  /** @param onDeleted gets the number of keys that each `run` has deleted by itself */
+  constructor(
+    guard: Guard,
+    call: Call,
+    fence: Fence | null,
+    onDeleted: (count: number, isExact: boolean) => void,
+  ) {
+    this.#guard = guard;
+    this.#call = call;
+    this.#fence = fence;
+    this.#onDeleted = onDeleted;
+  }
+
+  /**
+   * Deletes keys at the same time. Without an Idempotency-Key, the request can end with a cursor.
+   * So it begins no more commands after half of its time, and its answer arrives in time.
+   */
+  async run(keys: readonly Uint8Array[], idempotency: IdempotencyKey | null): Promise<KeysDeleted> {
+    const fence = this.#fence;
+    const writes = keys.map((key) => ({
+      command: { type: "delete", key, condition: null, fence, wantPrevious: false } as const,
+      idempotency,
+    }));
+    const dispatch = this.#dispatcher(idempotency === null);
+    const errors: ServiceError[] = [];
+    let firstFailed: Uint8Array | null = null;
+    let deleted = 0;
+    let replayed = 0;
+    const runs = groupsOf(this.#guard.map, writes).map(async (group) => {
+      const sent = this.#guard.executeTogether(group.writes, this.#call.step(), dispatch);
+      const answers = await Promise.allSettled(sent);
+      answers.forEach((answer, at) => {
+        try {
+          const { value } = successOf("delete", this.#call.saw(servedOf(answer)));
+          deleted += Number(value.result.deleted);
+          replayed += Number(value.result.deleted && value.replayed);
+        } catch (error) {
+          errors.push(errorForClient(error));
+          firstFailed = lowerOf(firstFailed, group.writes[at]?.command.key ?? null);
+        }
+      });
+    });
+    await Promise.all(runs);
+    this.#onDeleted(deleted - replayed, !errors.some(isUnknown));
+    return { deleted, errors, firstFailed };
+  }
+
+  /** Gives each command a deadline of its own, and counts its memory only while it runs. */
+  #dispatcher(mayEndEarly: boolean): Dispatch {
+    const call = this.#call;
+    return (send, context) =>
+      this.#slots.run(async () => {
+        if (mayEndEarly && this.#hasAnswer && call.leftMs < call.timeoutMs / 2) {
+          throw new ServiceError("overloaded", "the deletion has used up its time");
+        }
+        const { hold, release } = call.part();
+        const { deadlineMs } = call.step();
+        const answer = await send({ ...context, deadlineMs, signal: null, hold }).finally(release);
+        this.#hasAnswer = true;
+        return answer;
+      });
+  }
+}
+
+function lowerOf(one: Uint8Array | null, other: Uint8Array | null): Uint8Array | null {
+  return one === null || (other !== null && Buffer.compare(other, one) < 0) ? other : one;
+}
