@@ -406,6 +406,7 @@ export class Node {
       facts: () => ({
         incompleteShards: this.#observation.incompleteShards(),
         splitFrom: member.split.otherSide,
+        wrongReplicas: this.#cluster.rowScrub.wrongReplicas(),
         newProcesses: newProcesses(),
         issuers: this.#verifier?.facts() ?? [],
         limitedUsers: this.#cluster.usage.limitedUsers(),
@@ -530,6 +531,7 @@ export class Node {
       onExpired: () => groups.onExpired(),
       onRefused: (code) => this.#metrics.instruments.httpRejected.inc({ code }, 1),
       onDamaged: () => groups.onDamaged(),
+      onWrongRows: () => this.#metrics.instruments.wrongReplicas.inc(1),
       onTick: () => this.#ticked(),
       onEvent: (event) => this.#sharedEvents.add(event),
     };

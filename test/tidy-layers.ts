@@ -103,6 +103,7 @@ export const layers: Readonly<
     ["payloads", "large parts of records in files, behind the interface of that map"],
     ["access", "users and roles as data"],
     ["commands log", "what clients ask for, as bytes; the Raft logs, which carry it unread"],
+    ["leveldb", "verifies and repairs the files of LevelDB"],
     ["directory snapshot", "opens what log writes; sends one shard's part of it"],
     ["upkeep", "verifies and compacts the files of an open directory"],
     ["state", "rows of one shard, which a snapshot can replace"],

@@ -204,7 +204,18 @@ export const rules = {
     find: ofFacts(({ damagedFiles }, id) =>
       when(damagedFiles > 0, [
         `${id} has damaged files (${damagedFiles}) whose repair has not begun, so it cannot serve some keys.`,
-        `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names. If ${id} has the only copy, no repair will come: save the intact keys as in docs/damaged-disks.md.`,
+        `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names. If ${id} has the only copy, no repair will come, and it takes no writes: save the intact keys as in docs/damaged-disks.md.`,
+      ]),
+    ),
+  },
+  wrong_rows: {
+    level: "problem",
+    meaning: "The rows of a replica do not match its digest",
+    alert: "FlotillaWrongRows",
+    find: ofFacts(({ wrongReplicas = [] }, id) =>
+      when(wrongReplicas.length > 0, [
+        `The rows of ${wrongReplicas.map(({ shard }) => `shard ${shard}`).join(", ")} on ${id} are not what was written: deleted keys or old values may be back.`,
+        `If another replica is right, it replaces these rows by itself. Otherwise backups fail: read docs/damaged-disks.md#wrong-rows, and restart ${id} with \`--accept-wrong-rows ${wrongReplicas.map(({ difference }) => difference).join(",")}\`.`,
       ]),
     ),
   },

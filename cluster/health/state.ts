@@ -122,6 +122,8 @@ export interface NodeFacts {
   readonly damagedFiles: number;
   /** How often it has found replicas with different contents since its start. */
   readonly digestMismatches: number;
+  /** Its replicas whose rows do not match their digests. Earlier releases omit it. */
+  readonly wrongReplicas?: readonly { readonly shard: number; readonly difference: string }[];
   /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
   readonly lostAuditLines?: number;
   /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */

@@ -4,6 +4,7 @@ import { LogIndex, type NodeId, type ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
 import type { Replica } from "./replica.ts";
+import { hasWrongRows, isReport, reportOf } from "./state/wrong-rows.ts";
 import type { Conclusion, StateClaim } from "./state-comparison.ts";
 import { bestSuccessor } from "./supervisor.ts";
 import type { ShardDigest } from "./transport.ts";
@@ -24,7 +25,8 @@ export interface DigestCheckHost {
  * Compares the states of replicas. If a replica on this node differs from the majority, it stops
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
  * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
- * another voter can take over, but it keeps its data until the node repairs its files.
+ * another voter can take over, but it keeps its data until the node repairs its files. So does a
+ * replica whose rows do not match its digest, until it is a learner; see state/wrong-rows.ts.
  */
 export class DigestCheck {
   readonly #host: DigestCheckHost;
@@ -46,10 +48,13 @@ export class DigestCheck {
   tick(elapsedTicks: number): void {
     this.#leave(elapsedTicks);
     for (const replica of this.#host.replicas()) {
-      if (replica.isDamaged && replica.hasOtherVoters) {
+      const isWrong = hasWrongRows(replica);
+      if (isWrong && replica.raft.configuration.learners.includes(replica.raft.id)) {
+        this.#replace(replica);
+      } else if (replica.isDamaged ? replica.hasOtherVoters : isWrong && this.#hasRelief(replica)) {
         this.#standBack(replica);
       } else if (replica.standsBack) {
-        // It has become the only voter, as after a recovery.
+        // No other voter is better, as after a recovery.
         replica.returnToService();
       }
     }
@@ -59,7 +64,27 @@ export class DigestCheck {
     }
     this.#compareIn = this.#host.options.limits.compareTicks;
     for (const replica of this.#host.replicas()) {
+      if (!replica.wrongMembers.isEmpty && replica.raft.isLeader) {
+        // An idle leader changes no members.
+        replica.raft.wake();
+        this.#host.wake(replica);
+      }
+      replica.wrongMembers.age();
       this.#ask(replica);
+    }
+  }
+
+  /** Returns whether another voter runs that is not known to have wrong rows. */
+  #hasRelief({ raft, wrongMembers }: Replica): boolean {
+    return raft.configuration.voters.some(
+      (id) => id !== raft.id && !wrongMembers.has(id) && this.#host.peers.isConnected(id),
+    );
+  }
+
+  #replace(replica: Replica): void {
+    if (!this.#leaving.has(replica)) {
+      this.#leaving.set(replica, 0);
+      replica.leaveService();
     }
   }
 
@@ -69,10 +94,17 @@ export class DigestCheck {
    */
   heard(from: NodeId, { shard, isQuestion, ...claim }: ShardDigest): void {
     const replica = this.#host.replica(shard);
-    if (replica === null || !replica.takesPart || !replica.otherMembers().includes(from)) {
+    if (replica === null || !replica.otherMembers().includes(from)) {
       return;
     }
     const { raft, machine, comparison } = replica;
+    if (isReport(claim)) {
+      replica.wrongMembers.add(from);
+      return;
+    }
+    if (!replica.takesPart) {
+      return;
+    }
     if (claim.index === 0) {
       // The peer's replica is empty. If this replica is the leader, it must notice that. If the
       // peer was the leader, the group needs another leader. An idle replica does neither, so wake
@@ -81,6 +113,9 @@ export class DigestCheck {
         raft.wake();
         this.#host.wake(replica);
       }
+      return;
+    }
+    if (hasWrongRows(replica)) {
       return;
     }
     const { appliedIndex } = machine;
@@ -125,6 +160,10 @@ export class DigestCheck {
       }
       return;
     }
+    if (hasWrongRows(replica)) {
+      this.#tell(replica, { tell: reportOf(replica), to: null });
+      return;
+    }
     const members = replica.otherMembers();
     if (raft.isLeader && replica.takesPart && comparison.isDue(machine.appliedIndex, members)) {
       const { voters } = raft.configuration;
@@ -137,9 +176,8 @@ export class DigestCheck {
     this.#tell(replica, conclusion, isQuestion);
     const { findings } = conclusion;
     for (const finding of findings) {
-      if (finding.odd.includes(nodeId) && !this.#leaving.has(replica)) {
-        this.#leaving.set(replica, 0);
-        replica.leaveService();
+      if (finding.odd.includes(nodeId)) {
+        this.#replace(replica);
       }
       events.onStatesDiffer(replica.shard, finding);
     }
@@ -186,7 +224,9 @@ export class DigestCheck {
     // sends heartbeats, and the answers show which members can be reached.
     raft.wake();
     this.#host.wake(replica);
-    const successor = bestSuccessor(raft.status(), this.#host.peers.mayLead);
+    const mayLead = (id: NodeId): boolean =>
+      this.#host.peers.mayLead(id) && !replica.wrongMembers.has(id);
+    const successor = bestSuccessor(raft.status(), mayLead);
     if (successor !== null && raft.transferLeader(successor)) {
       this.#host.options.events.onHandOver?.(replica.shard, "odd");
     }

@@ -185,13 +185,14 @@ export class HandOvers {
     const status = replica.raft.status();
     const desired = this.#host.desired(replica);
     const voters = desired?.voters ?? status.configuration.voters;
-    return voters.filter((id) => isReadyToLead(status, id, this.#mayLead(desired), index));
+    return voters.filter((id) => isReadyToLead(status, id, this.#mayLead(replica), index));
   }
 
   /** Returns a function that checks whether a node may take over a group. */
-  #mayLead(desired: DesiredReplicas | null): (id: NodeId) => boolean {
+  #mayLead(replica: Replica): (id: NodeId) => boolean {
     const { peers } = this.#host;
-    return (id) => peers.mayLead(id) && desired?.leaving?.includes(id) !== true;
+    const leaving = this.#host.desired(replica)?.leaving ?? [];
+    return (id) => peers.mayLead(id) && !leaving.includes(id) && !replica.wrongMembers.has(id);
   }
 
   #followChoices(): void {
@@ -249,7 +250,7 @@ export class HandOvers {
     const best = this.#bestPlaced(this.#successors(replica));
     const successor =
       bestSuccessor(status, (id) => best.includes(id)) ??
-      bestSuccessor(status, this.#mayLead(this.#host.desired(replica)));
+      bestSuccessor(status, this.#mayLead(replica));
     if (successor !== null && status.transferTarget === null) {
       this.start(replica, successor, "leaving");
     }

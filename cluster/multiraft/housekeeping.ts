@@ -359,7 +359,7 @@ export class Housekeeping {
   }
 
   #proposeDue(replica: Replica): void {
-    if (!replica.raft.isLeader) {
+    if (!replica.raft.isLeader || this.#host.options.refusesWrites?.(replica.shard) === true) {
       return;
     }
     const due = unlessDamaged(() => replica.machine.dueCommands(dueCommandsMax, replica.raft.term));

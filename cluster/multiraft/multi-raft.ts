@@ -12,6 +12,7 @@ import { Peers } from "./peers.ts";
 import type { ProposalDone, ProposalLogged } from "./proposals.ts";
 import { QuietLinks } from "./quiet-links.ts";
 import type { ReadDone } from "./reads.ts";
+import { withWrongAsLearners } from "./state/wrong-rows.ts";
 import { Replica } from "./replica.ts";
 import { writtenBytesOf } from "./retention.ts";
 import { Snapshots } from "./snapshots/transfers.ts";
@@ -72,7 +73,10 @@ export class MultiRaft {
         return self.#epoch;
       },
       replicas: () => this.#replicas.values(),
-      desired: (replica) => this.#desired.get(replica.shard) ?? null,
+      desired: (replica) => {
+        const desired = this.#desired.get(replica.shard);
+        return desired === undefined ? null : withWrongAsLearners(replica, desired);
+      },
       mark: (replica) => this.#turn.mark(replica),
       remove: (replica) => this.discard(replica.shard),
       quarantine: ({ shard }) => this.quarantine(shard),

@@ -34,6 +34,8 @@ export interface MultiRaftOptions {
   readonly clock: () => number;
   /** Returns the state of the disk. It changes rarely. */
   readonly space: () => SpaceState;
+  /** Returns whether a replica must not propose the commands that are due. By default, it may. */
+  readonly refusesWrites?: (shard: ShardId) => boolean;
   /** Runs a function soon, after the input that is already queued. Never runs it synchronously. */
   readonly schedule: (run: () => void) => void;
   /** Runs a function once after `delayMs`. Never runs it synchronously. */

@@ -11,6 +11,7 @@ import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
 import { isConfinedDamage } from "./state/confined-damage.ts";
 import { StateProgress } from "./state/state-progress.ts";
+import { WrongMembers } from "./state/wrong-members.ts";
 import { StateComparison } from "./state-comparison.ts";
 import type { SnapshotWriter, StateMachine } from "./state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "./store.ts";
@@ -79,6 +80,7 @@ export class Replica {
   readonly proposals: Proposals;
   readonly reads: Reads;
   readonly comparison: StateComparison;
+  readonly wrongMembers = new WrongMembers();
   readonly retention: LogRetention;
   readonly ahead: ApplyAhead;
   /** Whether the next turn must write this replica's head, even if it has not changed. */
@@ -111,7 +113,9 @@ export class Replica {
   successors: Successors | null = null;
   /** Whether stored rows of the state are damaged. Reads of these rows fail. */
   isDamaged = false;
-  /** Whether it is out of service only because of that damage. Its log is complete. */
+  /**
+   * Whether it is out of service only because of such damage or of wrong rows. Its log is complete.
+   */
   standsBack = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
@@ -311,7 +315,8 @@ export class Replica {
     } catch (error) {
       if (isConfinedDamage(error)) {
         // The log is intact, so the replica still votes and acknowledges until its repair.
-        this.isDamaged = this.state.isTorn = true;
+        this.isDamaged = true;
+        this.state.isTorn = true;
         this.leaveService();
         return;
       }
@@ -479,7 +484,8 @@ export class Replica {
 
   /** Lets a replica that stands back serve its intact keys again. */
   returnToService(): void {
-    this.#isOutOfService = this.standsBack = false;
+    this.#isOutOfService = false;
+    this.standsBack = false;
   }
 
   /** Whether `stop` was called. After that, the end of a write has no effect on this replica. */

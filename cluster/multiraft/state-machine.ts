@@ -33,6 +33,8 @@ export interface StateMachine<
    * replicas.
    */
   readonly digest: string;
+  /** Says whether the stored rows match `digest`. Absent if the state has no rows on a disk. */
+  readonly rows?: RowVerdict;
   /**
    * Applies the next entry. `configuration` is the membership from this entry on. Returns the
    * result of each command in the entry (see storage/commands/entry-payload.ts). Only entries of
@@ -75,6 +77,14 @@ export interface StateMachine<
    * new state when the batch is on disk.
    */
   install(batch: Batch, received: Received): void;
+}
+
+/** The result of the last comparison of a state's rows with its digest. */
+export interface RowVerdict {
+  /** Whether they have matched. False before the first comparison. */
+  readonly isVerified: boolean;
+  /** Their difference as 16 hex digits, which later writes do not change. Null if none is known. */
+  readonly mismatch: string | null;
 }
 
 /** Reads rows in the background, so that applying entries does not wait for a cold disk. */

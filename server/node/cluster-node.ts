@@ -14,6 +14,7 @@ import { buildData, type DataParts } from "./data.ts";
 import { warnOfIgnoredSettings } from "./membership/ignored-settings.ts";
 import { Member } from "./membership/member.ts";
 import { Healing } from "./replicas/healing.ts";
+import { RowScrub } from "./replicas/row-scrub.ts";
 import type { ClusterNodeOptions } from "./replicas/node-options.ts";
 
 /** The core of a node, and all its features. */
@@ -26,6 +27,7 @@ interface Parts extends WholeCore, DataParts {
   readonly archiver: Archiver;
   readonly member: Member;
   readonly healing: Healing;
+  readonly rowScrub: RowScrub;
 }
 
 /**
@@ -84,8 +86,14 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
   );
   const backups = new Backups(core, options.isDiskExhausted ?? (() => false));
   const healing = new Healing(options, core);
+  const rowScrub = new RowScrub({
+    ...options,
+    replicas: () => core.replicas.multiRaft.replicas(),
+    onAccepted: (shard) => core.replicas.multiRaft.wake(shard),
+    onWrong: (shard) => options.events.onWrongRows?.(shard),
+  });
   const requests = new RequestServer({ ...env, ...core, ...data, namespaces: namespaceReplicas });
-  const control = { member, jobs, restorer, recovery, backups, archiver, healing };
+  const control = { member, jobs, restorer, recovery, backups, archiver, healing, rowScrub };
   const node = { ...core, ...data, ...control, namespaces };
   signals.on("request", (from, request) => requests.onRequest(from, request));
   signals.on("tick", (elapsedTicks) => tick(node, options, elapsedTicks));
@@ -163,6 +171,7 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.backups.holder.tick();
   node.archiver.tick();
   node.healing.check();
+  node.rowScrub.tick();
   home.payloads.tick(clock(), (space?.() ?? "ok") !== "ok");
   events.onTick(elapsedTicks);
   if (elapsedTicks > 2) {

@@ -186,6 +186,7 @@ function localWorkOf(
     ...env,
     machine,
     queues: keyQueues,
+    refusesWrites: (shard) => replicas.refusesWrites(shard),
     shortageFor: (shard, envelope) =>
       replicas.shortageFor(shard, envelope, majorities.isDiskLow(shard)),
   });

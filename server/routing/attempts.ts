@@ -151,9 +151,12 @@ export class Attempts {
     to: NodeId,
     bytes: Uint8Array,
   ): Promise<AttemptOutcome<AppliedResult>> {
-    return to === this.#options.nodeId
-      ? this.#propose(routed, bytes, bytes.length, () => {})
-      : this.#forwardWrite(routed, to, bytes);
+    if (to !== this.#options.nodeId) {
+      return this.#forwardWrite(routed, to, bytes);
+    }
+    return this.#options.localWrites.refusesAll(routed.shard)
+      ? Promise.resolve(this.#refused(routed, writeRefused(routed.shard)))
+      : this.#propose(routed, bytes, bytes.length, () => {});
   }
 
   #propose(

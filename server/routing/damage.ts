@@ -11,8 +11,7 @@ export interface DamagedKeys {
   readonly end: Uint8Array | null;
 }
 
-const advice =
-  "save the intact keys with `flotilla backup`, or if that fails with `flotilla export --stale`; see docs/damaged-disks.md";
+const advice = "save the intact keys with `flotilla backup`; see docs/damaged-disks.md";
 
 /** The error of a read that needs damaged rows which no other replica can supply. */
 export class KeysLost extends ServiceError {
@@ -26,9 +25,9 @@ export class KeysLost extends ServiceError {
   }
 }
 
-/** Returns the error of a write that needs damaged rows of a shard's only voter. */
+/** Returns the error of a write to the only copy of a shard on a damaged disk. */
 export function writeRefused(shard: ShardId): ServiceError {
-  const detail = `shard ${shard} is damaged on the disk, and cannot apply this write: ${advice}`;
+  const detail = `the only copy of shard ${shard} is on a damaged disk, so it takes no writes: ${advice}`;
   return new ServiceError("damaged", detail, { shard });
 }
 
@@ -39,7 +38,8 @@ function keysIn(shard: ShardId, { gte, lt }: KeyRange): DamagedKeys | null {
     const tableSide = (bytes[statePrefixBytes] ?? 0) - userKeysTable;
     return bytes.readUInt8(0) - recordKind.state || bytes.readUInt32BE(1) - shard || tableSide;
   };
-  const [from, to] = [sideOf(gte), sideOf(lt)];
+  const from = sideOf(gte);
+  const to = sideOf(lt);
   if (from > 0 || to < 0) {
     return null;
   }

@@ -2,6 +2,7 @@ import { oldCopyAdvice, startedFromCopies } from "../../cluster/health/old-copie
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
 import type { Majorities } from "./majorities.ts";
+import { writeRefused } from "./damage.ts";
 
 /* The errors for requests that a shard did not serve in time. */
 
@@ -106,12 +107,15 @@ function tooManyDeadlines(shard: ShardId): ServiceError {
 }
 
 /** The resource that a shard lacks for a command. It is the payload of a response `overloaded`. */
-export type Shortage = "disk" | "deadlines";
+export type Shortage = "disk" | "deadlines" | "intact_disk";
 
 /** Returns the error for a `Shortage`. Any other reason means that too much work is queued. */
 export function overloadOf(shard: ShardId, reason: string): ServiceError {
   if (reason === "disk") {
     return diskFull(shard);
+  }
+  if (reason === "intact_disk") {
+    return writeRefused(shard);
   }
   return reason === "deadlines" ? tooManyDeadlines(shard) : tooMuchQueued(shard);
 }

@@ -1,3 +1,4 @@
+import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
@@ -17,6 +18,8 @@ export interface LocalWritesOptions {
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
   ) => Shortage | null;
+  /** Returns whether this node has the only copy of a shard, on a damaged disk. */
+  readonly refusesWrites: (shard: ShardId) => boolean;
   readonly clock: () => number;
 }
 
@@ -55,6 +58,11 @@ export class LocalWrites {
 
   constructor(options: LocalWritesOptions) {
     this.#options = options;
+  }
+
+  /** Returns whether a namespace takes no writes, because its only copy is on a damaged disk. */
+  refusesAll(shard: ShardId): boolean {
+    return isNamespace(shard) && this.#options.refusesWrites(shard);
   }
 
   /** Returns a promise only if the write has to wait. */
@@ -116,7 +124,6 @@ export class LocalWrites {
     if (shortage !== null) {
       return { type: "overloaded", shortage };
     }
-    machine(shard)?.ahead.refuseDamaged(envelope.command);
     const estimate = machine(shard)?.storedBytes.estimate(envelope.command) ?? noEstimate;
     const weight = weightOf(envelope.command, bytes, estimate);
     const error = weight === null ? null : hold(bytesHeldFor(bytes + estimate.storedBytes));

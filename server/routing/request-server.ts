@@ -165,6 +165,9 @@ export class RequestServer {
     try {
       if (opaque !== null) {
         opaque.check(payload);
+        if (localWrites.refusesAll(shard)) {
+          return { type: "overloaded", shortage: "intact_disk" };
+        }
         const error = holding.hold(bytesHeldFor(payload.length));
         return error === null
           ? { type: "admitted", weight: payload.length, end: () => {} }

@@ -1,6 +1,6 @@
 import { startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
-import type { CheckProgress } from "../../storage/directory/store-check.ts";
+import type { CheckProgress } from "../../storage/leveldb/store-check.ts";
 
 /** The state of the node at one moment, as far as health checks need it. */
 export interface HealthSnapshot {

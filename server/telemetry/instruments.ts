@@ -738,6 +738,10 @@ function declareUpkeep(declare: Declarations<Scraped>) {
       "storage_damaged_files",
       "Damaged files that scrubbing has found, and whose repair has not begun.",
     ),
+    wrongReplicas: declare.plainCounter(
+      "storage_wrong_replicas_total",
+      "Replicas whose rows did not match their digest.",
+    ),
     compactedBytes: declare.counter(
       "storage_compacted_bytes_total",
       "Bytes of tables that were compacted to free space, by cause: deletions or request.",

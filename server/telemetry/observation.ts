@@ -2,7 +2,7 @@ import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { measureSpace } from "../../storage/directory/disk-space.ts";
-import { heldFolder } from "../../storage/directory/held-tables.ts";
+import { heldFolder } from "../../storage/leveldb/held-tables.ts";
 import { processesFolder } from "../../storage/directory/process-directories.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";

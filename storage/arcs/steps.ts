@@ -162,7 +162,7 @@ export class ArcSteps {
     if (source === null || stage === "exporting" || stage === "importing") {
       return this.#answer();
     }
-    store.ending(() => rows.forEach((row) => purge(source, row)));
+    store.stored.ending(() => rows.forEach((row) => purge(source, row)));
     const next = { ...source.transfer, ...(stage === "released" && { stage: "purging" as const }) };
     arcs.set(isLast ? null : next);
     return this.#answer();

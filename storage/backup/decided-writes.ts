@@ -1,15 +1,13 @@
 import type { Revision } from "../../cluster/types.ts";
+import type { TransactionOperation } from "../commands/commands.ts";
 import type { Commit } from "../commands/step-commands.ts";
-import { StoreFailure } from "../disk/failure.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import { type BranchOperation, isRewritten, withHolders } from "../machine/claims.ts";
-import { decodeStoredRecord, type StoredRecord } from "../machine/key-table.ts";
+import type { FrozenShard } from "../machine/frozen-shard.ts";
+import { decodeStoredRecord } from "../machine/key-table.ts";
 import { decodeStoredLock } from "../machine/lock-row.ts";
-import { recordAfterAll } from "../machine/transactions.ts";
-import { decodeStoredGroup } from "../machine/ttl-groups.ts";
-import type { FrozenState } from "../state/frozen-state.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { isLateCopy, partOf, readLedger } from "../transactions/rows.ts";
+import { isLateCopy, partOf } from "../transactions/rows.ts";
 
 /** Returns the commit that the home shard had for an attempt at the moment of a backup, or null. */
 export type CommitOf = (id: string) => Commit | null;
@@ -26,25 +24,23 @@ export interface DecidedKey {
  * New values are computed one at a time, so appends to large values need no memory before that.
  */
 export class DecidedWrites {
-  readonly #state: Pick<FrozenState, "get">;
   /** The lowest key is the last. */
   readonly #keys: DecidedKey[];
 
-  constructor(state: Pick<FrozenState, "get">, commitOf: CommitOf) {
-    this.#state = state;
+  constructor(keys: Iterable<DecidedKey> = []) {
+    this.#keys = [...keys].sort((a, b) => Buffer.compare(b.key, a.key));
+  }
+
+  /** Resolves to the writes of the prepared parts that `commitOf` counts as committed. */
+  static async of(shard: FrozenShard, commitOf: CommitOf): Promise<DecidedWrites> {
     const keys = new Map<string, DecidedKey>();
-    for (const part of readLedger(state).prepared) {
+    for (const part of shard.prepared) {
       const commit = commitOf(part.attempt.id);
       if (commit === null || isLateCopy(part, commit)) {
         continue;
       }
       const { revision, succeeded } = commit;
-      const branch = withHolders(partOf(part)[succeeded ? "success" : "failure"], (key) => {
-        const [lock, row] = [state.get(stateTable.locks, key), state.get(stateTable.keys, key)];
-        return (
-          lock !== null && isRewritten(decodeStoredLock(lock).terms, row && decodeStoredRecord(row))
-        );
-      });
+      const branch = await withClaims(shard, partOf(part)[succeeded ? "success" : "failure"]);
       for (const operation of branch.filter(({ type }) => type !== "get")) {
         const { key } = operation;
         const decided = keys.get(latin1Of(key)) ?? { key, revision, operations: [] };
@@ -52,7 +48,7 @@ export class DecidedWrites {
         keys.set(latin1Of(key), decided);
       }
     }
-    this.#keys = [...keys.values()].sort((a, b) => Buffer.compare(b.key, a.key));
+    return new DecidedWrites(keys.values());
   }
 
   /** Removes and returns the lowest key if it is below `end`. Null stands for no limit. */
@@ -68,17 +64,21 @@ export class DecidedWrites {
     const next = this.#keys.at(-1);
     return next && Buffer.compare(next.key, key) === 0 ? this.#keys.pop() : undefined;
   }
+}
 
-  /** Returns the record that `txn_finish` will leave, or null if the key will not exist. */
-  recordAfter(stored: StoredRecord | null, decided: DecidedKey): StoredRecord | null {
-    return recordAfterAll(stored, decided.operations, decided.revision, { join: this.#groupId });
+/** Like `withHolders`, with the claims of a frozen shard. */
+async function withClaims(
+  { state }: FrozenShard,
+  branch: readonly TransactionOperation[],
+): Promise<readonly BranchOperation[]> {
+  const operations: BranchOperation[] = [];
+  for (const operation of withHolders(branch, () => true)) {
+    const { key, spares } = operation;
+    const lock = spares === true ? await state.get(stateTable.locks, key) : null;
+    const row = lock && (await state.get(stateTable.keys, key));
+    const isSpared =
+      lock !== null && isRewritten(decodeStoredLock(lock).terms, row && decodeStoredRecord(row));
+    operations.push({ ...operation, spares: isSpared });
   }
-
-  readonly #groupId = (name: Uint8Array): Revision => {
-    const body = this.#state.get(stateTable.groups, name);
-    if (body === null) {
-      throw new StoreFailure("corrupt", "a transaction has locked a TTL group that does not exist");
-    }
-    return decodeStoredGroup(body).id;
-  };
+  return operations;
 }

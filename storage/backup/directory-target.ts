@@ -16,7 +16,7 @@ import {
 import { basename, dirname, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import { measureSpace } from "../directory/disk-space.ts";
-import { syncDirectory } from "../directory/identity-file.ts";
+import { syncDirectory } from "../disk/durable-file.ts";
 import { BackupError, causeOf, damaged } from "./failure.ts";
 import { type FilePart, pathOf, type TargetListing, type Target } from "./target.ts";
 

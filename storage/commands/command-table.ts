@@ -105,6 +105,15 @@ export function mayGrow(command: Command, shard: LeaderView | null = null): bool
   return describe(command.type).grows(command, shard);
 }
 
+/**
+ * Returns false for the small commands with which nodes end transactions and keep a shard in order.
+ */
+export function changesData(command: Command): boolean {
+  const isChange = ({ permission }: Need): boolean =>
+    permission === "write" || permission === "lock";
+  return mayGrow(command) || needsOf(command).some(isChange);
+}
+
 /** Returns the kind of deadline that applying a command now could add, or null. */
 export function deadlineOf(command: Command, shard: LeaderView): DeadlineKind | null {
   return describe(command.type).deadline(command, shard);

@@ -1,39 +1,27 @@
-import { randomInt, randomUUID } from "node:crypto";
-import { access } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { randomInt } from "node:crypto";
+import { join } from "node:path";
 import { assert } from "../../cluster/assert.ts";
-import { hasFeature } from "../../cluster/feature-level.ts";
-import { NodeId } from "../../cluster/types.ts";
-import { openRecord, sealRecord } from "../disk/checksum.ts";
-import type { Database, DatabasePair, Databases } from "../disk/database.ts";
-import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
-import { dropDamagedReferences } from "../payloads/back-references.ts";
-import { PayloadFolder } from "../payloads/payload-folder.ts";
-import { allKeys } from "../disk/key-ranges.ts";
-import type { Identity, Membership, StoredIdentity } from "./identity-file.ts";
+import type { Database, Databases } from "../disk/database.ts";
+import { storeFailure } from "../disk/failure.ts";
+import type { LevelDatabase } from "../disk/level-database.ts";
+import type { StoreDamage } from "../leveldb/store-damage.ts";
+import type { TableGuard } from "../leveldb/table-guard.ts";
+import type { PayloadStore } from "../payloads/payload-store.ts";
+import type { DataDirectoryOptions } from "./directory-options.ts";
+import { DiskSpace } from "./disk-space.ts";
+import { FileWitness } from "./file-witness.ts";
 import {
-  createIdentity,
-  noMembership,
-  readIdentity,
-  syncDirectory,
+  type Identity,
+  type Membership,
+  type StoredIdentity,
   writeIdentity,
 } from "./identity-file.ts";
-import { instanceKey, recordKind, rungKey } from "../disk/keys.ts";
-import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
-import { copyJournal, dropJournal, hasJournal } from "./migration.ts";
+import { dropJournal, migrate } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
-import { type PayloadLimits, payloadLimits } from "../payloads/payload-limits.ts";
-import { type PayloadDamage, PayloadStore } from "../payloads/payload-store.ts";
-import { DiskSpace, measureSpace } from "./disk-space.ts";
-import { FileWitness } from "./file-witness.ts";
-import { findCopiedDamage } from "./held-tables.ts";
+import { databaseSizes, openDatabase, openState } from "./open-databases.ts";
+import { openPayloads } from "./open-payloads.ts";
+import { beginIdentity, checkInstance, completeStore, readChecked } from "./owner.ts";
 import { PositionFiles } from "./positions.ts";
-import { type CheckProgress, checkStore, giveUp } from "./store-check.ts";
-import { StoreDamage, type StoreDamageOptions } from "./store-damage.ts";
-import { loadPeers } from "./peers-file.ts";
-import { TableGuard } from "./table-guard.ts";
-import { reinstateTables } from "./table-salvage.ts";
-import { loadVoters } from "./voters-file.ts";
 
 /**
  * Each start increases the incarnation by a random number from 1 to this maximum. So if two
@@ -42,31 +30,6 @@ import { loadVoters } from "./voters-file.ts";
  * with it the ids of requests.
  */
 const incarnationStepMax = 1_000_000;
-
-/** Options for opening a data directory. */
-export interface DataDirectoryOptions {
-  readonly path: string;
-  readonly nodeId: NodeId;
-  /**
-   * Id of the cluster to which the node must belong. Null accepts the cluster that the directory
-   * records.
-   */
-  readonly clusterId: string | null;
-  /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
-  readonly peers?: Iterable<NodeId>;
-  /** See `StoreDamageOptions`. It is called only if damage is found. */
-  readonly findRunning?: StoreDamageOptions["findRunning"];
-  /** Counts the bytes that the check of the files has verified. */
-  readonly progress?: CheckProgress;
-  /** Size of the write buffers of both databases together. */
-  readonly writeBufferBytes?: number;
-  /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
-  readonly cacheBytes?: number;
-  readonly openFilesMax?: number;
-  readonly payloadLimits?: PayloadLimits;
-  /** Called when a directory of an older format has been converted for good. */
-  readonly onConverted?: () => void;
-}
 
 /**
  * The data directory of a node. It always belongs to the same node of the same cluster. It
@@ -137,9 +100,8 @@ export class DataDirectory {
       await refuseForeignFiles(path);
       await beginIdentity(options);
     }
-    const damage = await openDamage(options, found);
     const sizes = databaseSizes(options, space);
-    const { state, guard } = await openState(options, sizes.state, found, damage);
+    const { state, guard, damage } = await openState(options, sizes.state, found);
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
@@ -151,9 +113,10 @@ export class DataDirectory {
       if (begun.isComplete && begun.isOldFormat === true) {
         await migrate(path, state, begun, space, sizes.log.writeBufferBytes);
       }
-      log = await openDatabase(join(path, "log"), sizes.log, begun, damage, options.progress);
+      const store = join(path, "log");
+      log = await openDatabase(options, { store, sizes: sizes.log, identity: begun, damage });
       await (begun.isComplete
-        ? checkInstance(join(path, "log"), log, begun, damage)
+        ? checkInstance(store, log, begun, damage)
         : completeStore(path, state, log, begun));
       const incarnation = begun.incarnation + randomInt(1, incarnationStepMax + 1);
       const identity = { ...begun, isComplete: true, isOldFormat: false, incarnation };
@@ -214,309 +177,10 @@ export class DataDirectory {
   }
 }
 
-/**
- * Returns the identity, or null if there is none. Throws if it belongs to another node or cluster
- * than the options require.
- */
-async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentity | null> {
-  const { path, nodeId, clusterId } = options;
-  const identity = await readIdentity(path);
-  if (identity === null) {
-    const folders = ["store", "log"].map((name) => exists(join(path, name, "CURRENT")));
-    if ((await Promise.all(folders)).includes(true)) {
-      throw new StoreFailure(
-        "corrupt",
-        `${path} contains a store, but flotilla.json is missing, so the node of the store is unknown: ${rejoinAdvice}`,
-      );
-    }
-    return null;
-  }
-  if (identity.nodeId !== nodeId) {
-    throw new StoreFailure(
-      "wrong_node",
-      `${path} belongs to node ${identity.nodeId}, this is node ${nodeId}: start it as ${identity.nodeId}, or choose another directory`,
-    );
-  }
-  if (clusterId !== null && identity.clusterId !== null && identity.clusterId !== clusterId) {
-    throw new StoreFailure(
-      "wrong_cluster",
-      `${path} belongs to cluster ${identity.clusterId}, not to ${clusterId}: choose another directory`,
-    );
-  }
-  return identity;
-}
-
-async function openDamage(
-  options: DataDirectoryOptions,
-  identity: Identity | null,
-): Promise<StoreDamage> {
-  const { path, nodeId } = options;
-  await reinstateTables(join(path, "store"));
-  return StoreDamage.open(
-    {
-      path,
-      nodeId,
-      voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
-      repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
-      findRunning: options.findRunning,
-    },
-    await findCopiedDamage(join(path, "store")),
-  );
-}
-
-/** Takes all known nodes for voters, in a directory that has not saved the voters of the map. */
-async function guessVoters(
-  { path, nodeId, peers = [] }: DataDirectoryOptions,
-  identity: Identity | null,
-): Promise<StoreDamageOptions["voters"]> {
-  const known = new Set(identity?.clusterId ? [...peers, ...identity.founders.keys()] : []);
-  known.delete(nodeId);
-  // Only their number matters, and the file `peers` has no ids.
-  const count = Math.max(known.size, (await loadPeers(path)).length);
-  const others = Array.from({ length: count }, (_, at) => NodeId(`other-${at}`));
-  return new Map([[null, [nodeId, ...others]]]);
-}
-
-type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing"> & { writeBufferBytes: number };
-
-/**
- * Divides the memory between both databases. They get equal buffers, because the same data passes
- * through both. The log is read rarely and in order, so it needs hardly any cache.
- */
-function databaseSizes(
-  options: DataDirectoryOptions,
-  space: DiskSpace,
-): Record<"state" | "log", DatabaseSizes> {
-  const { cacheBytes, openFilesMax } = options;
-  const writeBufferBytes = Math.floor(
-    (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
-  );
-  return {
-    state: { writeBufferBytes, cacheBytes, openFilesMax },
-    log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
-  };
-}
-
-/** Gives a directory of an older format its folder `log/`. */
-async function migrate(
-  path: string,
-  state: Database,
-  identity: StoredIdentity,
-  space: DiskSpace,
-  writeBufferBytes: number,
-): Promise<void> {
-  const folder = join(path, "log");
-  if (!(await hasJournal(state)) && (await exists(join(folder, "CURRENT")))) {
-    // The directory was migrated before, and flotilla.json was restored from an older backup.
-    return;
-  }
-  const copy = (): Promise<void> =>
-    copyJournal(state, folder, instanceRecord(identity), writeBufferBytes);
-  await copy().catch(async (error: unknown) => {
-    if (!(error instanceof StoreFailure) || error.code !== "disk_full") {
-      throw error;
-    }
-    await space.freeReserve();
-    await copy();
-  });
-}
-
-/** Opens the database of the state, whose reads a guard verifies. */
-async function openState(
-  { path, progress }: DataDirectoryOptions,
-  sizes: DatabaseSizes,
-  identity: StoredIdentity | null,
-  damage: StoreDamage,
-): Promise<{ readonly state: LevelDatabase; readonly guard: TableGuard }> {
-  const store = join(path, "store");
-  await LevelDatabase.checkUnused(store);
-  const guard = new TableGuard(store, damage);
-  let state: LevelDatabase | null = null;
-  try {
-    state = await openDatabase(store, sizes, identity, damage, progress, guard);
-    state.guard = guard;
-    await guard.attach(state.renew);
-    damage.checkCurrent();
-    return { state, guard };
-  } catch (error) {
-    await state?.close();
-    await guard.close();
-    throw error;
-  }
-}
-
-/**
- * Opens a database. An existing database is verified first. If it is too damaged to be opened, a
- * new one replaces it.
- */
-async function openDatabase(
-  store: string,
-  sizes: DatabaseSizes,
-  identity: StoredIdentity | null,
-  damage: StoreDamage,
-  progress: CheckProgress | undefined,
-  guard: TableGuard | null = null,
-): Promise<LevelDatabase> {
-  const isNew = identity?.isComplete !== true;
-  const open = (): Promise<LevelDatabase> =>
-    LevelDatabase.open(store, { ...sizes, createIfMissing: isNew || damage.covers(instanceKey) });
-  if (isNew) {
-    return open();
-  }
-  await checkStore(store, damage, progress, guard);
-  return open().catch(async (error: unknown) => {
-    await giveUp(store, damage, error);
-    return open();
-  });
-}
-
-/**
- * Writes the identity of a new directory before the store is created. So a store without an
- * identity always means that the identity was lost.
- */
-async function beginIdentity({ path, nodeId }: DataDirectoryOptions): Promise<void> {
-  await createIdentity(path, {
-    isComplete: false,
-    nodeId,
-    instanceId: randomUUID(),
-    incarnation: 0,
-    ...noMembership,
-  });
-}
-
-/**
- * Links a new store to its directory. The instance record and the first rung are in one batch, so
- * neither can be lost alone. Until `isComplete` is set, the node has sent no votes or
- * acknowledgements to other nodes, so this step can be repeated.
- */
-async function completeStore(
-  path: string,
-  state: Database,
-  log: Database,
-  identity: StoredIdentity,
-): Promise<void> {
-  const batch = state.batch();
-  batch.put(...instanceRecord(identity));
-  batch.put(rungKey(0), new Uint8Array(0));
-  await batch.write(true);
-  await writeInstance(log, identity);
-  await syncDirectory(path);
-}
-
-function instanceRecord({ instanceId }: StoredIdentity): DatabasePair {
-  return [instanceKey, sealRecord(instanceKey, Buffer.from(instanceId))];
-}
-
-async function writeInstance(database: Database, identity: StoredIdentity): Promise<void> {
-  const batch = database.batch();
-  batch.put(...instanceRecord(identity));
-  await batch.write(true);
-}
-
-/**
- * Checks that the store belongs to this directory. If the instance record is missing, the store was
- * damaged or emptied, and the record is written again.
- */
-async function checkInstance(
-  path: string,
-  database: Database,
-  identity: StoredIdentity,
-  damage: StoreDamage,
-): Promise<void> {
-  const record = database.getSync(instanceKey);
-  const instance =
-    record === undefined ? null : Buffer.from(openRecord(instanceKey, record)).toString();
-  if (instance !== null && instance !== identity.instanceId) {
-    throw new StoreFailure(
-      "corrupt",
-      `the store in ${path} belongs to another data directory (instance ${instance}, not ${identity.instanceId}): ` +
-        rejoinAdvice,
-    );
-  }
-  if (instance === null) {
-    if (!damage.covers(instanceKey)) {
-      // If LevelDB's log was truncated to nothing, LevelDB opens an empty database without an
-      // error.
-      damage.add([`the store in ${path} was emptied`], [allKeys]);
-    }
-    await writeInstance(database, identity);
-    await syncDirectory(dirname(path));
-  }
-}
-
 async function openWitness(path: string): Promise<FileWitness> {
   try {
     return await FileWitness.open(join(path, "witness"));
   } catch (error) {
     throw storeFailure(`opening ${join(path, "witness")}`, error);
   }
-}
-
-async function exists(path: string): Promise<boolean> {
-  return access(path).then(
-    () => true,
-    () => false,
-  );
-}
-
-/** Number of files that are read at the same time, so that the disk is busy during a check. */
-const readsAtOnce = 3;
-
-/**
- * Opens the folder `payloads/`, and verifies all values in it. Adds damaged rows to `damage`, so
- * that the recovery quarantines their replicas. Throws StoreFailure `corrupt` if log entries are
- * damaged that other nodes cannot restore.
- */
-async function openPayloads(
-  options: DataDirectoryOptions,
-  databases: Databases,
-  space: DiskSpace,
-  damage: StoreDamage,
-): Promise<PayloadStore> {
-  const { path, progress = { checkedBytes: 0, totalBytes: 0 } } = options;
-  const freeBytes = async (): Promise<number> => (await measureSpace(path)).freeBytes;
-  const files = await PayloadFolder.open(join(path, "payloads"), freeBytes);
-  // The collector needs free space for two files. A disk with less than two buffers counts as full.
-  const fileBytesMax = Math.min(payloadLimits.fileBytesMax, space.limits.writeBufferBytes);
-  const limits = options.payloadLimits ?? { ...payloadLimits, fileBytesMax };
-  const store = new PayloadStore({ ...databases, files, limits });
-  const listed = await store.list();
-  progress.totalBytes += listed.reduce((sum, { bytes }) => sum + bytes, 0);
-  const queue = listed.values();
-  const damaged = new Map<number, PayloadDamage>();
-  const check = async (): Promise<void> => {
-    for (const { file, bytes } of queue) {
-      const found = await store.verify(file);
-      progress.checkedBytes += bytes;
-      if (found !== null) {
-        damaged.set(file, found);
-      }
-    }
-  };
-  await Promise.all(Array.from({ length: readsAtOnce }, check));
-  const found = [...damaged.values()];
-  const sentences = found.map(({ why }) => why);
-  const keys = found.flatMap((each) => each.keys);
-  if (found.some(({ isOfReferences }) => isOfReferences)) {
-    damage.add(sentences, keys);
-  } else if (
-    keys.every(({ gte }) => gte[0] === recordKind.state) &&
-    (await damage.mustKeep(keys))
-  ) {
-    // The node starts without these rows, so that the others can be saved.
-    found.forEach((each) => each.rows.forEach((it) => damage.lost.add({ ...it, why: each.why })));
-    return store;
-  } else if (found.length > 0) {
-    damage.addForThisStart(sentences, keys);
-  }
-  for (const [file, each] of damaged) {
-    store.giveUp(each);
-    // An unreadable file may take no link. The collector keeps it as long as the old state stays.
-    await damage.keep(files.nameOf(file)).catch(() => {});
-    if (each.isOfReferences) {
-      // Their damage is recorded now. They belong to no replica, so no snapshot would replace them.
-      await dropDamagedReferences(databases.state, file);
-    }
-  }
-  return store;
 }

@@ -10,6 +10,7 @@ import type { FoundingProposal } from "../../cluster/multiraft/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { isNodeId, NodeId as makeNodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
+import { syncDirectory } from "../disk/durable-file.ts";
 import { rejoinAdvice, StoreFailure, storeFailure } from "../disk/failure.ts";
 
 /**
@@ -152,22 +153,6 @@ async function publish(
     await syncDirectory(directory);
   } catch (error) {
     throw storeFailure(`writing ${path}`, error);
-  }
-}
-
-/**
- * Syncs a directory, so that new and renamed files in it are durable. Does nothing on Windows,
- * which refuses to sync a directory.
- */
-export async function syncDirectory(directory: string): Promise<void> {
-  if (process.platform === "win32") {
-    return;
-  }
-  const handle = await open(directory, "r");
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
   }
 }
 

@@ -1,11 +1,15 @@
+import { existsSync } from "node:fs";
 import { readdir, rm } from "node:fs/promises";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import type { Database, DatabasePair } from "../disk/database.ts";
 import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { journalRange } from "../disk/keys.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
-import { syncDirectory } from "./identity-file.ts";
+import { syncDirectory } from "../disk/durable-file.ts";
+import type { DiskSpace } from "./disk-space.ts";
+import type { StoredIdentity } from "./identity-file.ts";
+import { instanceRecord } from "./owner.ts";
 
 /**
  * Copies the journal of a directory of format 2 or 3 from `state` to a new database in `folder`.
@@ -14,7 +18,7 @@ import { syncDirectory } from "./identity-file.ts";
  *
  * @param first the record that links the new database to its directory
  */
-export async function copyJournal(
+async function copyJournal(
   state: Database,
   folder: string,
   first: DatabasePair,
@@ -38,7 +42,7 @@ export async function copyJournal(
 }
 
 /** Returns whether the database has any turn. */
-export async function hasJournal(database: Database): Promise<boolean> {
+async function hasJournal(database: Database): Promise<boolean> {
   const iterator = database.iterate(journalRange, { keysOnly: true });
   return (await iterator.next(1).finally(() => iterator.close())).length > 0;
 }
@@ -98,4 +102,28 @@ async function removeCopy(folder: string): Promise<void> {
     );
   }
   await rm(folder, { recursive: true, force: true });
+}
+
+/** Gives a directory of an older format its folder `log/`. */
+export async function migrate(
+  path: string,
+  state: Database,
+  identity: StoredIdentity,
+  space: DiskSpace,
+  writeBufferBytes: number,
+): Promise<void> {
+  const folder = join(path, "log");
+  if (!(await hasJournal(state)) && existsSync(join(folder, "CURRENT"))) {
+    // The directory was migrated before, and flotilla.json was restored from an older backup.
+    return;
+  }
+  const copy = (): Promise<void> =>
+    copyJournal(state, folder, instanceRecord(identity), writeBufferBytes);
+  await copy().catch(async (error: unknown) => {
+    if (!(error instanceof StoreFailure) || error.code !== "disk_full") {
+      throw error;
+    }
+    await space.freeReserve();
+    await copy();
+  });
 }

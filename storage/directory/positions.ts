@@ -6,7 +6,7 @@ import type { DiskPosition } from "../../cluster/multiraft/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
 import { storeFailure } from "../disk/failure.ts";
-import { writeDurably } from "./durable-file.ts";
+import { writeDurably } from "../disk/durable-file.ts";
 
 /** The past of a data directory. An old copy lacks the end of it. */
 export interface Starts {

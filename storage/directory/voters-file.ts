@@ -2,7 +2,7 @@ import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";
-import { writeDurably } from "./durable-file.ts";
+import { writeDurably } from "../disk/durable-file.ts";
 
 /** The voters of each shard with a replica on this node. */
 export type ShardVoters = ReadonlyMap<ShardId, readonly NodeId[]>;

@@ -8,13 +8,16 @@ import type { ReadAhead } from "./read-ahead.ts";
  * StoreFailure. (LevelDB 1.20 itself would go on after a full disk, acknowledge synced writes, and
  * lose them.) A read that finds damage also stops the database, unless the damage is confined to
  * a range of keys: see `lost`.
+ *
+ * There are no snapshots, because they make LevelDB 1.20 bring deleted keys back (see
+ * level-moment.ts). A reader that needs an earlier moment keeps an iterator.
  */
 export interface Database {
   /**
    * Returns the value of `key`, or undefined if there is none. Blocks the event loop for a few
    * microseconds, or until a cold disk answers. The caller may keep and change the returned bytes.
    */
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined;
+  getSync(key: Uint8Array): Uint8Array | undefined;
   /**
    * Like `getSync` for a row of a state, but does not read a large value whose row has a head with
    * a checksum of its own. Absent if the database always reads whole records.
@@ -31,15 +34,13 @@ export interface Database {
   batch(): DatabaseBatch;
   /** Size from which writers should list a `RecordPart`. Absent if the database ignores parts. */
   readonly partBytesMin?: number | undefined;
-  /** Deletes all keys of a range in a background thread, without a sync. */
+  /** Deletes the keys that a range has now, in small batches and without a sync. */
   clear(range: KeyRange): Promise<void>;
   /**
    * Resolves to the approximate size of a range in bytes. Recent writes may be missing. Takes only
    * microseconds, because it uses the index of the store and reads no data.
    */
   sizeOf(range: KeyRange): Promise<number>;
-  /** Returns a view that later writes do not change. The caller must close it. */
-  snapshot(): DatabaseSnapshot;
   /** The damaged ranges, whose reads throw `DamagedRead`. Absent if reads are not verified. */
   readonly lost?: DatabaseLoss | undefined;
   /** Reports a row that does not match its seal. Throws `DamagedRead` if it is known as lost. */
@@ -102,7 +103,12 @@ export interface KeyRange {
  * values.
  */
 export interface IterateOptions {
-  readonly snapshot?: DatabaseSnapshot;
+  /**
+   * True if the iterator may stay open for long. An open iterator keeps the buffers and files of
+   * its moment, so compactions that only return space wait for it. The caller must limit their
+   * number.
+   */
+  readonly isLasting?: boolean;
   readonly reverse?: boolean;
   /** True: return only keys, with empty values. */
   readonly keysOnly?: boolean;
@@ -120,6 +126,13 @@ export interface DatabaseIterator {
    * end of the range.
    */
   next(count: number): Promise<readonly DatabasePair[]>;
+  /**
+   * Continues with another part of the iterator's range, as it was at the same moment. Only for
+   * ascending order, and not during a step. Blocks the event loop like `getSync`, and also while it
+   * passes the deleted keys at the start of the part. So the part should begin at a key that
+   * exists.
+   */
+  seek(part: KeyRange): void;
   /** Returns the whole length of a value that `needsValue` has refused. Absent if all are whole. */
   lengthOf?(pair: DatabasePair): number;
   close(): Promise<void>;
@@ -152,11 +165,6 @@ export interface RecordPart {
   readonly at: number;
   /** The same bytes as in the value. They must never change. */
   readonly bytes: Uint8Array;
-}
-
-/** A view of the database at one moment. Holds disk space until it is closed. */
-export interface DatabaseSnapshot {
-  close(): Promise<void>;
 }
 
 /** Returns all pairs of a range. Reads a thousand pairs at a time. */

@@ -40,7 +40,7 @@ export class LogSpace {
   /**
    * Creates the helper of one database.
    *
-   * @param isIdle returns whether no write is in progress
+   * @param isIdle returns whether LevelDB does nothing that could change its log
    */
   constructor(directory: string, isIdle: () => boolean) {
     this.#directory = directory;
@@ -48,8 +48,8 @@ export class LogSpace {
   }
 
   /**
-   * Call after each write, with its size. Never fails: without the additional space, LevelDB is
-   * only slower.
+   * Call after each write and before the next, with its size. Never fails: without the additional
+   * space, LevelDB is only slower.
    */
   wrote(bytes: number): void {
     this.#writes += 1;
@@ -66,8 +66,7 @@ export class LogSpace {
   }
 
   async #look(): Promise<void> {
-    const logs = (await readdir(this.#directory)).filter((name) => /^\d+\.log$/.test(name));
-    const [newest = null] = logs.sort((a, b) => Number.parseInt(b, 10) - Number.parseInt(a, 10));
+    const newest = await newestLogIn(this.#directory);
     if (newest !== this.#log) {
       this.#log = newest;
       this.#spareBytes = 0;
@@ -93,4 +92,15 @@ export class LogSpace {
       // LevelDB has deleted the log, or the disk is full. In both cases, writes only take longer.
     }
   }
+}
+
+/** Resolves to the names of the log files of a store, the oldest first. */
+export async function logsIn(store: string): Promise<readonly string[]> {
+  const logs = (await readdir(store)).filter((name) => /^\d+\.log$/.test(name));
+  return logs.sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10));
+}
+
+/** Resolves to the name of the log file to which LevelDB writes, or null. */
+export async function newestLogIn(store: string): Promise<string | null> {
+  return (await logsIn(store)).at(-1) ?? null;
 }

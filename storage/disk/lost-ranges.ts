@@ -42,6 +42,9 @@ export class LostRanges {
 
   /** Throws `DamagedRead` for the lowest lost range that overlaps `range`. */
   refuse(range: KeyRange): void {
+    if (this.all.length === 0) {
+      return;
+    }
     const [lowest] = this.all
       .filter((lost) => overlaps(lost, range))
       .sort((a, b) => Buffer.compare(a.gte, b.gte));
@@ -49,4 +52,17 @@ export class LostRanges {
       throw new DamagedRead(lowest);
     }
   }
+}
+
+/** Verifies the files behind the reads of a database. Its methods throw `DamagedRead`. */
+export interface ReadVerifier {
+  readonly lost: LostRanges;
+  /** @param nowMs the time of `performance.now` */
+  verifyKey(key: Uint8Array, nowMs: number): void;
+  verifyRange(range: KeyRange): void;
+  /** Like `verifyRange`, but also for blocks that were just verified. Call it after an error. */
+  verifyAgain(range: KeyRange): void;
+  /** Resolves when the space of the tables that compactions have replaced is free. */
+  idle(): Promise<void>;
+  close(): Promise<void>;
 }

@@ -44,7 +44,7 @@ export function handlersOf(tables: Tables): Handlers {
   const { store, locks, groups, queues, idempotency, restore, transactions, ledger } = tables;
   const { arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
-  const end = (due: Overdue): void => store.ending(() => expire(due, tables, keyCommands));
+  const end = (due: Overdue): void => store.stored.ending(() => expire(due, tables, keyCommands));
   const steps = new TransactionSteps({ ...tables, expire: end });
   return {
     put: (command) => keyCommands.put(command),

@@ -315,7 +315,7 @@ export function tableOf(kind: KeyTime): number {
 }
 
 /** Returns the rest of a key's delay as a state has recorded it, which is never too short. */
-export function storedDelayOf(state: Pick<StateStore, "get">, key: Uint8Array): number | null {
+function storedDelayOf(state: StateStore, key: Uint8Array): number | null {
   const body = state.get(stateTable.delays, key);
   return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(state));
 }

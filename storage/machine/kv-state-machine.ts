@@ -3,42 +3,32 @@ import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state
 import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Ownership } from "../arcs/ownership.ts";
-import { type ShardTables, tablesOf } from "./shard-tables.ts";
+import { CommandRunner } from "./command-runner.ts";
+import { freezeShard, type FrozenShard } from "./frozen-shard.ts";
+import { AllTables, leaderViewOf, type ShardTables, tablesOf } from "./shard-tables.ts";
 import { DueCommands } from "./due-commands.ts";
 import { ChangeHistory } from "./change-history.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
 import { deadlineOf } from "../commands/command-table.ts";
 import type { DeadlineKind, LeaderView } from "../commands/description.ts";
-import type {
-  Command,
-  CommandEnvelope,
-  CommandResult,
-  LockParty,
-  RequestId,
-} from "../commands/commands.ts";
+import type { CommandEnvelope, LockParty, RequestId } from "../commands/commands.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
-import { applyCommand, type Handlers, handlersOf } from "./handlers.ts";
 import { KeyQueries } from "./key-queries.ts";
-import { groupOf } from "./key-table.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { restoreDeadlines } from "./deadline-restore.ts";
-import { AppliedOutcome, asKept, asReplayed } from "../commands/outcome-codec.ts";
+import type { AppliedOutcome } from "../commands/outcome-codec.ts";
 import type { LiveRecord, Query, QueryResult } from "../commands/queries.ts";
 import type { RestoreProgress } from "../commands/restore-commands.ts";
 import type { StoredFeed } from "../feed/feed.ts";
 import { RowsAhead } from "../state/rows-ahead.ts";
 import type { FreeKey, Queues } from "./queues.ts";
 import { applyReadable } from "../state/shard-features.ts";
-import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { FrozenState } from "../state/frozen-state.ts";
+import type { RowCheck } from "../state/row-check.ts";
 import { StateStore } from "../state/state-store.ts";
-import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, StoredBytes } from "./stored-bytes.ts";
-import { answerOf } from "../transactions/answers.ts";
 import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
-import { lockedOut } from "../transactions/steps.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import type { LargeTables } from "../large/large-tables.ts";
@@ -46,8 +36,8 @@ import type { LargeTables } from "../large/large-tables.ts";
 const none: readonly never[] = [];
 
 /**
- * State machine of a data shard: keys, locks, retries and time to live. It decodes log entries and
- * recognises retries. handlers.ts names the code that applies each command.
+ * State machine of a data shard: keys, locks, retries and time to live. It decodes log entries, and
+ * publishes their changes. `CommandRunner` applies each command.
  */
 export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly shard: ShardId;
@@ -60,25 +50,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly ledger: Ledger;
   /** The uploads and chunks of large values. Only commands may change them. */
   readonly large: LargeTables;
-  readonly view: LeaderView = {
-    hasKey: (key) => this.#state.lengthOf(stateTable.keys, key) > 0,
-    hasGroup: (name) => this.#state.lengthOf(stateTable.groups, name) > 0,
-    holderOf: (lock) => this.#tables.locks.holder(lock),
-    groupOf: (key) => {
-      const id = groupOf(this.#tables.keys.find(key, false).record);
-      return id === null ? null : this.#tables.groups.nameOf(id);
-    },
-    hasDeadline: (kind, key, owner = "") => this.#tables.deadlines.has({ kind, key, owner }),
-  };
-  /** The view for commands, which includes the TTL groups that their log entry has changed. */
-  readonly #entryView: LeaderView = {
-    ...this.view,
-    hasGroup: (name) => this.#tables.groups.has(name),
-  };
+  readonly view: LeaderView;
   readonly #options: KvStateMachineOptions;
   readonly #state: StateStore;
   readonly #tables: ShardTables;
-  readonly #handlers: Handlers;
+  readonly #allTables: AllTables;
+  readonly #runner: CommandRunner;
   readonly #queries: KeyQueries;
   readonly #due: DueCommands;
   /** `EntryPayload.floor` of the log entry that is being applied. */
@@ -99,6 +76,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#state = store;
     const tables = tablesOf(store, options, () => this.#floor);
     this.#tables = tables;
+    this.#allTables = new AllTables(tables);
+    this.view = leaderViewOf(tables);
     this.large = tables.large;
     this.feed = tables.feed;
     this.ledger = tables.ledger;
@@ -107,13 +86,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.ahead = new RowsAhead(store, this.view, () => this.history.isPreviousWanted);
     this.#queries = new KeyQueries({ ...tables, history: this.history });
     this.#due = new DueCommands(tables, options);
-    this.#handlers = handlersOf({
-      ...tables,
-      view: this.#entryView,
-      applyOnce: (write) => this.#once(write, store.appliedIndex).outcome,
-      onExpired: () => options.onExpired?.(),
-      onUnlocked: (names) => options.onUnlocked?.(names),
-    });
+    this.#runner = new CommandRunner(tables, this.view, options);
     this.#restoreDeadlines();
   }
 
@@ -144,6 +117,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   get digest(): string {
     this.#flush();
     return this.#state.digest;
+  }
+
+  get rows(): RowCheck {
+    return this.#state.rows;
   }
 
   get keyCount(): StateStore["keyCount"] {
@@ -214,9 +191,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       entry.type === "command"
         ? applyReadable(this.shard, entry.index, () => this.#applyPayload(entry))
         : [];
-    this.#tables.idempotency.endEntry(entry.index);
-    this.#tables.groups.endEntry();
-    this.#tables.arcs.endEntry();
+    this.#allTables.endEntry(entry.index);
     const events = this.#tables.keys.takeEvents();
     const hasChanges = events.length > 0 && !this.isLoading;
     const isAligned = this.ownership.lastMove !== lastMove && this.ownership.row.past.length === 0;
@@ -249,14 +224,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   onDurable(): void {
     const lastApplied = this.position;
     if (this.#state.onDurable()) {
-      this.#tables.features.reload();
-      this.#tables.retryWindows.reload();
-      this.#tables.idempotency.reload();
-      this.#tables.restore.reload();
-      this.#tables.locks.reload();
-      this.ledger.reload();
-      this.feed.reload();
-      this.#tables.arcs.reload();
+      this.#allTables.reload();
       this.#options.onUnlocked?.(null);
       this.#beginAnew(lastApplied);
     }
@@ -289,7 +257,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   snapshot(): SnapshotReader {
-    return createSnapshotReader(this.#options.database, this.shard);
+    return this.#state.snapshot();
   }
 
   receiveSnapshot(): SnapshotReceiver {
@@ -302,8 +270,9 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
-  freeze(): FrozenState {
-    return this.#state.freeze();
+  freeze(): FrozenShard {
+    this.#flush();
+    return freezeShard(this.#tables);
   }
 
   /** Resolves to the approximate size of the shard on this node's disk in bytes. */
@@ -351,12 +320,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return this.#tables.retryWindows.has(request);
   }
 
-  /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
-  recomputeDigest(): Promise<string> {
-    this.#flush();
-    return this.#state.recomputeDigest();
-  }
-
   /** Resolves when the deadlines of the opened state have been read. */
   deadlinesRestored(): Promise<void> {
     return this.#restoring;
@@ -369,92 +332,17 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (stamp !== undefined) {
       this.#tables.features.raiseTo(featureLevels.feed);
     }
-    return commands.map((bytes) => this.#run(decodeCommandEnvelope(bytes), entry.index));
-  }
-
-  /**
-   * Applies a command and returns its outcome. A retry of an applied command returns the first
-   * outcome and changes nothing.
-   */
-  #run(envelope: CommandEnvelope, index: LogIndex): AppliedOutcome {
-    const { level, request } = envelope;
-    this.#tables.features.raiseTo(level);
-    if (request !== null) {
-      const known = this.#tables.retryWindows.begin(request, index);
-      if (known.type === "answered") {
-        return asReplayed(known.outcome);
-      }
-      if (known.type === "stale") {
-        return this.#outcome({ type: "stale_request" });
-      }
-    }
-    const outcome = this.#tables.arcs.refuses(envelope.command, this.ledger)
-      ? this.#outcome({ type: "moved" })
-      : this.#once(envelope, index);
-    if (request !== null) {
-      this.#tables.retryWindows.record(request, this.#keptAnswer(outcome));
-    }
-    return outcome;
-  }
-
-  #once(
-    { idempotency, command }: Omit<CommandEnvelope, "level" | "request">,
-    index: LogIndex,
-  ): AppliedOutcome {
-    if (this.#tables.restore.refuses(command)) {
-      return this.#outcome({ type: "restoring" });
-    }
-    if (this.#tables.restore.refusesWrite(command)) {
-      // A retry still learns that its first attempt was applied.
-      const isKept = idempotency && this.#tables.idempotency.isAnswered(idempotency, command);
-      if (isKept !== true) {
-        return this.#outcome({ type: "writes_closed" });
-      }
-    }
-    const locked = lockedOut(this.ledger, command, this.#entryView);
-    if (locked !== null) {
-      return this.#outcome(locked);
-    }
-    return idempotency === null
-      ? this.#execute(command)
-      : this.#tables.idempotency.once(idempotency, command, index, {
-          run: () => this.#execute(command),
-          keep: (applied) =>
-            this.#keptAnswer(
-              command.type === "txn_decide"
-                ? new AppliedOutcome(answerOf(command, applied.outcome))
-                : applied,
-            ),
-          refuse: (refusal) => this.#outcome(refusal),
-        });
-  }
-
-  #keptAnswer(outcome: AppliedOutcome): Uint8Array {
-    const mayAbridge = this.#tables.features.has("abridged_answers");
-    return asKept(outcome, this.#options.limits.answerBytesMax, mayAbridge).encode();
-  }
-
-  #execute(command: Command): AppliedOutcome {
-    return this.#outcome(applyCommand(this.#handlers, command.type, command));
-  }
-
-  #outcome(result: CommandResult): AppliedOutcome {
-    return new AppliedOutcome({
-      result,
-      revision: this.#state.revision,
-      replayed: false,
-      isAbridged: false,
+    return commands.map((bytes) => {
+      const outcome = this.#runner.run(decodeCommandEnvelope(bytes), entry.index);
+      this.#state.endCommand();
+      return outcome;
     });
   }
 
-  /** Writes the changes that the tables still have in memory to the overlay. */
   #flush(): void {
-    this.#tables.retryWindows.flush();
-    this.#tables.idempotency.flush();
-    this.#tables.locks.flush();
-    this.ledger.flush();
-    this.feed.flush();
-    this.#tables.arcs.flush();
+    if (!this.#state.isTorn) {
+      this.#allTables.flush();
+    }
   }
 
   #restoreDeadlines(): void {

@@ -51,7 +51,7 @@ import { AccessTable } from "../meta/access-table.ts";
 import { JobTable } from "../meta/job-table.ts";
 import { type BanCommand, type Recovery, recoveryField } from "../commands/recovery.ts";
 import { applyReadable } from "../state/shard-features.ts";
-import { createSnapshotReader } from "../snapshot/reader.ts";
+import type { RowCheck } from "../state/row-check.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { StateStore } from "../state/state-store.ts";
@@ -163,6 +163,10 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#state.digest;
   }
 
+  get rows(): RowCheck {
+    return this.#state.rows;
+  }
+
   get isDirty(): boolean {
     return this.#state.isDirty;
   }
@@ -224,7 +228,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   snapshot(): SnapshotReader {
-    return createSnapshotReader(this.#options.database, metaShard);
+    return this.#state.snapshot();
   }
 
   receiveSnapshot(): SnapshotReceiver {
@@ -234,11 +238,6 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
   install(batch: DatabaseTurnBatch, received: SnapshotReceiver): void {
     this.#state.install(batch, received);
-  }
-
-  /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
-  recomputeDigest(): Promise<string> {
-    return this.#state.recomputeDigest();
   }
 
   #changeAccess(command: AccessCommand): AccessOutcome {

@@ -113,7 +113,7 @@ export class ShardRestore {
     this.gate.reload();
     const body = this.#options.store.get(stateTable.restoreStage, soleRow);
     this.#progress = body === null ? neverRestored : decodeWith(progressField.read, body);
-    this.#options.store.useCache(!this.isLoading);
+    this.#options.store.stored.useCache(!this.isLoading);
   }
 
   /** Returns whether the shard must refuse a command, because it is closed to clients. */
@@ -156,7 +156,7 @@ export class ShardRestore {
       }
       this.#put({ attempt, stage, keys: stage === "closed" ? 0 : before.keys });
       // Nobody reads the loaded rows soon.
-      this.#options.store.useCache(!this.isLoading);
+      this.#options.store.stored.useCache(!this.isLoading);
     }
     return { type: "restore_staged", keys: this.#progress.keys };
   }

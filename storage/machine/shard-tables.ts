@@ -1,15 +1,17 @@
-import type { Revision, ShardId } from "../../cluster/types.ts";
+import type { LogIndex, Revision, ShardId } from "../../cluster/types.ts";
 import { ShardArcs } from "../arcs/shard-arcs.ts";
 import { ArcSteps } from "../arcs/steps.ts";
+import type { LeaderView } from "../commands/description.ts";
 import { StoredFeed } from "../feed/feed.ts";
 import { LargeTables } from "../large/large-tables.ts";
 import { Idempotency } from "../retries/idempotency.ts";
 import { RetryWindows } from "../retries/retry-windows.ts";
 import { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
 import { Ledger } from "../transactions/ledger.ts";
 import { Deadlines } from "./deadlines.ts";
-import { KeyTable } from "./key-table.ts";
+import { groupOf, KeyTable } from "./key-table.ts";
 import { LockTable } from "./lock-table.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { movingTablesOf } from "./moving-tables.ts";
@@ -44,6 +46,64 @@ export interface ShardTables extends DataTables {
   readonly ledger: Ledger;
   readonly arcs: ShardArcs;
   readonly arcSteps: ArcSteps;
+}
+
+/** The moments at which a table that keeps something in memory must act. */
+export interface TableHooks {
+  /** Called after the commands of each log entry. */
+  endEntry?(index: LogIndex): void;
+  /** Writes the changes that only its memory has to the overlay. */
+  flush?(): void;
+  /** Reads its memory anew, because a snapshot has replaced the state. */
+  reload?(): void;
+}
+
+/** The hooks of all tables of a shard, so that no caller can forget one. */
+export class AllTables implements Required<TableHooks> {
+  readonly #ending: readonly TableHooks[];
+  readonly #flushing: readonly TableHooks[];
+  readonly #reloading: readonly TableHooks[];
+
+  constructor({ features, idempotency, arcs, ...others }: ShardTables) {
+    // The others ask for the feature level. The arcs number the changes of the others, so every
+    // release must end an entry with the answers, then the TTL groups, and then the arcs.
+    const all = [features, idempotency, ...Object.values(others), arcs].filter(
+      (it) => typeof it === "object",
+    );
+    const having = (hook: keyof TableHooks): readonly TableHooks[] =>
+      all.filter((table) => hook in table) as TableHooks[];
+    this.#ending = having("endEntry");
+    this.#flushing = having("flush");
+    this.#reloading = having("reload");
+  }
+
+  endEntry(index: LogIndex): void {
+    for (const table of this.#ending) {
+      table.endEntry?.(index);
+    }
+  }
+
+  flush(): void {
+    this.#flushing.forEach((table) => table.flush?.());
+  }
+
+  reload(): void {
+    this.#reloading.forEach((table) => table.reload?.());
+  }
+}
+
+/** Returns the state of a shard, as far as its leader needs it to admit a command. */
+export function leaderViewOf({ store, locks, keys, groups, deadlines }: ShardTables): LeaderView {
+  return {
+    hasKey: (key) => store.lengthOf(stateTable.keys, key) > 0,
+    hasGroup: (name) => store.lengthOf(stateTable.groups, name) > 0,
+    holderOf: (lock) => locks.holder(lock),
+    groupOf: (key) => {
+      const id = groupOf(keys.find(key, false).record);
+      return id === null ? null : groups.nameOf(id);
+    },
+    hasDeadline: (kind, key, owner = "") => deadlines.has({ kind, key, owner }),
+  };
 }
 
 /** Opens the tables of a state. `floor` returns that of the log entry that is being applied. */

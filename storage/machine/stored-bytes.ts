@@ -217,7 +217,7 @@ export function expirationBytesOf(of: DeadlineId, store: StateStore): number {
   const isCold = of.kind === "key" && store.readAhead?.isCold === true;
   return isCold && store.keyOnDisk(stateTable.keys, of.key) !== null
     ? unreadBytes
-    : store.ending(() => bytesEndedWith(of, store));
+    : store.stored.ending(() => bytesEndedWith(of, store));
 }
 
 /** Returns the size of the row that a checkpoint of a lock or a TTL group rewrites. */

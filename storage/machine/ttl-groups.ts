@@ -297,7 +297,7 @@ export class TtlGroups {
 }
 
 /** Returns the name of the group with this id in a state, or null if it has no such group. */
-export function groupNameIn(state: Pick<StateStore, "get">, id: Revision): Uint8Array | null {
+function groupNameIn(state: StateStore, id: Revision): Uint8Array | null {
   const body = state.get(stateTable.groupNames, keyOfNumber(id));
   return body === null ? null : decodeWith(nameField.read, body);
 }

@@ -1,9 +1,8 @@
 import { decodeWith } from "../codec/wire-codec.ts";
-import { StoreFailure } from "../disk/failure.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { IntactRows } from "../state/intact-rows.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { isDeleted, remainderIn } from "./long-deletion.ts";
+import { isDeleted, type Remainder } from "./long-deletion.ts";
 import { idOfBytes } from "./message-codec.ts";
 import { bytesOfVersion, type KeyValue, type LeaseRecord } from "./requests.ts";
 import { changeField, headField, keyOfPosition, keyValueOf, leaseField } from "./rows.ts";
@@ -16,7 +15,17 @@ export interface NamespaceBlock {
 
 const blockBytesMax = 1024 * 1024;
 
-const copiedTables: readonly number[] = [stateTable.namespaceLeases, stateTable.namespaceHeads];
+/** The state of a namespace at one applied index. The caller must close `state`. */
+export interface FrozenNamespace {
+  readonly state: FrozenState;
+  readonly remainder: Remainder | null;
+}
+
+/** The tables that `frozenRecords` scans. */
+export const frozenTables: readonly number[] = [
+  stateTable.namespaceHeads,
+  stateTable.namespaceLeases,
+];
 
 /**
  * Yields the leases of a frozen namespace, and then the newest version of each live key. Empty
@@ -25,14 +34,10 @@ const copiedTables: readonly number[] = [stateTable.namespaceLeases, stateTable.
  * that need them instead, and `intact.loss` names these keys.
  */
 export async function* frozenRecords(
-  state: FrozenState,
+  { state, remainder }: FrozenNamespace,
   expected: string,
   intact = new IntactRows(state),
 ): AsyncGenerator<NamespaceBlock> {
-  const remainder = intact.attempt(() => remainderIn(state));
-  if (remainder === undefined) {
-    intact.lose("the record of a deletion that may be in progress");
-  }
   const intactLeases = intact.lacks(stateTable.namespaceLeases) ? new Set([0n]) : null;
   for await (const rows of intact.of(stateTable.namespaceLeases)) {
     const leases = rows.map(({ key, body }) => {
@@ -46,7 +51,7 @@ export async function* frozenRecords(
     let bytes = 0;
     for (const row of rows) {
       const head = decodeWith(headField.read, row.body);
-      if (head.version === 0 || isDeleted(remainder ?? null, row.key, head.lease)) {
+      if (head.version === 0 || isDeleted(remainder, row.key, head.lease)) {
         continue;
       }
       const position = keyOfPosition(head);
@@ -57,12 +62,12 @@ export async function* frozenRecords(
         intact.leaveOut(row.key);
         continue;
       }
-      const body = state.get(stateTable.namespaceChanges, position);
+      const body =
+        state.getIfKept(stateTable.namespaceChanges, position) ??
+        (await state.get(stateTable.namespaceChanges, position));
+      // Only the head of a deleted key that has come back lacks its change. The digest shows that.
       if (body === null) {
-        throw new StoreFailure(
-          "corrupt",
-          `a namespace lacks a change of revision ${head.revision}`,
-        );
+        continue;
       }
       const kv = keyValueOf(decodeWith(changeField.read, body), head.revision);
       if (bytes > 0 && bytes + bytesOfVersion(kv) > blockBytesMax) {
@@ -74,12 +79,7 @@ export async function* frozenRecords(
     }
     yield { leases: [], kvs };
   }
-  for (const table of Object.values(stateTable).filter((each) => !copiedTables.includes(each))) {
-    for await (const _rows of intact.of(table)) {
-      yield { leases: [], kvs: [] };
-    }
-  }
-  if (intact.isWhole && intact.digest.toString() !== expected) {
-    throw new StoreFailure("corrupt", "the rows of the namespace do not match its digest");
+  for await (const _step of intact.verify(expected)) {
+    yield { leases: [], kvs: [] };
   }
 }

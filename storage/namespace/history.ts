@@ -268,7 +268,7 @@ export class History {
 
   /** Runs code that reads old changes only once, so that they displace nothing from the cache. */
   passing(run: () => void): void {
-    this.#store.ending(run);
+    this.#store.stored.ending(run);
   }
 
   /** Returns a stored change and the size of its value, but need not read that value. */

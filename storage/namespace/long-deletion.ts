@@ -117,7 +117,7 @@ export class LongDeletion {
 }
 
 /** Returns the remainder that a state has, or null. */
-export function remainderIn(state: Pick<StateStore, "get">): Remainder | null {
+function remainderIn(state: StateStore): Remainder | null {
   const body = state.get(stateTable.namespaceDeletion, soleRow);
   // The buffer of a row may be used again.
   return body && decodeWith(remainderField.read, Buffer.from(body));

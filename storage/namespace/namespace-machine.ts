@@ -23,15 +23,15 @@ import type { DatabaseLogStore } from "../log/database-log-store.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { RetryWindows } from "../retries/retry-windows.ts";
-import { createSnapshotReader } from "../snapshot/reader.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
-import type { FrozenState } from "../state/frozen-state.ts";
 import type { FilterPool } from "../state/known-rows.ts";
 import type { RowCache } from "../state/row-cache.ts";
+import type { RowCheck } from "../state/row-check.ts";
 import { applyReadable, ShardFeatures } from "../state/shard-features.ts";
 import { stateLimits } from "../state/state-limits.ts";
 import { StateStore } from "../state/state-store.ts";
 import { applyCommand } from "./commands.ts";
+import { type FrozenNamespace, frozenTables } from "./frozen.ts";
 import { History } from "./history.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import { Leases } from "./leases.ts";
@@ -149,6 +149,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#state.digest;
   }
 
+  get rows(): RowCheck {
+    return this.#state.rows;
+  }
+
   get isDirty(): boolean {
     return this.#state.isDirty;
   }
@@ -163,7 +167,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[] {
-    this.#state.advance(entry, configuration);
+    return this.#state.attempt(entry, configuration, () => this.#applyEntry(entry));
+  }
+
+  #applyEntry(entry: Entry): readonly AppliedResult[] {
     if (entry.type !== "command") {
       return [];
     }
@@ -174,7 +181,12 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       const { commands, stamp, floor } = decodeEntryPayload(entry.payload);
       this.feed.begin(stamp);
       this.#tables.deletion.step();
-      return commands.map((bytes) => this.#run(bytes, entry, floor));
+      this.#state.endCommand();
+      return commands.map((bytes) => {
+        const result = this.#run(bytes, entry, floor);
+        this.#state.endCommand();
+        return result;
+      });
     });
     this.feed.end(!wasLoading && !this.#tables.history.counters.isLoading);
     if (this.completeRevision !== before) {
@@ -230,7 +242,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   snapshot(): SnapshotReader {
-    return createSnapshotReader(this.#options.database, this.#options.shard);
+    return this.#state.snapshot();
   }
 
   receiveSnapshot(): SnapshotReceiver {
@@ -243,20 +255,14 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
-  freeze(): FrozenState {
+  freeze(): FrozenNamespace {
     this.#flush();
-    return this.#state.freeze();
+    return { state: this.#state.freeze(frozenTables), remainder: this.#tables.deletion.remainder };
   }
 
   /** Resolves to the approximate size of the shard on this node's disk in bytes. */
   sizeOnDisk(): Promise<number> {
     return this.#state.sizeOnDisk();
-  }
-
-  /** Computes the digest from all rows. The result must equal `digest` at the time of the call. */
-  recomputeDigest(): Promise<string> {
-    this.#flush();
-    return this.#state.recomputeDigest();
   }
 
   #run(bytes: Uint8Array, entry: Entry, floor: Revision): AppliedResult {
@@ -297,6 +303,9 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   #flush(): void {
+    if (this.#state.isTorn) {
+      return;
+    }
     this.#windows.flush();
     this.feed.flush();
     this.#tables.history.flush();

@@ -73,7 +73,7 @@ export class FileTable {
   #lastNumber = 0;
   #failure: StoreFailure | null = null;
   #lastView = 0;
-  /** The open snapshots and iterators, each with the number of the newest file that it can see. */
+  /** The open iterators, each with the number of the newest file that it can see. */
   readonly #views = new Map<number, number>();
 
   constructor(files: PayloadFiles) {

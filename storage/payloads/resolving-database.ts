@@ -1,10 +1,8 @@
-import { assert } from "../../cluster/assert.ts";
 import type {
   Database,
   DatabaseBatch,
   DatabaseIterator,
   DatabasePair,
-  DatabaseSnapshot,
   IterateOptions,
   KeyRange,
 } from "../disk/database.ts";
@@ -18,8 +16,8 @@ const threadBytesMin = 16 * 1024;
 type ReadAll = (reads: readonly FileRead[]) => Promise<void>;
 
 /**
- * A Database whose readers get whole records, although some are stored as stubs. Its snapshots and
- * iterators keep the files that they may need. Subclasses decide how records are written.
+ * A Database whose readers get whole records, although some are stored as stubs. Its iterators
+ * keep the files that they may need. Subclasses decide how records are written.
  */
 export abstract class ResolvingDatabase implements Database {
   /** The database with the stubs. */
@@ -48,15 +46,13 @@ export abstract class ResolvingDatabase implements Database {
     return this.inner.lost;
   }
 
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
-    const value = this.inner.getSync(key, snapshot && innerOf(snapshot));
+  getSync(key: Uint8Array): Uint8Array | undefined {
+    const value = this.inner.getSync(key);
     const stub = value === undefined ? null : decodeStub(key, value);
     if (stub === null) {
       return value;
     }
-    if (snapshot === undefined) {
-      this.onStub(key, stub);
-    }
+    this.onStub(key, stub);
     return this.resolve(stub);
   }
 
@@ -99,19 +95,12 @@ export abstract class ResolvingDatabase implements Database {
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
-    const { snapshot, keysOnly, needsValue } = options;
-    const inner = this.inner.iterate(
-      range,
-      snapshot === undefined ? options : { ...options, snapshot: innerOf(snapshot) },
-    );
+    const { keysOnly, needsValue } = options;
+    const inner = this.inner.iterate(range, options);
     const read = (reads: readonly FileRead[]): Promise<void> => this.#read(reads);
     return keysOnly === true
       ? inner
       : new ResolvingIterator(inner, read, this.table.openView(), needsValue);
-  }
-
-  snapshot(): DatabaseSnapshot {
-    return new KeepingSnapshot(this.inner.snapshot(), this.table.openView());
   }
 
   clear(range: KeyRange): Promise<void> {
@@ -178,25 +167,6 @@ function readsOf(
   return reads;
 }
 
-class KeepingSnapshot implements DatabaseSnapshot {
-  readonly inner: DatabaseSnapshot;
-  readonly #endView: () => void;
-
-  constructor(inner: DatabaseSnapshot, endView: () => void) {
-    this.inner = inner;
-    this.#endView = endView;
-  }
-
-  close(): Promise<void> {
-    return this.inner.close().finally(this.#endView);
-  }
-}
-
-function innerOf(snapshot: DatabaseSnapshot): DatabaseSnapshot {
-  assert(snapshot instanceof KeepingSnapshot, "a snapshot belongs to the database that made it");
-  return snapshot.inner;
-}
-
 /** Size of the resolved records from which a step of an iterator takes no further pair. */
 const stepBytesMax = 1024 * 1024;
 
@@ -225,6 +195,11 @@ class ResolvingIterator implements DatabaseIterator {
     const step = this.#next(count);
     this.#step = step;
     return step;
+  }
+
+  seek(part: KeyRange): void {
+    this.#left = [];
+    this.#inner.seek(part);
   }
 
   lengthOf([key, value]: DatabasePair): number {

@@ -3,7 +3,8 @@ import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";
 import { openRow } from "../disk/sealed-row.ts";
-import type { Database, DatabasePair, DatabaseSnapshot } from "../disk/database.ts";
+import type { Database, DatabaseIterator, DatabasePair } from "../disk/database.ts";
+import { StateDigest } from "../disk/digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { appliedKey, prefixRange, statePrefix } from "../disk/keys.ts";
 import {
@@ -18,24 +19,52 @@ import {
 } from "./format.ts";
 
 /**
- * Returns a reader of a shard's durable state as it is now. Turns can be written in the meantime,
- * because the reader uses a LevelDB snapshot. It verifies each record. A damaged record ends the
- * stream with StoreFailure `corrupt`, so damage never spreads to other replicas.
+ * Returns a reader of a shard's durable state as it is now. Turns can be written in the meantime.
+ * It verifies each record, and all of them against the digest. A fault ends the stream with
+ * StoreFailure `corrupt`, so it never spreads to other replicas.
+ *
+ * @param onMismatch called with the digest of the records minus the stored one, unless that is zero
  */
-export function createSnapshotReader(database: Database, shard: ShardId): SnapshotReader {
-  // A turn may be written between two reads. So the applied record is read from the same LevelDB
-  // snapshot as the rest of the state.
-  const snapshot = database.snapshot();
-  try {
-    const bytes = database.getSync(appliedKey(shard), snapshot);
+export function createSnapshotReader(
+  database: Database,
+  shard: ShardId,
+  onMismatch: (difference: StateDigest) => void = () => {},
+): SnapshotReader {
+  const readApplied = (): Uint8Array => {
+    const bytes = database.getSync(appliedKey(shard));
     if (bytes === undefined) {
       throw new StoreFailure("corrupt", `shard ${shard} has no applied record`);
     }
-    return new StateSnapshot(database, snapshot, shard, decodeAppliedRecord(shard, bytes));
-  } catch (error) {
-    snapshot.close().catch(() => undefined);
-    throw error;
+    return bytes;
+  };
+  // The batch in flight may take effect between these reads. It then changes the applied record.
+  for (;;) {
+    const bytes = readApplied();
+    const applied = decodeAppliedRecord(shard, bytes);
+    const range = prefixRange(statePrefix(shard, applied.generation));
+    const iterator = database.iterate(range, { isLasting: true });
+    let isOfThatMoment = false;
+    try {
+      isOfThatMoment = Buffer.compare(bytes, readApplied()) === 0;
+    } finally {
+      if (!isOfThatMoment) {
+        iterator.close().catch(() => undefined);
+      }
+    }
+    if (isOfThatMoment) {
+      return new StateSnapshot({ database, iterator, shard, applied, onMismatch });
+    }
   }
+}
+
+/** The state that a reader returns. */
+interface Source {
+  readonly database: Database;
+  /** Has the records of the state at the applied index. */
+  readonly iterator: DatabaseIterator;
+  readonly shard: ShardId;
+  readonly applied: AppliedRecord;
+  readonly onMismatch: (difference: StateDigest) => void;
 }
 
 /** The end of a block, at which reading can continue without reading the records before it. */
@@ -43,7 +72,9 @@ interface Mark {
   readonly bytes: number;
   readonly records: number;
   readonly crc: number;
-  readonly nextKey: Uint8Array;
+  /** The encoded digest of these records. */
+  readonly digest: Uint8Array;
+  readonly lastKey: Uint8Array;
 }
 
 /** Distance and number of the marks. They cover more than a broken connection can lose. */
@@ -52,23 +83,17 @@ const marksMax = 128;
 
 class StateSnapshot implements SnapshotReader {
   readonly metadata: SnapshotMetadata;
-  readonly #database: Database;
-  readonly #snapshot: DatabaseSnapshot;
-  readonly #shard: ShardId;
-  readonly #applied: AppliedRecord;
+  readonly #source: Source;
   #marks: readonly Mark[] = [];
+  #firstKey: Uint8Array | null = null;
+  /** Number of readings that have begun. They share the iterator, so only the last may go on. */
+  #readings = 0;
+  /** Resolves when the iterator has no step in progress. */
+  #idle: Promise<unknown> = Promise.resolve();
 
-  constructor(
-    database: Database,
-    snapshot: DatabaseSnapshot,
-    shard: ShardId,
-    applied: AppliedRecord,
-  ) {
-    this.metadata = metadataOf(applied);
-    this.#database = database;
-    this.#snapshot = snapshot;
-    this.#shard = shard;
-    this.#applied = applied;
+  constructor(source: Source) {
+    this.metadata = metadataOf(source.applied);
+    this.#source = source;
   }
 
   async *chunks(chunkBytesMax: number, offset = 0): AsyncGenerator<Uint8Array> {
@@ -83,12 +108,15 @@ class StateSnapshot implements SnapshotReader {
   }
 
   async close(): Promise<void> {
-    await this.#snapshot.close();
+    this.#readings += 1;
+    await this.#idle;
+    await this.#source.iterator.close();
   }
 
   /** Returns the data after a mark, or all data. The frames are the same each time. */
   async *#frames(mark: Mark | null): AsyncGenerator<Uint8Array> {
-    const head = encodeHead({ shard: this.#shard, state: this.#applied });
+    const { database, shard, applied, onMismatch } = this.#source;
+    const head = encodeHead({ shard, state: applied });
     let { frame, crc } = encodeFrame(frameType.header, head, 0);
     if (mark === null) {
       yield encodePreamble();
@@ -97,20 +125,27 @@ class StateSnapshot implements SnapshotReader {
     let bytes = mark?.bytes ?? preambleBytes + frame.length;
     let records = mark?.records ?? 0;
     crc = mark?.crc ?? crc;
+    const digest = new StateDigest(mark?.digest);
 
     const block = new BlockBuilder();
-    for await (const pairs of this.#steps(mark?.nextKey)) {
+    for await (const pairs of this.#steps(mark?.lastKey ?? null)) {
       for (const [key, value] of pairs) {
-        openRow(this.#database, key, value);
+        openRow(database, key, value);
+        digest.add(value);
         block.add(key, value);
         records++;
         if (block.isFull) {
           ({ frame, crc } = block.finish(crc));
           bytes += frame.length;
-          this.#mark({ bytes, records, crc, nextKey: Buffer.concat([key, new Uint8Array(1)]) });
+          this.#mark({ bytes, records, crc, digest: digest.encode(), lastKey: key });
           yield frame;
         }
       }
+    }
+    const difference = digest.minus(new StateDigest(applied.extra));
+    if (!difference.isZero) {
+      onMismatch(difference);
+      throw new StoreFailure("corrupt", `the rows of shard ${shard} do not match its digest`);
     }
     if (!block.isEmpty) {
       ({ frame, crc } = block.finish(crc));
@@ -126,29 +161,38 @@ class StateSnapshot implements SnapshotReader {
   }
 
   /**
-   * Returns the records of the state from `firstKey` on. While the caller handles some records,
-   * another thread reads the next records.
+   * Returns the records of the state after `lastKey`, or all. While the caller handles some
+   * records, another thread reads the next records.
    */
-  async *#steps(firstKey?: Uint8Array): AsyncGenerator<readonly DatabasePair[]> {
-    const { gte, lt } = prefixRange(statePrefix(this.#shard, this.#applied.generation));
-    const range = { gte: firstKey ?? gte, lt };
-    const iterator = this.#database.iterate(range, { snapshot: this.#snapshot });
+  async *#steps(lastKey: Uint8Array | null): AsyncGenerator<readonly DatabasePair[]> {
+    const { iterator, shard, applied } = this.#source;
+    const reading = ++this.#readings;
+    const checkIsLast = (): void => {
+      if (reading !== this.#readings) {
+        throw new StoreFailure("closed", "the snapshot was closed, or is being read again");
+      }
+    };
     const step = (): Promise<readonly DatabasePair[]> => {
+      checkIsLast();
       const pairs = iterator.next(pairsPerStep);
-      // The caller gets the error when it awaits the promise. This handler only prevents an
-      // unhandled rejection before that.
-      pairs.catch(() => undefined);
+      // The caller gets the error when it awaits the promise.
+      this.#idle = pairs.then(
+        ([first]) => (this.#firstKey ??= first?.[0] ?? null),
+        () => null,
+      );
       return pairs;
     };
-    let next = step();
-    try {
-      for (let pairs = await next; pairs.length > 0; pairs = await next) {
-        next = step();
-        yield pairs;
-      }
-    } finally {
-      await next.catch(() => undefined);
-      await iterator.close();
+    await this.#idle;
+    checkIsLast();
+    if (reading > 1) {
+      const { gte, lt } = prefixRange(statePrefix(shard, applied.generation));
+      iterator.seek({ gte: lastKey ?? this.#firstKey ?? gte, lt });
+    }
+    let pairs = await step();
+    for (let skipped = lastKey === null ? 0 : 1; pairs.length > 0; skipped = 0) {
+      const next = step();
+      yield pairs.slice(skipped);
+      pairs = await next;
     }
   }
 }

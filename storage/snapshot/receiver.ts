@@ -4,6 +4,7 @@ import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { verifyRecord } from "../disk/checksum.ts";
 import type { Database, DatabaseBatch } from "../disk/database.ts";
+import { StateDigest } from "../disk/digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import type { SnapshotFrame } from "./frame-parser.ts";
 import { FrameParser } from "./frame-parser.ts";
@@ -35,6 +36,7 @@ export class SnapshotReceiver implements SnapshotWriter {
   readonly #shard: ShardId;
   readonly #generation: Generation;
   readonly #parser = new FrameParser();
+  readonly #digest = new StateDigest();
   #head: SnapshotHead | null = null;
   #records = 0;
   #rung = 0;
@@ -130,6 +132,7 @@ export class SnapshotReceiver implements SnapshotWriter {
     const prefix = statePrefix(this.#shard, this.#generation);
     for (const [tail, value] of recordsOf(body)) {
       verifyRecord(tail, value);
+      this.#digest.add(value);
       const key = Buffer.allocUnsafe(statePrefixBytes + tail.length);
       key.set(prefix, 0);
       key.set(tail, statePrefixBytes);
@@ -145,6 +148,12 @@ export class SnapshotReceiver implements SnapshotWriter {
       throw new StoreFailure(
         "bad_snapshot",
         `the snapshot holds ${this.#records} records, its trailer says ${records}`,
+      );
+    }
+    if (!this.#digest.minus(new StateDigest(this.#head?.state.extra)).isZero) {
+      throw new StoreFailure(
+        "bad_snapshot",
+        `the sender's rows of shard ${this.#shard} do not match its digest; see docs/damaged-disks.md#wrong-rows`,
       );
     }
     this.#phase = "trailed";

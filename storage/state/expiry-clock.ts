@@ -55,6 +55,11 @@ export class ExpiryClock {
     this.reload();
   }
 
+  /** The time in the state. */
+  get storedMs(): number {
+    return this.#storedMs;
+  }
+
   /** This replica's reading of the clock minus its monotonic time, in whole milliseconds. */
   get offsetMs(): number {
     return this.#offsetMs;

@@ -2,8 +2,8 @@ import type { KeyRange } from "../disk/database.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 import { DamagedRead, overlaps } from "../disk/lost-ranges.ts";
-import { StateDigest } from "./digest.ts";
-import type { FrozenState } from "./frozen-state.ts";
+import { StateDigest } from "../disk/digest.ts";
+import { type FrozenState, rangesBetween } from "./frozen-state.ts";
 import { keyInTable, type StateRow } from "./state-scan.ts";
 import { stateTable } from "./state-tables.ts";
 
@@ -20,16 +20,20 @@ export class IntactRows {
   readonly digest = new StateDigest();
   /** Whether no row is left out. */
   readonly isWhole: boolean;
+  /** The damaged parts of each table, and of the ranges between the named ones. */
   readonly #lost: ReadonlyMap<number, readonly KeyRange[]>;
+  readonly #lostInOthers: ReadonlyMap<KeyRange, readonly KeyRange[]>;
   readonly #losses: string[];
   #keysLeftOut = 0;
 
   constructor(state: FrozenState) {
     this.state = state;
-    this.#lost = new Map(Object.values(stateTable).map((table) => [table, state.lostIn(table)]));
-    this.isWhole = [...this.#lost.values()].every((ranges) => ranges.length === 0);
+    const lostIn = (table: number): readonly KeyRange[] => state.lostIn(state.rangeOf(table));
+    this.#lost = new Map(Object.values(stateTable).map((table) => [table, lostIn(table)]));
+    this.#lostInOthers = new Map(state.otherRanges.map((range) => [range, state.lostIn(range)]));
+    this.isWhole = [...this.#lost.values(), ...this.#lostInOthers.values()].flat().length === 0;
     this.#losses = [stateTable.keys, stateTable.namespaceHeads].flatMap((table) =>
-      state.lostIn(table).map(({ gte, lt }) => {
+      lostIn(table).map(({ gte, lt }) => {
         const to = lt[statePrefixBytes] === table ? `up to ${quoted(keyInTable(lt))}` : "on";
         return `the keys from ${quoted(keyInTable(gte))} ${to}`;
       }),
@@ -65,10 +69,10 @@ export class IntactRows {
     return ranges.some((range) => overlaps(range, { gte, lt: keyAfter(gte) }));
   }
 
-  /** Returns the result of `read`, or undefined if it meets damage in a state that is not whole. */
-  attempt<T>(read: () => T): T | undefined {
+  /** Resolves to the result of `read`, or to undefined if it meets damage in a state with some. */
+  async attempt<T>(read: () => Promise<T>): Promise<T | undefined> {
     try {
-      return read();
+      return await read();
     } catch (error) {
       if (this.isWhole || !(error instanceof DamagedRead)) {
         throw error;
@@ -77,25 +81,38 @@ export class IntactRows {
     }
   }
 
+  /** Yields the rows of a table that was named when the state was frozen. */
   async *of(
     table: number,
     isWanted: (row: StateRow) => boolean = () => true,
   ): AsyncGenerator<readonly StateRow[], void> {
-    const whole = this.state.rangeOf(table);
-    let { gte } = whole;
-    for (const gap of [...(this.#lost.get(table) ?? []), { gte: whole.lt, lt: whole.lt }]) {
-      if (Buffer.compare(gte, gap.gte) < 0) {
-        const scan = this.state.scan(table, this.digest, { gte, lt: gap.gte });
-        try {
-          let rows = await scan.next(rowsPerStep);
-          for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
-            yield rows.filter(isWanted);
-          }
-        } finally {
-          await scan.close();
-        }
+    for await (const rows of this.#read(this.state.rangeOf(table), this.#lost.get(table) ?? [])) {
+      yield rows.filter(isWanted);
+    }
+  }
+
+  /**
+   * Reads the rows of all other tables, and yields after each step. Call it when the named tables
+   * are read. Throws StoreFailure `corrupt` if a whole state does not have the digest `expected`.
+   */
+  async *verify(expected: string): AsyncGenerator<void, void> {
+    for (const [range, lost] of this.#lostInOthers) {
+      for await (const _rows of this.#read(range, lost)) {
+        yield;
       }
-      gte = Buffer.compare(gte, gap.lt) < 0 ? gap.lt : gte;
+    }
+    if (this.isWhole) {
+      this.state.compare(this.digest, expected);
+    }
+  }
+
+  async *#read(whole: KeyRange, lost: readonly KeyRange[]): AsyncGenerator<readonly StateRow[]> {
+    for (const range of rangesBetween(whole, lost)) {
+      const scan = this.state.scan(range, this.digest);
+      let rows = await scan.next(rowsPerStep);
+      for (; rows.length > 0; rows = await scan.next(rowsPerStep)) {
+        yield rows;
+      }
     }
   }
 }

@@ -20,7 +20,7 @@ const readsPerStep = 8;
 
 /**
  * Counts the keys of a state. It reads each row once, in steps, and follows the changes of the rows
- * that it has passed. It is only in memory, and holds no snapshot between two steps.
+ * that it has passed. It is only in memory, and holds no iterator between two steps.
  */
 export class KeyCount {
   readonly #database: Database;

@@ -48,6 +48,11 @@ export function lengthOfRow(row: OverlayRow): number {
   return row instanceof SplitRow ? row.length : (row.record?.length ?? 0);
 }
 
+/** Returns bytes that end with the seal of a row, without joining a large value. */
+export function sealedPartOf(row: OverlayRow): Uint8Array | null {
+  return row instanceof SplitRow ? row.rest : row.record;
+}
+
 /**
  * Applied changes of one state that are not in the database yet. They are in two layers: the
  * current layer collects new changes, while the rows of the in-flight layer are being written to
@@ -58,6 +63,9 @@ export class Overlay {
   #current = new Map<string, OverlayRow>();
   #inFlight = new Map<string, OverlayRow>();
   #changedBytes = 0;
+  /** For each change since `settle`, the row that it has replaced, or its id if there was none. */
+  #replaced: (OverlayRow | string)[] = [];
+  #unsettled = 0;
 
   /** Size of the records in the current layer, in bytes. */
   get changedBytes(): number {
@@ -76,6 +84,24 @@ export class Overlay {
     const replaced = this.#current.get(row.id);
     this.#changedBytes += lengthOfRow(row) - (replaced === undefined ? 0 : lengthOfRow(replaced));
     this.#current.set(row.id, row);
+    this.#replaced[this.#unsettled++] = replaced ?? row.id;
+  }
+
+  /** Makes the changes so far final, so that `revert` leaves them. */
+  settle(): void {
+    this.#unsettled = 0;
+  }
+
+  /** Takes back the changes since `settle` or `stage`. */
+  revert(): void {
+    for (const replaced of this.#replaced.slice(0, this.#unsettled).reverse()) {
+      if (typeof replaced === "string") {
+        this.#current.delete(replaced);
+      } else {
+        this.#current.set(replaced.id, replaced);
+      }
+    }
+    this.settle();
   }
 
   /**
@@ -87,6 +113,8 @@ export class Overlay {
     this.#inFlight = this.#current;
     this.#current = new Map();
     this.#changedBytes = 0;
+    this.#replaced = [];
+    this.settle();
     for (const row of this.#inFlight.values()) {
       if (row instanceof SplitRow) {
         batch.putSplit(row.key, row.rest, { at: row.headBytes, bytes: row.tail });

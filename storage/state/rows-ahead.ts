@@ -7,7 +7,6 @@ import type { LeaderView, RowCollector } from "../commands/description.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import type { Query } from "../commands/queries.ts";
 import type { ExpireCommand } from "../commands/time-commands.ts";
-import { keyAfter } from "../disk/key-ranges.ts";
 import type { StateStore } from "./state-store.ts";
 import { stateTable } from "./state-tables.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
@@ -51,16 +50,6 @@ export class RowsAhead {
 
   ofCommand(command: Command): Promise<boolean> | null {
     return this.#load((rows) => collectRows(command, rows));
-  }
-
-  /** Throws `DamagedRead` if a command is known to need damaged rows. */
-  refuseDamaged(command: Command): void {
-    const { lost } = this.#store;
-    if (lost !== undefined && lost.all.length > 0) {
-      const rows = new Rows(this.#store, this.#view);
-      collectRows(command, rows);
-      rows.keys.forEach((key) => lost.refuse({ gte: key, lt: keyAfter(key) }));
-    }
   }
 
   ofEntries(entries: readonly Entry[]): Promise<boolean> | null {

@@ -1,7 +1,7 @@
 import type { Database, DatabaseIterator, DatabasePair, IterateOptions } from "../disk/database.ts";
 import { statePrefixBytes } from "../disk/keys.ts";
 import { openRow } from "../disk/sealed-row.ts";
-import type { StateDigest } from "./digest.ts";
+import type { StateDigest } from "../disk/digest.ts";
 import { lengthOfRow, type OverlayRow } from "./overlay.ts";
 
 /** One row of a state table. */

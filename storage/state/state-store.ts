@@ -1,24 +1,22 @@
 import { assert } from "../../cluster/assert.ts";
-import { Slabs } from "../../cluster/multiraft/kept-bytes.ts";
+import type { SnapshotReader } from "../../cluster/multiraft/state-machine.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
 import {
   type Configuration,
   type Entry,
+  LogIndex,
   recoveryJump,
+  Revision,
   type ShardId,
   type Term,
 } from "../../cluster/types.ts";
-import { LogIndex, Revision } from "../../cluster/types.ts";
-import type { AppliedRecord } from "../log/applied-record.ts";
-import { decodeAppliedRecord } from "../log/applied-record.ts";
-import { crc32c, sealBytes, sealInPlace, verifyRecord } from "../disk/checksum.ts";
-import { openRow } from "../disk/sealed-row.ts";
+import type { ByteWriter } from "../codec/wire-codec.ts";
+import { sealBytes } from "../disk/checksum.ts";
 import type { Database, IterateOptions, SplitRecord } from "../disk/database.ts";
-import { StateDigest } from "./digest.ts";
+import { sealOf, StateDigest } from "../disk/digest.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import {
   appliedKey,
-  chunksTable,
   isValueRow,
   prefixRange,
   stateKey,
@@ -26,17 +24,21 @@ import {
   statePrefixBytes,
   stateRange,
 } from "../disk/keys.ts";
-import { FrozenState } from "./frozen-state.ts";
-import { KeyCount } from "./key-count.ts";
-import { type FilterPool, KnownRows } from "./known-rows.ts";
-import { lengthOfRow, Overlay, SplitRow } from "./overlay.ts";
-import type { RowCache } from "./row-cache.ts";
-import type { SnapshotReceiver } from "../snapshot/receiver.ts";
-import { keyInTable, type StateRow, StateScan, stateRowId } from "./state-scan.ts";
-import { stateTable } from "./state-tables.ts";
+import { openRow } from "../disk/sealed-row.ts";
+import { type AppliedRecord, decodeAppliedRecord } from "../log/applied-record.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
-import { ByteWriter } from "../codec/wire-codec.ts";
+import { createSnapshotReader } from "../snapshot/reader.ts";
+import type { SnapshotReceiver } from "../snapshot/receiver.ts";
+import { FrozenState } from "./frozen-state.ts";
+import { KeyCount } from "./key-count.ts";
+import type { FilterPool } from "./known-rows.ts";
+import { lengthOfRow, Overlay, type OverlayRow, sealedPartOf, SplitRow } from "./overlay.ts";
+import type { RowCache } from "./row-cache.ts";
+import { RowCheck } from "./row-check.ts";
+import { deletedRow, encodeRow } from "./row-encoding.ts";
+import { keyInTable, type StateRow, StateScan, stateRowId } from "./state-scan.ts";
+import { StoredRows } from "./stored-rows.ts";
 
 /**
  * A row that `find` returned. Pass it to `put` or `delete` at most once, and only while nothing
@@ -66,19 +68,20 @@ export class StateStore {
    * must neither keep the row nor write one.
    */
   onChange: ((table: number, row: StateRow) => void) | null = null;
+  /** The rows below the overlay. */
+  readonly stored: StoredRows;
   readonly #database: Database;
-  readonly #sharedCache: RowCache | null;
-  #cache: RowCache | null;
-  readonly #filters: FilterPool | null;
-  #known: KnownRows | null = null;
-  #keyCount: KeyCount | null = null;
   readonly #overlay = new Overlay();
+  #rows: RowCheck;
+  #keyCount: KeyCount | null = null;
   #applied: AppliedRecord;
   #prefix: Uint8Array;
   #digest: StateDigest;
   #stagedIndex: LogIndex;
+  /** How far a digest that `RowCheck.accept` has replaced is on its way to the disk. */
+  #adoption: "unstaged" | "staged" | null = null;
   #installing: AppliedRecord | null = null;
-  #isEnding = false;
+  #isTorn = false;
 
   /**
    * Opens a shard's state. Throws a StoreFailure when its applied record is missing or damaged.
@@ -93,11 +96,10 @@ export class StateStore {
     cache: RowCache | null,
     filters: FilterPool | null = null,
   ) {
-    this.#filters = filters;
     this.shard = shard;
     this.#database = database;
-    this.#sharedCache = cache;
-    this.#cache = cache;
+    const unwritten = (): readonly Uint8Array[] => this.#unwritten().map(({ key }) => key);
+    this.stored = new StoredRows({ shard, database, cache, filters, unwritten });
     const record = database.getSync(appliedKey(shard));
     if (record === undefined) {
       throw new StoreFailure("corrupt", `the applied record of shard ${shard} is missing`);
@@ -106,18 +108,32 @@ export class StateStore {
     this.#prefix = statePrefix(shard, this.#applied.generation);
     this.#digest = new StateDigest(this.#applied.extra);
     this.#stagedIndex = this.#applied.index;
-    this.#forgetKnownRows();
+    this.stored.open(this.#prefix);
+    this.#rows = this.#newCheck(this.#applied.index === 0);
   }
 
-  #forgetKnownRows(): void {
-    const source = {
-      shard: this.shard,
+  #newCheck(isVerified: boolean): RowCheck {
+    const state = {
       database: this.#database,
-      range: prefixRange(this.#prefix),
-      unwritten: () => this.#overlay.range("", "\uffff").map(({ key }) => key),
+      prefix: this.#prefix,
+      overlay: this.#overlay,
+      digest: () => this.#digest,
+      adopt: (digest: StateDigest) => {
+        this.#digest = digest;
+        this.#adoption = "unstaged";
+        this.#rows = this.#newCheck(true);
+      },
     };
-    this.#known?.close();
-    this.#known = this.#filters && new KnownRows(this.#filters, source);
+    return new RowCheck(state, isVerified);
+  }
+
+  #unwritten(): readonly OverlayRow[] {
+    return this.#overlay.range("", "\uffff");
+  }
+
+  /** Says whether the rows match the digest. A received or accepted state gets a new object. */
+  get rows(): RowCheck {
+    return this.#rows;
   }
 
   /** The count of the keys. Writes do nothing for it until it is first asked for. */
@@ -148,7 +164,7 @@ export class StateStore {
 
   /** Whether there are changes that no batch contains yet. */
   get isDirty(): boolean {
-    return this.#applied.index !== this.#stagedIndex;
+    return this.#applied.index !== this.#stagedIndex || this.#adoption === "unstaged";
   }
 
   /** Size of the rows that were written since the last `stage`, in bytes. */
@@ -157,18 +173,35 @@ export class StateStore {
   }
 
   /**
+   * Whether an entry was applied only in part. The rows then have its whole commands, but tables
+   * may have half a command in their memory, and must not write it.
+   */
+  get isTorn(): boolean {
+    return this.#isTorn;
+  }
+
+  /**
    * Runs `apply` with the applied index at `entry`. If it throws, index and revision go back,
-   * because watches take them for proof that they have all changes. The rows are torn then.
+   * because watches take them for proof that they have all changes. The rows go back to the last
+   * `endCommand`, so that a backup can still save them.
    */
   attempt<T>(entry: Entry, configuration: Configuration, apply: () => T): T {
     const before = this.#applied;
     this.advance(entry, configuration);
+    this.endCommand();
     try {
       return apply();
     } catch (error) {
       this.#applied = before;
+      this.#overlay.revert();
+      this.#isTorn = true;
       throw error;
     }
+  }
+
+  /** Call within `attempt` after each command. */
+  endCommand(): void {
+    this.#overlay.settle();
   }
 
   /** Moves the applied index to `entry`. Call before making the changes of this entry. */
@@ -202,7 +235,7 @@ export class StateStore {
     const rowKey = stateKey(this.#prefix, table, key);
     const id = stateRowId(rowKey);
     const changed = this.#overlay.get(id);
-    const record = changed === undefined ? this.#stored(rowKey) : changed.record;
+    const record = changed === undefined ? this.stored.get(rowKey) : changed.record;
     return { id, key: rowKey, record };
   }
 
@@ -217,7 +250,7 @@ export class StateStore {
     // `onChange` needs the whole content of a deleted row.
     const maySplit = this.onChange === null;
     if (changed === undefined) {
-      const stored = maySplit ? this.#stored(rowKey, true) : this.#stored(rowKey);
+      const stored = this.stored.get(rowKey, maySplit);
       return stored === null || stored instanceof Uint8Array
         ? { id, key: rowKey, record: stored }
         : { id, key: rowKey, record: stored.rest, tail: stored.tail };
@@ -234,17 +267,6 @@ export class StateStore {
   }
 
   /**
-   * Turns the cache on or off for this state. Turning it off empties the cache of the whole node,
-   * because the rows of this state would go out of date there.
-   */
-  useCache(isUsed: boolean): void {
-    if (!isUsed) {
-      this.#cache?.clear();
-    }
-    this.#cache = isUsed ? this.#sharedCache : null;
-  }
-
-  /**
    * Returns the size of the row's sealed record in bytes, or 0 if the row does not exist.
    *
    * @param isReadNext whether to bring a large value into the cache, which saves a search
@@ -252,18 +274,7 @@ export class StateStore {
   lengthOf(table: number, key: Uint8Array, isReadNext = false): number {
     const rowKey = stateKey(this.#prefix, table, key);
     const changed = this.#overlay.get(stateRowId(rowKey));
-    const known = changed === undefined ? this.#cache?.lengthOf(rowKey) : lengthOfRow(changed);
-    if (known !== undefined) {
-      return known;
-    }
-    const stored = isReadNext ? this.#stored(rowKey) : this.#stored(rowKey, true);
-    return stored === null || stored instanceof Uint8Array
-      ? (stored?.length ?? 0)
-      : stored.rest.length + stored.tail.length;
-  }
-
-  get lost(): Database["lost"] {
-    return this.#database.lost;
+    return changed === undefined ? this.stored.lengthOf(rowKey, isReadNext) : lengthOfRow(changed);
   }
 
   get readAhead(): Database["readAhead"] {
@@ -274,47 +285,7 @@ export class StateStore {
   keyOnDisk(table: number, key: Uint8Array): Uint8Array | null {
     const rowKey = stateKey(this.#prefix, table, key);
     const isChanged = this.#overlay.get(stateRowId(rowKey)) !== undefined;
-    const isInMemory = isChanged || this.#cache?.has(rowKey) === true;
-    return isInMemory || this.#known?.lacks(rowKey) === true ? null : rowKey;
-  }
-
-  /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
-  ending<T>(run: () => T): T {
-    this.#isEnding = true;
-    try {
-      return run();
-    } finally {
-      this.#isEnding = false;
-    }
-  }
-
-  /** Returns the cache for a row. A large value or the feed would push all other rows out of it. */
-  #cacheOf(key: Uint8Array): RowCache | null {
-    const table = key[statePrefixBytes];
-    return table === chunksTable || table === stateTable.feed ? null : this.#cache;
-  }
-
-  #stored(key: Uint8Array): Uint8Array | null;
-  #stored(key: Uint8Array, maySplit: true): Uint8Array | SplitRecord | null;
-  #stored(key: Uint8Array, maySplit = false): Uint8Array | SplitRecord | null {
-    const known = this.#cache?.get(key);
-    if (known !== undefined) {
-      return known;
-    }
-    if (this.#known?.lacks(key) === true) {
-      return null;
-    }
-    const database = this.#database;
-    const record =
-      (maySplit && database.getHead ? database.getHead(key) : database.getSync(key)) ?? null;
-    if (record === null) {
-      this.#known?.missed();
-    } else if (!(record instanceof Uint8Array)) {
-      // The collector moves values, so the place of one must not be cached.
-      return record;
-    }
-    this.#cacheOf(key)?.loaded(key, record, this.#isEnding);
-    return record;
+    return isChanged || this.stored.isInMemory(rowKey) ? null : rowKey;
   }
 
   /**
@@ -347,49 +318,34 @@ export class StateStore {
     value: T,
     tail?: Uint8Array,
   ): number {
-    const key = rowSlabs.keep(row.key);
-    if (row.record === null) {
-      this.#known?.created(row.key);
-    } else {
-      this.#digest.remove(row.record);
-    }
     const isLarge = tail !== undefined && tail.length >= (this.#database.partBytesMin ?? Infinity);
-    const rest = isLarge && isValueRow(key) ? restWriter.restOf(key, write, value, tail) : null;
-    if (isLarge && rest !== null) {
-      const split = new SplitRow(row.id, key, rowSlabs.copy(rest), tail);
-      this.#digest.add(rest);
-      this.#overlay.set(split);
-      this.#keyCount?.changed(row.id, lengthOfFound(row), split.length);
-      if (this.onChange !== null) {
-        this.#tell(key, split.record);
-      }
-      return split.length;
+    const written = encodeRow(row, write, value, isLarge && isValueRow(row.key) ? tail : null);
+    if (row.record === null) {
+      this.stored.created(row.key);
     }
-    rowWriter.clear();
-    write(rowWriter, value);
-    rowWriter.raw(sealSpace);
-    const record = rowWriter.view();
-    sealInPlace(key, record, statePrefixBytes);
-    this.#digest.add(record);
-    this.#tell(key, record);
-    this.#overlay.set({ id: row.id, key, record: rowSlabs.copy(record) });
-    this.#keyCount?.changed(row.id, lengthOfFound(row), record.length);
-    return record.length;
+    this.#replace(row, written);
+    return lengthOfRow(written);
   }
 
   /** Deletes the row, if it exists. */
   delete(row: FoundRow): void {
     if (row.record !== null) {
-      this.#digest.remove(row.record);
-      this.#tell(row.key, row.record);
-      this.#overlay.set({ id: row.id, key: rowSlabs.keep(row.key), record: null });
-      this.#keyCount?.changed(row.id, lengthOfFound(row), 0);
+      this.#replace(row, deletedRow(row));
     }
   }
 
-  #tell(key: Uint8Array, record: Uint8Array): void {
-    const table = key[statePrefixBytes] ?? 0;
-    this.onChange?.(table, { key: keyInTable(key), body: record.subarray(0, -sealBytes) });
+  #replace(old: FoundRow, row: OverlayRow): void {
+    const before = sealOf(old.record);
+    const after = sealOf(sealedPartOf(row));
+    this.#digest.replace(before, after);
+    this.#rows.changed(row.id, before, after);
+    this.#keyCount?.changed(row.id, lengthOfFound(old), lengthOfRow(row));
+    this.#overlay.set(row);
+    const record = this.onChange && (row.record ?? old.record);
+    if (record !== null) {
+      const table = row.key[statePrefixBytes] ?? 0;
+      this.onChange?.(table, { key: keyInTable(row.key), body: record.subarray(0, -sealBytes) });
+    }
   }
 
   /** Adds all changes since the last `stage` to the batch. */
@@ -397,6 +353,7 @@ export class StateStore {
     this.#overlay.stage(batch);
     batch.setApplied(this.shard, { ...this.#applied, extra: this.#digest.encode() });
     this.#stagedIndex = this.#applied.index;
+    this.#adoption &&= "staged";
   }
 
   /**
@@ -413,15 +370,12 @@ export class StateStore {
    */
   onDurable(): boolean {
     const installed = this.#installing;
+    if (installed !== null || this.#adoption === "staged") {
+      this.#adoption = null;
+    }
     if (installed === null) {
       for (const row of this.#overlay.staged()) {
-        const { key } = row;
-        if (row instanceof SplitRow) {
-          this.#cacheOf(key)?.replaced(key, row.length);
-        } else {
-          const isIndex = key[statePrefixBytes] === stateTable.namespaceHeads;
-          this.#cacheOf(key)?.written(key, row.record, isIndex);
-        }
+        this.stored.written(row);
       }
       return false;
     }
@@ -431,8 +385,11 @@ export class StateStore {
     this.#prefix = statePrefix(this.shard, installed.generation);
     this.#digest = new StateDigest(installed.extra);
     this.#stagedIndex = installed.index;
-    this.#forgetKnownRows();
+    this.stored.open(this.#prefix);
+    // The receiver has compared the rows with the digest.
+    this.#rows = this.#newCheck(true);
     this.#keyCount = null;
+    this.#isTorn = false;
     return true;
   }
 
@@ -474,90 +431,22 @@ export class StateStore {
     return this.#database.sizeOf(stateRange(this.#prefix, table, start, end));
   }
 
-  /** Returns all rows as they are now. The caller must close the result. */
-  freeze(): FrozenState {
-    return new FrozenState(this.#database, this.#prefix, this.#overlay.range("", "\uffff"));
-  }
-
   /**
-   * Computes the digest from all rows. The result must equal `digest` at the time of the call.
-   * Reads the whole state, so use it only in tests and for repair.
+   * Returns all rows as they are now. The caller must close the result.
+   *
+   * @param tables the tables that the caller scans by their numbers, in ascending order
    */
-  async recomputeDigest(): Promise<string> {
-    const range = prefixRange(this.#prefix);
-    const overlay = new Map(
-      this.#overlay.range("", "\uffff").map((row) => [row.id, row.record] as const),
-    );
-    const iterator = this.#database.iterate(range);
-    const digest = new StateDigest();
-    try {
-      for (;;) {
-        const pairs = await iterator.next(1000);
-        for (const [key, record] of pairs) {
-          verifyRecord(key, record, statePrefixBytes);
-          if (!overlay.has(stateRowId(key))) {
-            digest.add(record);
-          }
-        }
-        if (pairs.length === 0) {
-          break;
-        }
-      }
-    } finally {
-      await iterator.close();
-    }
-    for (const record of overlay.values()) {
-      if (record !== null) {
-        digest.add(record);
-      }
-    }
-    return digest.toString();
+  freeze(tables: readonly number[]): FrozenState {
+    const rows = { database: this.#database, prefix: this.#prefix, overlay: this.#unwritten() };
+    return new FrozenState({ ...rows, tables, onMismatch: this.#rows.found });
+  }
+
+  /** Returns a reader of the durable state. The caller must close it. */
+  snapshot(): SnapshotReader {
+    const onMismatch = this.#adoption === null ? this.#rows.found : undefined;
+    return createSnapshotReader(this.#database, this.shard, onMismatch);
   }
 }
-
-/**
- * Keeps the rows of all overlays. In Node's shared pool of buffers, a row would keep the temporary
- * buffers of its request alive, and full collections would run twice as often.
- */
-const rowSlabs = new Slabs();
-/** Encodes the rows of all states. Each row is copied from here into its slab. */
-const rowWriter = new ByteWriter();
-const sealSpace = new Uint8Array(sealBytes);
-
-/** Encodes a row without copying its large value. */
-class RestWriter extends ByteWriter {
-  #tail: Uint8Array | null = null;
-  /** The length at which the tail was left out, or -1. */
-  #tailAt = -1;
-
-  override raw(bytes: Uint8Array): void {
-    if (bytes === this.#tail && this.#tailAt < 0) {
-      this.#tailAt = this.length;
-    } else {
-      super.raw(bytes);
-    }
-  }
-
-  /** Returns a view of the head and the seal of a row. Null if the row does not end with `tail`. */
-  restOf<T>(
-    key: Uint8Array,
-    write: (writer: ByteWriter, value: T) => void,
-    value: T,
-    tail: Uint8Array,
-  ): Uint8Array | null {
-    this.clear();
-    [this.#tail, this.#tailAt] = [tail, -1];
-    write(this, value);
-    this.#tail = null;
-    if (this.#tailAt !== this.length) {
-      return null;
-    }
-    this.u32(crc32c(tail, crc32c(this.view(), crc32c(key, 0, statePrefixBytes))));
-    return this.view();
-  }
-}
-
-const restWriter = new RestWriter();
 
 /** Returns `term`. Fails if it is lower than the term of the last applied entry. */
 function laterTerm(applied: AppliedRecord, term: Term): Term {

@@ -30,7 +30,7 @@ const sliceBytesMax = 64 * MiB;
 /** Maximum size of a database that is cheap enough to compact as a whole, again and again. */
 const smallBytesMax = 1024 * MiB;
 const halfTableBytes = MiB;
-const snapshotPollMs = 500;
+const iteratorPollMs = 500;
 
 /**
  * Returns the space of deleted data in one LevelDB. It compacts only the ranges in which a good
@@ -87,9 +87,9 @@ export class Reclaimer {
     }
     this.#taken = garbage.take();
     try {
-      await this.#awaitSnapshots(run);
+      await this.#awaitIterators(run);
       await this.#checkRoom();
-      await this.#database.flush();
+      await this.#database.tables.flush();
       for (const range of await rangesToCompact(
         this.#taken,
         this.#sizeOf,
@@ -106,19 +106,18 @@ export class Reclaimer {
   }
 
   /**
-   * Rewrites the whole database without a rest. Data that an open snapshot can read stays, and
-   * `reclaim` removes it later.
+   * Rewrites the whole database without a rest. Files that an open iterator can read stay, and
+   * `reclaim` deletes them later.
    */
   async compactAll(run: ReclaimRun): Promise<void> {
     const { garbage } = this.#database;
     this.#taken = garbage.take();
-    const isPinned = this.#database.watchSnapshots()();
     try {
       await this.#checkRoom();
-      await this.#database.flush();
+      await this.#database.tables.flush();
       await this.#compact(allKeys, run, 0);
-      await this.#database.flush();
-      this.#taken = isPinned ? this.#taken : [];
+      await this.#database.tables.flush();
+      this.#taken = [];
     } finally {
       await this.#putBack();
     }
@@ -131,11 +130,11 @@ export class Reclaimer {
     }
     // Given all keys, LevelDB merges two small tables with all older ones between them in one step.
     for await (const slice of slicesOf(allKeys, this.#sizeOf, this.#sliceBytes)) {
-      // A snapshot keeps the old data, and its iterator even the old files beside the new ones.
-      if (this.#database.watchSnapshots()()) {
+      // An iterator would keep the old files beside the new ones.
+      if (this.#database.watchIterators()()) {
         return;
       }
-      await this.#database.compact(slice);
+      await this.#database.tables.compact(slice);
       if (!this.#space.canCompact(await measureSpace(this.#database.path))) {
         return;
       }
@@ -150,12 +149,12 @@ export class Reclaimer {
     return { share: isScarce ? garbageShare.scarce : garbageShare.ok, gainBytes };
   }
 
-  /** Waits for the deletions in flight, and then for the snapshots that may be older than they. */
-  async #awaitSnapshots(run: ReclaimRun): Promise<void> {
-    await run.pause(snapshotPollMs);
-    const isPinned = this.#database.watchSnapshots();
+  /** Waits for the deletions in flight, and then for the iterators that may be older than they. */
+  async #awaitIterators(run: ReclaimRun): Promise<void> {
+    await run.pause(iteratorPollMs);
+    const isPinned = this.#database.watchIterators();
     while (isPinned()) {
-      await run.pause(snapshotPollMs);
+      await run.pause(iteratorPollMs);
     }
   }
 
@@ -168,7 +167,7 @@ export class Reclaimer {
       for await (const { gte } of slicesOf(slice, this.#sizeOf, halfTableBytes)) {
         innerKeys.push(gte);
       }
-      await this.#database.rewrite(slice, innerKeys);
+      await this.#database.tables.rewrite(slice, innerKeys);
       run.onSlice(slice.bytes);
       await run.pause(restRatio * (performance.now() - startedMs));
     }
@@ -186,9 +185,11 @@ export class Reclaimer {
   }
 
   async #deleteLeftovers(): Promise<void> {
-    if (this.#mayHaveLeftovers) {
+    if (this.#database.watchIterators()()) {
+      this.#mayHaveLeftovers = true;
+    } else if (this.#mayHaveLeftovers) {
       await this.#checkRoom();
-      await this.#database.flush();
+      await this.#database.tables.flush();
       this.#mayHaveLeftovers = false;
     }
   }

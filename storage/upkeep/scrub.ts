@@ -1,10 +1,11 @@
 import { allKeys } from "../disk/key-ranges.ts";
-import { spanOf } from "../directory/held-tables.ts";
-import { readManifest } from "../directory/level-manifest.ts";
-import { TableChecker } from "../directory/table-checker.ts";
-import type { TableGuard } from "../directory/table-guard.ts";
+import { spanOf } from "../leveldb/held-tables.ts";
+import { readManifest } from "../leveldb/level-manifest.ts";
+import { TableChecker } from "../leveldb/table-checker.ts";
+import type { TableGuard } from "../leveldb/table-guard.ts";
 import type { KeyRange } from "../disk/database.ts";
-import type { LevelDatabase, TableFile } from "../disk/level-database.ts";
+import type { LevelDatabase } from "../disk/level-database.ts";
+import type { TableFile } from "../disk/level-tables.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 
 /** A damaged file of an open data directory. */
@@ -34,7 +35,7 @@ export async function* scrubTables(
   guard?: TableGuard,
 ): AsyncGenerator<ScrubStep> {
   const checker = new TableChecker(database.path);
-  let live = database.tables();
+  let live = database.tables.list();
   let numbers = new Set(live.map(({ number }) => number));
   for (const table of live.toSorted((a, b) => a.number - b.number)) {
     if (!numbers.has(table.number)) {
@@ -43,7 +44,7 @@ export async function* scrubTables(
     const why = await checker.whatIsWrong(table);
     if (why !== null) {
       // A missing file is no damage if a compaction has replaced it.
-      live = database.tables();
+      live = database.tables.list();
       numbers = new Set(live.map(({ number }) => number));
     }
     if (why === null) {

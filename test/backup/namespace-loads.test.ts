@@ -160,7 +160,7 @@ test("a replica that has lost a row yields no backup", async () => {
     const read = () => {
       const frozen = machine.freeze();
       const blocks = Readable.from(frozenRecords(frozen, machine.digest));
-      return blocks.toArray().finally(() => frozen.close());
+      return blocks.toArray().finally(() => frozen.state.close());
     };
     await read();
     const rows = database.iterate({ gte: Buffer.of(0), lt: Buffer.of(255) });

@@ -94,7 +94,7 @@ test("a single node", async (context) => {
     assert.equal((await client.get("kept/7"))?.value.length, 2000);
   });
 
-  await context.test("reports damage, keeps serving, and refuses to compact it", async () => {
+  await context.test("reports damage, and refuses compactions and writes", async () => {
     await metric(url, "storage_scrubbed_bytes_total");
     await damage(await largestTable(data));
     assert.equal(await metric(url, "storage_damaged_files"), 1);
@@ -103,7 +103,7 @@ test("a single node", async (context) => {
     );
     const [result] = await client.compact();
     assert.match(result?.ok === false ? result.error.message : "", /is damaged/);
-    await client.put("a", "b");
+    await assert.rejects(client.put("a", "b"), { code: "damaged" });
   });
 });
 

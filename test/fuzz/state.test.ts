@@ -28,6 +28,7 @@ import { seed } from "../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { mutate } from "./mutate.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const runs = Number(process.env["FUZZ_RUNS"] ?? 3000);
 
@@ -72,7 +73,7 @@ test(`Every command that can be read can be applied and written (SEED=${seed})`,
   const { digest } = harness.machine;
   await harness.restart();
   assert.equal(harness.machine.digest, digest);
-  assert.equal(await harness.machine.recomputeDigest(), digest);
+  assert.equal(await recomputeDigest(harness.machine), digest);
   assert.ok(applied > samples.length, `${applied} were applied`);
 });
 
@@ -111,7 +112,7 @@ test(`Every step of an arc move that can be read can be applied at any stage (SE
       await harness.persist();
       const { digest } = harness.machine;
       await harness.restart();
-      assert.equal(await harness.machine.recomputeDigest(), digest);
+      assert.equal(await recomputeDigest(harness.machine), digest);
     }
   }
 });

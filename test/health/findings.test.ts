@@ -445,6 +445,11 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     "warning repair_blocked replicas_differed disk_damaged",
     /only copy, no repair will come.*damaged-disks/,
   ],
+  "wrong rows": [
+    { facts: { ...factsOf(""), wrongReplicas: [{ shard: 3, difference: "0123456789abcdef" }] } },
+    "warning wrong_rows",
+    /shard 3 on n2.*--accept-wrong-rows 0123456789abcdef/s,
+  ],
   "two releases": [
     { facts: factsOf('flotilla_build_info{version="9",commit="c",node_version="v"} 1') },
     "healthy upgrade_unfinished",

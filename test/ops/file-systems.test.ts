@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { sizeOfFiles } from "../../server/telemetry/observation.ts";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
-import { syncDirectory } from "../../storage/directory/identity-file.ts";
+import { syncDirectory } from "../../storage/disk/durable-file.ts";
 import {
   makeDirectory,
   refuseForeignFiles,

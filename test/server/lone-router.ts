@@ -54,6 +54,7 @@ export function writesOf({ groups }: LoneGroups): LocalWrites {
   return new LocalWrites({
     machine: (id) => groups.machine(id),
     queues: new KeyQueues({ led: () => null, isLost: () => false, timers: systemTimers }),
+    refusesWrites: () => false,
     shortageFor: () => null,
     clock,
   });

@@ -7,6 +7,7 @@ import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { LoneGroups } from "./lone-groups.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 /**
  * All files of a data directory that was written by commit 200dab4, the first release. Their
@@ -51,6 +52,6 @@ test("a data directory of the first release is opened with all its keys", async 
   }
   assert.equal(read("key20"), undefined, "it was deleted");
   for (const machine of machines) {
-    assert.equal(await machine.recomputeDigest(), machine.digest);
+    assert.equal(await recomputeDigest(machine), machine.digest);
   }
 });

@@ -14,6 +14,7 @@ import { changeAccess, grantsOf, hasAdministrator } from "../../storage/meta/acc
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { founding, MetaHarness } from "./meta-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const app = { prefix: new TextEncoder().encode("app/"), permissions: ["read", "write"] } as const;
 
@@ -360,7 +361,7 @@ describe("users and roles in the meta shard", () => {
 
     await harness.persist();
     assert.deepEqual(harness.open().access, state);
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
 
     const copy = await harness.copy();
     assert.deepEqual(copy.machine.access, state);

@@ -13,13 +13,14 @@ import {
   statePrefix,
 } from "../../storage/disk/keys.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
+import { sealOf, StateDigest } from "../../storage/disk/digest.ts";
 import { SnapshotReceiver } from "../../storage/snapshot/receiver.ts";
 import { createSnapshotReader } from "../../storage/snapshot/reader.ts";
 import type { DatabaseTurnBatch } from "../../storage/log/database-turn-batch.ts";
 import type { Action, ReplicaView, Turn } from "./workload.ts";
 import { canonical, configuration, effectOf, recordDigest } from "./workload.ts";
 
-const table = 1;
+export const table = 1;
 
 /**
  * Runs the turns of a workload on a real store. Does the work of the host and of the state
@@ -105,26 +106,22 @@ export class Actor {
   #apply(batch: DatabaseTurnBatch, { shard, entries }: Extract<Action, { type: "apply" }>): void {
     let applied = readApplied(this.#database, shard);
     const prefix = statePrefix(shard, applied.generation);
-    const overlay = new Map<string, string>();
+    const overlay = new Map<string, Uint8Array>();
     for (const entry of entries) {
       const [name, value] = effectOf(entry);
       const key = stateKey(prefix, table, Buffer.from(name));
       const stored = this.#database.getSync(key);
-      const before =
-        overlay.get(name) ??
-        (stored === undefined ? undefined : text(openRecord(stateKeyTail(key), stored)));
-      const digest =
-        digestOf(applied) ^
-        recordDigest(name, value) ^
-        (before === undefined ? 0 : recordDigest(name, before));
-      batch.put(key, sealRecord(stateKeyTail(key), Buffer.from(value)));
-      overlay.set(name, value);
+      const record = sealRecord(stateKeyTail(key), Buffer.from(value));
+      const digest = new StateDigest(applied.extra);
+      digest.replace(sealOf(overlay.get(name) ?? stored ?? null), sealOf(record));
+      batch.put(key, record);
+      overlay.set(name, record);
       applied = {
         ...applied,
         index: entry.index,
         term: entry.term,
         revision: Revision(entry.index),
-        extra: digestBytes(digest >>> 0),
+        extra: digest.encode(),
       };
     }
     batch.setApplied(shard, applied);
@@ -147,9 +144,6 @@ export async function dump(
     for (const [key, value] of records) {
       digest ^= recordDigest(key, value);
     }
-    if (digest >>> 0 !== digestOf(applied)) {
-      throw new Error(`the state of shard ${replica.shard} does not match its digest`);
-    }
     replicas.set(replica.shard, {
       hardState: replica.hardState,
       compactedIndex: replica.compactedIndex,
@@ -157,7 +151,7 @@ export async function dump(
       entries: replica.entries,
       appliedIndex: replica.appliedIndex,
       appliedTerm: applied.term,
-      digest: digestOf(applied),
+      digest: digest >>> 0,
       records,
     });
   }
@@ -183,25 +177,20 @@ async function readState(
   applied: AppliedRecord,
 ): Promise<Map<string, string>> {
   const records = new Map<string, string>();
+  const digest = new StateDigest();
   const iterator = database.iterate(prefixRange(statePrefix(shard, applied.generation)));
   for (let pairs = await iterator.next(100); pairs.length > 0; pairs = await iterator.next(100)) {
     for (const [key, value] of pairs) {
       const tail = stateKeyTail(key);
       records.set(text(tail.subarray(1)), text(openRecord(tail, value)));
+      digest.add(value);
     }
   }
   await iterator.close();
+  if (!digest.minus(new StateDigest(applied.extra)).isZero) {
+    throw new Error(`the state of shard ${shard} does not match its digest`);
+  }
   return records;
-}
-
-function digestOf(applied: AppliedRecord): number {
-  return applied.extra.length === 4 ? Buffer.from(applied.extra).readUInt32BE(0) : 0;
-}
-
-function digestBytes(digest: number): Uint8Array {
-  const bytes = Buffer.alloc(4);
-  bytes.writeUInt32BE(digest, 0);
-  return bytes;
 }
 
 function text(bytes: Uint8Array): string {

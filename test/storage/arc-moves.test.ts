@@ -14,6 +14,7 @@ import { stateTable } from "../../storage/state/state-tables.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { listed, moves, MovingShards, nameThat, tablesOf } from "./moving-shards.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const key = nameThat(true, (at) => `k${at}`);
 const staying = nameThat(false, (at) => `k${at}`);
@@ -53,7 +54,7 @@ test("a move gives the taker exactly the keys of its arcs, as they were, and lea
       (await tablesOf(shard)).filter((table) => leftovers.includes(table)),
       [],
     );
-    assert.equal(await shard.machine.recomputeDigest(), shard.machine.digest);
+    assert.equal(await recomputeDigest(shard.machine), shard.machine.digest);
   }
   assert.equal(
     (await donor.rows()).filter((row) => row.startsWith("01")).length,

@@ -3,11 +3,16 @@ import { cp, open, readdir, readFile, rm, truncate, writeFile } from "node:fs/pr
 import { join } from "node:path";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
-import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
+import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { Actor, dump } from "./actor.ts";
+import { unlessDamaged } from "../../cluster/multiraft/state/confined-damage.ts";
+import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
+import { openRecord } from "../../storage/disk/checksum.ts";
+import type { Database } from "../../storage/disk/database.ts";
+import { stateKey, stateKeyTail, statePrefix } from "../../storage/disk/keys.ts";
+import { Actor, dump, readApplied, table } from "./actor.ts";
 import { usedLength } from "../support/bit-flip.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
@@ -158,11 +163,8 @@ async function outcome(
   }
   try {
     const { database, databases, witness, damage } = directory;
-    // LevelDB may abort the process if a scan comes near a block of garbage.
-    const [lost] = damage.lost.all;
-    if (lost !== undefined) {
-      assert.throws(() => database.getSync(lost.gte), { code: "corrupt" });
-      return "refused";
+    for (const { gte } of damage.lost.all) {
+      assert.throws(() => database.getSync(gte), { code: "corrupt" });
     }
     const store = new DatabaseLogStore(databases, witness, undefined, {
       keys: damage.keys,
@@ -171,6 +173,10 @@ async function outcome(
     });
     const recovered = await store.recover();
     const sound = recovered.filter(({ isQuarantined }) => !isQuarantined);
+    if (damage.lost.all.length > 0) {
+      checkIntactRows(database, sound, expected);
+      return "refused";
+    }
     const found: { shard: number }[] = JSON.parse(await dump(database, sound));
     const whole: { shard: number }[] = JSON.parse(expected);
     const quarantined = new Set<number>(
@@ -191,10 +197,29 @@ async function outcome(
   }
 }
 
+/** Checks that each row of a store with lost ranges is right, or gives an error. */
+function checkIntactRows(
+  database: Database,
+  replicas: readonly RecoveredShard[],
+  expected: string,
+): void {
+  const whole: { shard: number; records: [string, string][] }[] = JSON.parse(expected);
+  for (const { shard } of replicas) {
+    const prefix = statePrefix(shard, readApplied(database, shard).generation);
+    const wanted = new Map(whole.find((each) => each.shard === shard)?.records);
+    for (let number = 0; number < 256; number++) {
+      const key = stateKey(prefix, table, Buffer.from(`key-${number}`));
+      const record = unlessDamaged(() => database.getSync(key));
+      const value = record && Buffer.from(openRecord(stateKeyTail(key), record)).toString();
+      assert.ok(value === null || value === wanted.get(`key-${number}`), "wrong data was served");
+    }
+  }
+}
+
 function refusal(error: unknown): "refused" {
   assert.ok(error instanceof StoreFailure, String(error));
   assert.equal(error.code, "corrupt", error.message);
-  assert.match(error.message, /restore a backup into a new cluster/);
+  assert.match(error.message, /restore a backup into a new cluster|see docs\/damaged-disks.md$/);
   return "refused";
 }
 

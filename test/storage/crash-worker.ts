@@ -75,7 +75,6 @@ function withCrashPoints(database: Database): Database {
     iterate: (range, options) => database.iterate(range, options),
     sizeOf: (range) => database.sizeOf(range),
     partBytesMin: database.partBytesMin,
-    snapshot: () => database.snapshot(),
     clear: (range) => around("clear", () => database.clear(range)),
     close: () => database.close(),
     get failure(): Error | null {

@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { crc32c } from "../../storage/disk/checksum.ts";
-import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
+import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import type { StoreFailureCode } from "../../storage/disk/failure.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
@@ -54,7 +54,7 @@ test("a directory records its format and its feature level", async (context) => 
   assert.equal(again.identity.featureLevel, newestFeatureLevel);
   await again.remember({ featureLevel: newestFeatureLevel + 1 });
   await again.close();
-  await refuses(options, "other_format", /has feature level 7, this release reads levels up to 6/);
+  await refuses(options, "other_format", /has feature level 8, this release reads levels up to 7/);
 });
 
 test("two new directories have different instances", async (context) => {

@@ -103,20 +103,25 @@ export function databaseSuite(
       );
     });
 
-    test("shows a snapshot's readers what was there, whatever is written or cleared later", async (context) => {
+    test("lets an iterator seek within its moment, whatever is written or cleared later", async (context) => {
       const database = await open(context);
-      await write(database, { a: "1", b: "2" });
-      const snapshot = database.snapshot();
-      await write(database, { a: "9", c: "3" });
+      await write(database, { a: "1", b: "2", d: "4" });
+      const iterator = database.iterate({ gte: bytes("a"), lt: bytes("z") });
+      await write(database, { a: "9", c: "3", d: null });
       await database.clear({ gte: bytes("b"), lt: bytes("c") });
-      assert.equal(text(database.getSync(bytes("a"), snapshot) ?? bytes("")), "1");
-      assert.equal(database.getSync(bytes("c"), snapshot), undefined);
-      const pairs = await list(database, "a", "z", { snapshot });
-      assert.deepEqual(
-        pairs.map(([key]) => text(key)),
-        ["a", "b"],
-      );
-      await snapshot.close();
+      for (const [from, to, expected] of [
+        ["b", "z", "b2 d4"],
+        ["a", "b", "a1"],
+        ["c", "d", ""],
+        ["e", "z", ""],
+        ["a", "d", "a1 b2"],
+      ] as const) {
+        iterator.seek({ gte: bytes(from), lt: bytes(to) });
+        const pairs = [...(await iterator.next(1)), ...(await iterator.next(10))];
+        assert.equal(pairs.map(([key, value]) => text(key) + text(value)).join(" "), expected);
+        assert.deepEqual(await iterator.next(10), []);
+      }
+      await iterator.close();
       assert.deepEqual(
         (await list(database, "a", "z")).map(([key]) => text(key)),
         ["a", "c"],

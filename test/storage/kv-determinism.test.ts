@@ -7,6 +7,7 @@ import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { envelope } from "../support/random-commands.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { hex, ShardHarness, type HarnessOptions } from "../support/shard-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 /** The limits are so small that answers are evicted all the time. */
 const options: HarnessOptions = {
@@ -64,7 +65,7 @@ it("The same entries give the same bytes, results and digests, whatever the batc
       await right.persist();
       assert.deepEqual(await right.rows(), await left.rows());
       assert.equal(right.machine.digest, left.machine.digest);
-      assert.equal(await left.machine.recomputeDigest(), left.machine.digest);
+      assert.equal(await recomputeDigest(left.machine), left.machine.digest);
     }),
     fuzzParameters(numRuns),
   );
@@ -94,7 +95,7 @@ async function happen(
       return successor;
     }
     case "look at digest":
-      assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+      assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
       return harness;
     case "time passes":
       harness.nowMs += 1700;

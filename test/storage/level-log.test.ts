@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { checksumOf, encodeLevelLog, readLevelLog } from "../../storage/directory/level-log.ts";
+import { checksumOf, encodeLevelLog, readLevelLog } from "../../storage/leveldb/level-log.ts";
 
 const blockBytes = 32 * 1024;
 const headerBytes = 7;

@@ -30,7 +30,6 @@ export class LossyDatabase {
       getSync: (key, snapshot) => sound.getSync(key, snapshot),
       iterate: (range, options) => sound.iterate(range, options),
       sizeOf: (range) => sound.sizeOf(range),
-      snapshot: () => sound.snapshot(),
       failure: null,
       close: async () => undefined,
       // Ignore background deletions in both databases, because they do not belong to a turn. The

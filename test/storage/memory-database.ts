@@ -4,7 +4,6 @@ import type {
   DatabaseBatch,
   DatabaseIterator,
   DatabasePair,
-  DatabaseSnapshot,
   IterateOptions,
   KeyRange,
 } from "../../storage/disk/database.ts";
@@ -27,20 +26,15 @@ export class MemoryDatabase implements Database {
     return this.#failure;
   }
 
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+  getSync(key: Uint8Array): Uint8Array | undefined {
     this.#checkOpen();
-    const view = snapshot === undefined ? this.#map : frozenView(snapshot);
-    const value = view.get(key);
+    const value = this.#map.get(key);
     return value === undefined ? undefined : Buffer.from(value);
   }
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
     this.#checkOpen();
-    const view = options.snapshot === undefined ? this.#map.freeze() : frozenView(options.snapshot);
-    return new MemoryIterator(
-      view.range(range.gte, range.lt, options.reverse ?? false),
-      options.keysOnly ?? false,
-    );
+    return new MemoryIterator(this.#map.freeze(), range, options);
   }
 
   batch(): DatabaseBatch {
@@ -62,11 +56,6 @@ export class MemoryDatabase implements Database {
       size += key.length + value.length;
     }
     return size;
-  }
-
-  snapshot(): DatabaseSnapshot {
-    this.#checkOpen();
-    return new MemorySnapshot(this.#map.freeze());
   }
 
   async close(): Promise<void> {
@@ -129,12 +118,18 @@ class MemoryBatch implements DatabaseBatch {
 }
 
 class MemoryIterator implements DatabaseIterator {
-  readonly #pairs: Generator<DatabasePair>;
+  readonly #view: FrozenMap;
   readonly #keysOnly: boolean;
+  #pairs: Generator<DatabasePair>;
 
-  constructor(pairs: Generator<DatabasePair>, keysOnly: boolean) {
-    this.#pairs = pairs;
-    this.#keysOnly = keysOnly;
+  constructor(view: FrozenMap, { gte, lt }: KeyRange, options: IterateOptions) {
+    this.#view = view;
+    this.#keysOnly = options.keysOnly ?? false;
+    this.#pairs = view.range(gte, lt, options.reverse ?? false);
+  }
+
+  seek({ gte, lt }: KeyRange): void {
+    this.#pairs = this.#view.range(gte, lt, false);
   }
 
   async next(count: number): Promise<readonly DatabasePair[]> {
@@ -153,21 +148,4 @@ class MemoryIterator implements DatabaseIterator {
   async close(): Promise<void> {
     this.#pairs.return(undefined);
   }
-}
-
-class MemorySnapshot implements DatabaseSnapshot {
-  readonly view: FrozenMap;
-
-  constructor(view: FrozenMap) {
-    this.view = view;
-  }
-
-  async close(): Promise<void> {
-    // The garbage collector frees the view.
-  }
-}
-
-function frozenView(snapshot: DatabaseSnapshot): FrozenMap {
-  assert(snapshot instanceof MemorySnapshot, "a snapshot belongs to the database that made it");
-  return snapshot.view;
 }

@@ -18,6 +18,7 @@ import { CodecError } from "../../storage/codec/wire-codec.ts";
 import { founding, MetaHarness, node } from "./meta-harness.ts";
 import { comparable } from "../support/comparable.ts";
 import { fuzzParameters } from "../support/seed.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const drain: MapChange = { type: "putNode", node: { ...node(2), state: "draining" } };
 
@@ -86,7 +87,7 @@ describe("the state machine of the meta shard", () => {
     const reopened = harness.open();
     assert.deepEqual(reopened.map, map);
     assert.equal(reopened.digest, digest);
-    assert.equal(await reopened.recomputeDigest(), digest);
+    assert.equal(await recomputeDigest(reopened), digest);
 
     const other = await harness.copy();
     assert.deepEqual(other.machine.map, map);
@@ -212,7 +213,7 @@ describe("the table of jobs", () => {
     await harness.persist();
     const reopened = harness.open();
     assert.deepEqual(reopened.jobs, harness.machine.jobs);
-    assert.equal(await reopened.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(reopened), harness.machine.digest);
     assert.deepEqual((await harness.copy()).machine.jobs, harness.machine.jobs);
   });
 

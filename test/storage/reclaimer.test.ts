@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { readFile, writeFile } from "node:fs/promises";
+import { readFile, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { DiskSpace } from "../../storage/directory/disk-space.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
+import { tablePath } from "../../storage/leveldb/table-checker.ts";
 import { pairsOf } from "../../storage/disk/database.ts";
 import { GarbageMap, spansMax } from "../../storage/disk/garbage-map.ts";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
@@ -127,17 +127,20 @@ test("a few scattered deletions wait for a requested compaction", async (context
   assert.ok((await reclaimer.sizeBytes()) < before - 50 * rowBytes);
 });
 
-test("data that a snapshot has kept returns its space when it is closed", async (context) => {
+test("the files that an iterator has kept go when it is closed", async (context) => {
   const { database, reclaimer, run } = await filled(context);
-  const snapshot = database.snapshot();
+  const tableFiles = async () => (await readdir(database.path)).filter((it) => it.endsWith(".ldb"));
+  const iterator = database.iterate(everything, { isLasting: true });
   await change(database, () => null);
   await reclaimer.compactAll(run);
-  assert.equal(database.getSync(keyOf(7), snapshot)?.length, rowBytes);
+  assert.ok((await tableFiles()).length > 5);
+  assert.equal((await iterator.next(1))[0]?.[1].length, rowBytes);
   let pauses = 0;
   await reclaimer.reclaim({
     ...run,
-    pause: async () => (++pauses === 3 ? snapshot.close() : undefined),
+    pause: async () => (++pauses === 3 ? iterator.close() : undefined),
   });
+  assert.equal((await tableFiles()).length, database.tables.list().length);
   assert.ok((await reclaimer.sizeBytes()) < MB);
 });
 
@@ -148,7 +151,7 @@ test("scrubbing reports a damaged table with its keys, but no replaced table", a
   await reclaimer.compactAll(run);
   assert.deepEqual(await listOf(pass), []);
 
-  const [victim, ...others] = database.tables();
+  const [victim, ...others] = database.tables.list();
   assert.ok(victim !== undefined && others.length > 5);
   await writeFile(tablePath(database.path, victim), "damage", { flag: "r+" });
   const steps = await listOf(scrubTables(database));

@@ -10,6 +10,7 @@ import {
   type RestoreStage,
 } from "../../storage/commands/restore-commands.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 function stage(attempt: number, to: RestoreStage): Command {
   return { type: "restore_stage", attempt, stage: to, revision: Revision(2 ** 32) };
@@ -87,7 +88,7 @@ test("a replica that saw the shard empty loads the same state as one that began 
     assert.deepEqual(result, { ...none, written: 300, unchanged: 601 });
     shard.run(stage(1, "open"));
     assert.equal(shard.machine.get(bytes("k0"))?.version, 7);
-    assert.equal(await shard.machine.recomputeDigest(), shard.machine.digest);
+    assert.equal(await recomputeDigest(shard.machine), shard.machine.digest);
   }
 });
 

@@ -5,6 +5,7 @@ import type { Command, CommandEnvelope, CommandOutcome } from "../../storage/com
 import { timePassedMsMax } from "../../storage/retries/kept-answers.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import { bytes, type HarnessOptions, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 function asked(
   command: Command,
@@ -171,7 +172,7 @@ describe("retry windows", () => {
     assert.equal(ask("a").replayed, true);
     assert.equal(ask("c").replayed, true);
     assert.equal(ask("b").replayed, false);
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 });
 
@@ -256,7 +257,7 @@ describe("the answer to an idempotency key", () => {
     assert.equal(ask(harness, "young").replayed, true);
     lead(harness, 2 * timePassedMsMax);
     assert.equal(ask(harness, "young").replayed, false);
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 
   it("is never removed early, even if two leaders count the same time, or after a pause or a restart", async () => {
@@ -356,7 +357,7 @@ describe("the answer to an idempotency key", () => {
     assert.equal(ask(harness, "key0").replayed, false);
     lead(harness, keptMs / 2 + 3 * timePassedMsMax);
     assert.equal(ask(harness, "key0").replayed, true);
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 
   it("is also kept if it is older than the shard's feature level for answers", async () => {
@@ -385,7 +386,7 @@ describe("an idempotency key of a shard at the first feature level", () => {
     assert.equal(ask("b").replayed, true);
     assert.equal(ask("a").replayed, false);
     assert.equal(ask("b").replayed, false);
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 
   it("is removed after a number of log entries of any type", async () => {

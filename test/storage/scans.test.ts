@@ -76,7 +76,7 @@ for (const { name, open } of databases) {
       const harness = await ShardHarness.create({}, database);
       harness.run(...Array.from({ length: 600 }, (_, at) => make.put(`k${1000 + at}`, `${at}`)));
       await harness.persist();
-      await (database instanceof LevelDatabase ? database.flush() : null);
+      await (database instanceof LevelDatabase ? database.tables.flush() : null);
       const first = await scan(harness, { mode: "count", bytesMax: 1 });
       const rest = await scan(harness, { mode: "count", start: first.counted?.next ?? bytes("") });
       assert.deepEqual([first.more, rest.more], [true, false]);

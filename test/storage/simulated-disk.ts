@@ -2,7 +2,6 @@ import type {
   Database,
   DatabaseBatch,
   DatabaseIterator,
-  DatabaseSnapshot,
   IterateOptions,
   KeyRange,
 } from "../../storage/disk/database.ts";
@@ -100,8 +99,8 @@ class LiveDatabase implements Database {
     void this.#memory.close();
   }
 
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
-    return this.#memory.getSync(key, snapshot);
+  getSync(key: Uint8Array): Uint8Array | undefined {
+    return this.#memory.getSync(key);
   }
 
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator {
@@ -139,10 +138,6 @@ class LiveDatabase implements Database {
 
   sizeOf(range: KeyRange): Promise<number> {
     return this.#memory.sizeOf(range);
-  }
-
-  snapshot(): DatabaseSnapshot {
-    return this.#memory.snapshot();
   }
 
   async close(): Promise<void> {

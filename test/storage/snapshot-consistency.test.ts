@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { after, it } from "node:test";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { make, ShardHarness } from "../support/shard-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const directory = await mkdtemp(join(tmpdir(), "flotilla-snapshots-"));
 after(() => rm(directory, { recursive: true, force: true }));
@@ -27,7 +28,7 @@ it("A snapshot that begins while a turn is being written contains exactly the st
     await written;
     const { appliedIndex } = target.machine;
     assert.ok(appliedIndex === before || appliedIndex === before + 2);
-    assert.equal(await target.machine.recomputeDigest(), target.machine.digest, `round ${round}`);
+    assert.equal(await recomputeDigest(target.machine), target.machine.digest, `round ${round}`);
   }
   await database.close();
 });

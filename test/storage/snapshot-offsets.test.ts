@@ -9,16 +9,17 @@ test("a snapshot continues at any byte, without reading the state from its begin
     harness.run(make.put(`k${number}`, `${number}`.padEnd(20_000)));
   }
   await harness.persist();
+  const iterate = t.mock.method(harness.database, "iterate");
   const reader = harness.machine.snapshot();
+  const seek = t.mock.method(iterate.mock.calls.at(-1)?.result ?? assert.fail(), "seek");
   const from = (offset: number) => buffer(reader.chunks(50_000, offset));
   const whole = await from(0);
   harness.run(make.put("k99", "later"));
   await harness.persist();
-  const iterate = t.mock.method(harness.database, "iterate");
   for (const offset of [0, 1, 12, 13, 80_000, 700_001, whole.length - 1, whole.length]) {
     assert.ok((await from(offset)).equals(whole.subarray(offset)), `from byte ${offset}`);
   }
-  const firstKey = Buffer.from(iterate.mock.calls.at(-1)?.arguments[0].gte ?? []);
-  assert.match(firstKey.toString("latin1"), /k[789]\d?\0$/);
+  const firstKey = Buffer.from(seek.mock.calls.at(-1)?.arguments[0].gte ?? []);
+  assert.match(firstKey.toString("latin1"), /k[789]\d?$/);
   await reader.close();
 });

@@ -4,6 +4,7 @@ import type { Configuration } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
 import type { Database } from "../../storage/disk/database.ts";
+import { sealOf, StateDigest } from "../../storage/disk/digest.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { findGenerations } from "../../storage/log/open-log.ts";
 import {
@@ -199,16 +200,19 @@ async function fill(
   const applied = readApplied(database, shard);
   const prefix = statePrefix(shard, applied.generation);
   const batch = store.batch();
+  const digest = new StateDigest(applied.extra);
   for (let i = 0; i < count; i++) {
     const key = stateKey(prefix, 1 + (i % 3), Buffer.from(`key ${String(i).padStart(8, "0")}`));
-    batch.put(key, sealRecord(stateKeyTail(key), random.bytes(size)));
+    const record = sealRecord(stateKeyTail(key), random.bytes(size));
+    digest.replace(sealOf(database.getSync(key) ?? null), sealOf(record));
+    batch.put(key, record);
   }
   batch.setApplied(shard, {
     ...applied,
     index: LogIndex(applied.index + 1),
     term: Term(1),
     revision: Revision(count + 1),
-    extra: Buffer.from("some digest"),
+    extra: digest.encode(),
   });
   await batch.write();
 }

@@ -8,13 +8,13 @@ import type { TestContext } from "node:test";
 import { test } from "node:test";
 import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
-import type { DataDirectoryOptions } from "../../storage/directory/data-directory.ts";
+import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
-import { type LiveTable, readManifest } from "../../storage/directory/level-manifest.ts";
-import { StoreDamage } from "../../storage/directory/store-damage.ts";
-import { rootsOf, tablePath } from "../../storage/directory/table-checker.ts";
-import { TableMap } from "../../storage/directory/table-map.ts";
-import { remainsOf } from "../../storage/directory/table-remains.ts";
+import { type LiveTable, readManifest } from "../../storage/leveldb/level-manifest.ts";
+import { StoreDamage } from "../../storage/leveldb/store-damage.ts";
+import { rootsOf, tablePath } from "../../storage/leveldb/table-checker.ts";
+import { TableMap } from "../../storage/leveldb/table-map.ts";
+import { remainsOf } from "../../storage/leveldb/table-remains.ts";
 import { allKeys, keyAfter } from "../../storage/disk/key-ranges.ts";
 import { saveVoters } from "../../storage/directory/voters-file.ts";
 import { sealRecord } from "../../storage/disk/checksum.ts";
@@ -241,7 +241,7 @@ for (const [kind, outcome] of [
     const batch = directory.database.batch();
     keys.forEach((key) => batch.put(key, sealRecord(stateKeyTail(key), randomBytes(32_768))));
     await batch.write(true);
-    await directory.levels.state.compact();
+    await directory.levels.state.tables.compact();
     await directory.close();
     const store = join(options.path, "store");
     const { tables } = await readManifest(store);
@@ -353,7 +353,7 @@ test("without hard links, a damaged table is kept as a copy", async (context) =>
   assert.ok(damaged.equals(await readFile(keptPath(path))));
 });
 
-test("the guard finds no key in a block that was cut out", async (context) => {
+test("a block that was cut out has no records", async (context) => {
   const options = await compactedDirectory(context, [NodeId("n1")]);
   const store = join(options.path, "store");
   const table = (await readManifest(store)).tables.at(-1);
@@ -364,8 +364,9 @@ test("the guard finds no key in a block that was cut out", async (context) => {
   await writeFile(path, content);
   await using file = await open(path);
   const map = new TableMap(file.fd, table, path);
-  const lacked = lost.map(({ gte }) => map.lacks(file.fd, keyAfter(gte)));
-  assert.deepEqual([lacked, map.lacks(file.fd, table.largest)], [[true], false]);
+  const isEmpty = (key: Uint8Array) => map.recordsOf(file.fd, map.find(key)).length === 0;
+  const lacked = lost.map(({ gte }) => isEmpty(keyAfter(gte)));
+  assert.deepEqual([lacked, isEmpty(table.largest)], [[true], false]);
 });
 
 test("damage that cannot be cut out stays known after a compaction", async (context) => {
@@ -373,7 +374,7 @@ test("damage that cannot be cut out stays known after a compaction", async (cont
   await fs.promises.mkdir(`${path}.new`);
   refuse(context, "EPERM", [fs, "linkSync"], [fs.promises, "link"]);
   const first = await DataDirectory.open(options);
-  await first.levels.state.rewrite(allKeys, [victim.smallest]);
+  await first.levels.state.tables.rewrite(allKeys, [victim.smallest]);
   await first.close();
   const second = await DataDirectory.open(options);
   context.after(() => second.close());
@@ -420,7 +421,7 @@ async function countLost(options: DataDirectoryOptions, compacted?: LiveTable): 
   const directory = await DataDirectory.open(options);
   const { database, levels } = directory;
   if (compacted !== undefined) {
-    await levels.state.rewrite(allKeys, [compacted.smallest]);
+    await levels.state.tables.rewrite(allKeys, [compacted.smallest]);
   }
   let lost = 0;
   for (const shard of shards) {
@@ -506,7 +507,7 @@ async function compactedDirectory(
 ): Promise<DataDirectoryOptions> {
   const options = await writtenDirectory(context, founders);
   const directory = await DataDirectory.open(options);
-  await directory.levels.state.compact();
+  await directory.levels.state.tables.compact();
   await directory.close();
   return options;
 }

@@ -1,15 +1,17 @@
 import assert from "node:assert/strict";
 import { createHash, randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { cp, open, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
+import { tablePath } from "../../storage/leveldb/table-checker.ts";
 import { type Database, type KeyRange, pairsOf } from "../../storage/disk/database.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { Prng } from "../support/prng.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
+import { flush, writtenByEarlierRelease } from "./earlier-release.ts";
 
 const rows = 60;
 const keyOf = (row: number): Buffer => Buffer.from(`\x20${"ab".repeat(row % 4 ? 1 : 70)}-${row}`);
@@ -43,9 +45,11 @@ async function twoTables(context: TestContext, isDull = false) {
       }
     }
     await batch.write(true);
-    await level.flush();
+    await level.tables.flush();
   }
-  const newer = level.tables().reduce((one, other) => (one.number > other.number ? one : other));
+  const newer = level.tables
+    .list()
+    .reduce((one, other) => (one.number > other.number ? one : other));
   return { options, directory, level, expected, path: tablePath(level.path, newer) };
 }
 
@@ -102,37 +106,51 @@ test("a flipped bit anywhere in a table gives right answers or errors", async (c
   assert.ok(errors > 0);
 });
 
-test("a miss is verified even when reads have no time left", async (context) => {
+test("every read is verified, however busy the store is", async (context) => {
   const { directory, level, path } = await twoTables(context);
-  context.mock.method(directory.guard, "verifyKeyIfIdle", () => false);
-  // The type of the record changes from a value to a deletion.
-  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
+  for (let read = 0; read < 20_000; read++) {
+    level.getSync(keyOf(0));
+  }
+  // A bit of the newest version's key changes, so LevelDB finds the older version.
+  await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
   await directory.close();
 });
 
-test("a table is verified although the next one has only versions of its last key", async (context) => {
-  const path = join(await temporaryDirectory(context), "data");
-  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null });
-  const level = directory.levels.state;
-  // A table ends after 2 MiB, even between two versions that snapshots keep.
-  const snapshots = [];
-  for (let version = 0; version < 4; version++) {
-    const batch = level.batch();
-    batch.put(keyOf(1), valueOf("first", false));
-    batch.put(keyOf(2), randomBytes(800_000));
-    await batch.write(false);
-    await level.flush();
-    snapshots.push(level.snapshot());
+test("a block is verified again after a second, and at once if a seal fails", async (context) => {
+  let nowMs = performance.now();
+  context.mock.method(performance, "now", () => nowMs);
+  for (const trigger of ["time", "seal"]) {
+    const { directory, level, path } = await twoTables(context);
+    assert.ok(level.getSync(keyOf(57)) !== undefined);
+    await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
+    nowMs += 999;
+    level.getSync(keyOf(57));
+    nowMs += trigger === "time" ? 2 : 0;
+    const read = () => (trigger === "time" ? level.getSync(keyOf(57)) : level.suspect(keyOf(57)));
+    assert.throws(read, DamagedRead);
+    await directory.close();
   }
-  await level.compact();
-  const [first, second] = level.tables();
-  assert.ok(first !== undefined && second !== undefined);
-  const file = tablePath(level.path, first);
+});
+
+test("a table is verified although the next one has only versions of its last key", async (context) => {
+  const options = await writtenByEarlierRelease(context, async (earlier) => {
+    // A table ends after 2 MiB, even between two versions that snapshots keep.
+    for (let version = 0; version < 4; version++) {
+      await earlier.put(keyOf(1), valueOf("first", false));
+      await earlier.put(keyOf(2), randomBytes(800_000));
+      await flush(earlier);
+      earlier.snapshot();
+    }
+    await earlier.compactRange(keyOf(1), keyOf(2));
+  });
+  const directory = await DataDirectory.open(options);
+  const level = directory.levels.state;
+  const files = level.tables.list().map((table) => tablePath(level.path, table));
+  const file = files.find((each) => readFileSync(each).includes(valueOf("first", false))) ?? "";
   // The type of the newest record changes from a value to a deletion.
   await flip(file, (await readFile(file)).indexOf(valueOf("first", false)) - 8);
   assert.throws(() => level.getSync(keyOf(1)), DamagedRead);
-  await Promise.all(snapshots.map((snapshot) => snapshot.close()));
   await directory.close();
 });
 
@@ -160,18 +178,20 @@ test("only the damaged block is lost, even if it cannot be uncompressed", async 
 
 test("damage that a compaction has copied stays an error, also after a restart", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  assert.ok(level.getSync(keyOf(57)) !== undefined);
+  directory.guard.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
-  await level.compact();
+  await level.tables.compact();
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
   const held = await readdir(join(level.path, "held"));
-  assert.equal(held.length, level.tables().length);
+  assert.equal(held.length, level.tables.list().length);
   await directory.close();
   // The compaction has also rewritten the records that a start needs.
   await assert.rejects(DataDirectory.open(options), /earlier damage has destroyed keys/);
 });
 
 test("a filter that is damaged after its first use hides no key", async (context) => {
+  let nowMs = performance.now();
+  context.mock.method(performance, "now", () => nowMs);
   for (let back = 30; back < 60; back += 10) {
     const { directory, level, expected, path } = await twoTables(context);
     // The guard and LevelDB have both loaded the table before the damage.
@@ -180,6 +200,7 @@ test("a filter that is damaged after its first use hides no key", async (context
     await using file = await open(path, "r+");
     const end = bytes.indexOf("filter.leveldb");
     await file.write(Buffer.alloc(1), 0, 1, end - back);
+    nowMs += 1001;
     for (let row = 0; row < rows; row++) {
       await unlessDamaged(() => {
         const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
@@ -193,7 +214,7 @@ test("a filter that is damaged after its first use hides no key", async (context
 test("an iterator notices damage to a table that a compaction has replaced", async (context) => {
   const { directory, level, path } = await twoTables(context);
   const iterator = level.iterate(all);
-  await level.compact();
+  await level.tables.compact();
   // The type of the record changes from a value to a deletion.
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
   await assert.rejects(iterator.next(rows), DamagedRead);
@@ -205,71 +226,11 @@ test("damage that a compaction has copied just before a crash is found", async (
   const { options, directory, level, path } = await twoTables(context);
   directory.guard.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
-  level.guard = null;
-  await level.compact();
+  level.verifier = null;
+  await level.tables.compact();
   const crashed = { ...options, path: `${options.path}-crashed` };
   await cp(options.path, crashed.path, { recursive: true });
-  level.guard = directory.guard;
+  level.verifier = directory.guard;
   await directory.close();
   await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
-});
-
-const [first, split, last] = [Buffer.from(" a"), Buffer.from(" b"), Buffer.from(" c")];
-
-/** Opens a store in which `part` moves the newer versions of a key below the older ones. */
-async function withSplitKey(context: TestContext) {
-  const path = join(await temporaryDirectory(context), "data");
-  const options = { path, nodeId: NodeId("n1"), clusterId: null };
-  const directory = await DataDirectory.open(options);
-  const level = directory.levels.state;
-  const put = async (key: Uint8Array, value: Uint8Array): Promise<void> => {
-    const batch = level.batch();
-    batch.put(key, value);
-    await batch.write(false);
-  };
-  // Level 2 gets two tables, and level 1 gets one.
-  for (const key of [first, last, first]) {
-    await put(key, key);
-    await level.flush();
-  }
-  // The snapshot keeps all versions, and a table ends after 2 MiB.
-  const snapshot = level.snapshot();
-  const values = Array.from({ length: 4 }, () => randomBytes(800_000));
-  for (const value of values) {
-    await put(first, first);
-    await put(split, value);
-    await put(last, last);
-  }
-  const part = async (): Promise<void> => {
-    await level.compact({ gte: split, lt: split });
-    await snapshot.close();
-    await put(Buffer.from(" d"), first);
-    // This moves only the table with the newer versions to level 2.
-    await level.compact({ gte: first, lt: first });
-  };
-  const isNewest = (value: Uint8Array | undefined) => values.at(-1)?.equals(value ?? first);
-  return { options, directory, level, put, part, isNewest };
-}
-
-test("a key whose versions lie in two tables keeps its newest value", async (context) => {
-  const { directory, level, part, isNewest } = await withSplitKey(context);
-  await part();
-  assert.ok(isNewest(level.getSync(split)));
-  await directory.close();
-});
-
-test("such a key stays lost if its tables part while the disk cannot read it", async (context) => {
-  const { options, directory, level, put, part } = await withSplitKey(context);
-  directory.damage.lost.add({ gte: split, lt: last, why: "the disk cannot read a table" });
-  await part();
-  // The table with the older versions now begins with another key, so a start sees no split.
-  const [before, after] = [Buffer.from(" ab"), Buffer.from(" ba")];
-  await put(before, before);
-  await put(after, after);
-  await level.compact({ gte: after, lt: after });
-  await directory.close();
-  const again = await DataDirectory.open(options);
-  assert.throws(() => again.levels.state.getSync(split), DamagedRead);
-  assert.ok(after.equals(again.levels.state.getSync(after) ?? first));
-  await again.close();
 });

@@ -5,6 +5,7 @@ import type { Command } from "../../storage/commands/commands.ts";
 import { DeadlineHeap } from "../../storage/state/deadline-heap.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
 import { fuzzParameters } from "../support/seed.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 function exists(harness: ShardHarness, key: string): boolean {
   return harness.machine.get(bytes(key)) !== null;
@@ -297,7 +298,7 @@ it("A second expiration of the same key has no effect", async () => {
   harness.applyDue(due);
   harness.applyDue(due);
   assert.equal(harness.machine.deadlineCount, 0);
-  assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+  assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
 });
 
 it("The heap returns the earliest deadline first, after any additions, moves and removals", () => {

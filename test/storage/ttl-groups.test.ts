@@ -3,6 +3,7 @@ import { describe, it } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { groupBytesMax, groupKeysMax } from "../../storage/machine/ttl-groups.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { recomputeDigest } from "../support/rows.ts";
 
 const group = bytes("g");
 const ttlMs = { group };
@@ -197,5 +198,5 @@ it("changes of a TTL group give the same state in one log entry as in several", 
   together.apply(commands.map((command) => plain(command)));
   apart.run(...commands);
   assert.equal(together.machine.digest, apart.machine.digest);
-  assert.equal(await together.machine.recomputeDigest(), apart.machine.digest);
+  assert.equal(await recomputeDigest(together.machine), apart.machine.digest);
 });

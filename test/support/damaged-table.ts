@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import { readManifest } from "../../storage/directory/level-manifest.ts";
-import { tablePath } from "../../storage/directory/table-checker.ts";
+import { readManifest } from "../../storage/leveldb/level-manifest.ts";
+import { tablePath } from "../../storage/leveldb/table-checker.ts";
 
 /** Returns the path of the largest table of the state in a data directory. */
 export async function largestTable(data: string): Promise<string> {

@@ -18,7 +18,7 @@ import type {
   CommandOutcome,
   CommandResult,
 } from "../../storage/commands/commands.ts";
-import type { Database } from "../../storage/disk/database.ts";
+import type { Database, Databases } from "../../storage/disk/database.ts";
 import type { DeadlineOptions } from "../../storage/machine/deadlines.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
@@ -55,7 +55,8 @@ export interface HarnessOptions {
  * changes `nowMs`.
  */
 export class ShardHarness {
-  readonly database: Database;
+  database: Database;
+  #log: Database;
   readonly #options: HarnessOptions;
   #store: DatabaseLogStore;
   #machine: KvStateMachine;
@@ -66,8 +67,9 @@ export class ShardHarness {
   clusterLevel: FeatureLevel = firstFeatureLevel;
   readonly changes: { readonly index: Index; readonly events: readonly ChangeEvent[] }[] = [];
 
-  private constructor(database: Database, store: DatabaseLogStore, options: HarnessOptions) {
-    this.database = database;
+  private constructor({ state, log }: Databases, store: DatabaseLogStore, options: HarnessOptions) {
+    this.database = state;
+    this.#log = log;
     this.#options = options;
     this.#store = store;
     this.#machine = this.#newMachine();
@@ -77,14 +79,15 @@ export class ShardHarness {
   static async create(
     options: HarnessOptions = {},
     database: Database = new MemoryDatabase(),
+    log = database,
   ): Promise<ShardHarness> {
-    const store = new DatabaseLogStore(database, null);
+    const store = new DatabaseLogStore({ state: database, log }, null);
     await store.recover();
     const batch = store.batch();
     batch.createShard(options.shard ?? shard, configuration, false);
     batch.setHardState(options.shard ?? shard, { term, vote: null, commit: LogIndex(0) });
     await batch.write();
-    return new ShardHarness(database, store, options);
+    return new ShardHarness({ state: database, log }, store, options);
   }
 
   get machine(): KvStateMachine {
@@ -210,8 +213,10 @@ export class ShardHarness {
    * Simulates a restart of the process. Entries that are in the log but not in the stored state are
    * applied again.
    */
-  async restart(): Promise<void> {
-    this.#store = new DatabaseLogStore(this.database, null);
+  async restart(databases: Databases = { state: this.database, log: this.#log }): Promise<void> {
+    this.database = databases.state;
+    this.#log = databases.log;
+    this.#store = new DatabaseLogStore(databases, null);
     const [recovered] = await this.#store.recover();
     assert.equal(recovered?.verdict.type, "ok");
     this.#machine = this.#newMachine();
@@ -226,8 +231,12 @@ export class ShardHarness {
   }
 
   /** Sends the stored state to another shard as a snapshot. */
-  async sendSnapshot(to: ShardHarness): Promise<void> {
-    const reader = this.#machine.snapshot();
+  sendSnapshot(to: ShardHarness): Promise<void> {
+    return ShardHarness.copy(this.#machine, to);
+  }
+
+  static async copy(from: Pick<KvStateMachine, "snapshot" | "shard">, to: ShardHarness) {
+    const reader = from.snapshot();
     const writer = to.machine.receiveSnapshot();
     for await (const chunk of reader.chunks(777)) {
       await writer.write(chunk);
@@ -236,7 +245,7 @@ export class ShardHarness {
     const metadata = await writer.finish();
     const batch = to.store.batch();
     to.machine.install(batch, writer);
-    batch.resetLog(this.#machine.shard, metadata);
+    batch.resetLog(from.shard, metadata);
     await batch.write();
     to.machine.onDurable();
     to.#index = to.machine.appliedIndex;

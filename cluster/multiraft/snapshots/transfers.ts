@@ -17,6 +17,10 @@ import { Receptions } from "./receptions.ts";
  * transfer that the receiver refuses sends less before it fails.
  */
 const reservingBytes = 32 * 1024 * 1024;
+/**
+ * Interrupted transfers for each one that may run. Each holds on to buffers and files of the store.
+ */
+const keptPerSend = 2;
 
 /**
  * Transfers snapshots between replicas, separately from frames. Raft is only informed when a
@@ -161,7 +165,7 @@ export class Snapshots {
         throw error;
       }
       if (!signal.aborted && outgoing.bytes > 0 && this.#mayResume(outgoing)) {
-        this.#interrupted.keep(key, outgoing);
+        this.#keep(key, outgoing);
       } else {
         await outgoing.end(false);
       }
@@ -169,6 +173,15 @@ export class Snapshots {
     }
     await outgoing.end(true);
     return null;
+  }
+
+  /** Keeps an interrupted transfer. If they are too many, the one that has sent least ends. */
+  #keep(key: string, outgoing: Outgoing): void {
+    this.#interrupted.keep(key, outgoing);
+    const kept = this.#interrupted.all.toSorted((a, b) => b.bytes - a.bytes);
+    for (const { replica, to } of kept.slice(keptPerSend * this.#host.limits.snapshotSendsMax)) {
+      this.#interrupted.take(keyOf(replica, to))?.discard();
+    }
   }
 
   /** Returns whether a transfer could continue. The level of a disconnected node is not known. */

@@ -129,6 +129,15 @@ groups:
           summary: "{{ $labels.instance }} has a damaged file that other nodes cannot restore now"
           description: "The node keeps running, because a shard would lose its majority without it. It forwards or refuses requests for the damaged keys."
           runbook: docs/runbook.md#flotillarepairblocked
+      - alert: FlotillaWrongRows
+        expr: max by (job, namespace, cluster) (flotilla_health_findings{code="wrong_rows"}) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The rows of a replica are not what was written"
+          description: "Deleted keys or old values may be back, and no right replica has replaced them yet. Backups of the shard fail if it has none."
+          runbook: docs/runbook.md#flotillawrongrows
       - alert: FlotillaFollowerLagging
         # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
         # ignores nodes that receive replicas for a job.

@@ -241,6 +241,13 @@ const table = {
     min: "64KiB",
     max: "1GiB",
   }),
+  acceptWrongRows: optionalText({
+    section: scrubbing,
+    help: "Go on with rows that do not match their digest, if no other replica is right. The finding wrong_rows has the value, which fits only that fault",
+    otherwise: "none",
+    allowed: "differences of 16 hex digits, separated by commas",
+    check: (written) => /^[0-9a-f]{16}(,[0-9a-f]{16})*$/.test(written),
+  }),
   tickMs: milliseconds(timing, "Length of a tick, the unit of Raft's time", 50, 5, 1000),
   electionTicks: ticks(
     "Time without a heartbeat after which a follower starts an election; more than two heartbeats",

@@ -81,7 +81,7 @@ export function errorOf({ reason, node, shard }: Setback): ServiceError {
     case "unreadable":
       return new Unreadable(
         "backup_failed",
-        `${node} cannot read its replica of shard ${shard}: see its log, and try again. An intact replica takes over the shard. If there is none, the next backup saves the intact keys, and so does flotilla export --stale`,
+        `${node} cannot read its replica of shard ${shard}: see its log, and try again. An intact replica takes over the shard. If there is none, flotilla status names the next step; see docs/damaged-disks.md`,
         options,
       );
   }

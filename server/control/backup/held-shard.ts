@@ -51,7 +51,7 @@ export class HeldShard {
   async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | Miss> {
     const { raft, machine, proposals } = this.#replica;
     this.#replica.catchUp();
-    if (machine.appliedIndex < raft.lastIndex) {
+    if (machine.appliedIndex < raft.lastIndex && !this.#isTornOnlyCopy) {
       await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
     }
     if (!this.#isHeld) {
@@ -72,6 +72,11 @@ export class HeldShard {
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
     this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits, namespaces) };
+    if (this.#isTornOnlyCopy) {
+      const count = raft.lastIndex - appliedIndex;
+      const entries = count === 1 ? "entry" : `${count} entries`;
+      this.#frozen.records.lose(`some writes in the last log ${entries} of shard ${this.shard}`);
+    }
     if (machine instanceof KvStateMachine) {
       const { decisions, parts } = machine.ledger;
       this.decisions = [...decisions.values()];
@@ -96,6 +101,9 @@ export class HeldShard {
    * the shard. So commands need not wait for the quorum.
    */
   async confirm(): Promise<Miss | null> {
+    if (this.#isTornOnlyCopy && this.#frozen !== null) {
+      return null;
+    }
     if (this.#replica.raft.lastIndex !== this.#frozen?.cut.appliedIndex) {
       return miss(this.#leads ? "late" : "not_leader", this.shard);
     }
@@ -130,8 +138,8 @@ export class HeldShard {
     return this.#frozen?.records.hasChunks() ?? false;
   }
 
-  /** Returns a chunk of the frozen state, or null. Throws if it is damaged. */
-  chunk(chunkKey: Uint8Array): Uint8Array | null {
+  /** Resolves to a chunk of the frozen state, or null. Rejects if it is damaged. */
+  async chunk(chunkKey: Uint8Array): Promise<Uint8Array | null> {
     return this.#frozen?.records.chunk(chunkKey) ?? null;
   }
 
@@ -147,7 +155,15 @@ export class HeldShard {
   /** Whether this replica has led the shard ever since the hold began. */
   get #leads(): boolean {
     const { raft, isStopped, takesPart } = this.#replica;
-    return raft.isLeader && raft.term === this.#term && takesPart && !isStopped;
+    const mayServe = takesPart || this.#isTornOnlyCopy;
+    return raft.isLeader && raft.term === this.#term && mayServe && !isStopped;
+  }
+
+  /**
+   * Whether a write has met damage, and no other replica can take over. The state stays as it is.
+   */
+  get #isTornOnlyCopy(): boolean {
+    return this.#replica.state.isTorn && !this.#replica.hasOtherVoters;
   }
 }
 
@@ -174,7 +190,5 @@ function recordsOf(
     return namespaceRecords(machine.freeze(), machine.digest, settings, machine.status);
   }
   assert(machine instanceof KvStateMachine, "a shard has an unknown state machine");
-  // Reading the digest writes the ledger to the state.
-  const { digest, ownership } = machine;
-  return dataRecords(machine.freeze(), digest, (id) => commits.get(id) ?? null, ownership);
+  return dataRecords(machine.freeze(), machine.digest, (id) => commits.get(id) ?? null);
 }

@@ -189,7 +189,7 @@ export class Holder {
     try {
       return request.type === "pull"
         ? await this.#pull(held, request)
-        : { type: "chunk", bytes: held.chunk(request.chunkKey) };
+        : { type: "chunk", bytes: await held.chunk(request.chunkKey) };
     } catch (error) {
       this.#options.log.error({ shard, error }, "a backup could not read a shard");
       return miss("unreadable", shard);

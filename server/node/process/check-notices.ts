@@ -4,7 +4,7 @@ import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { readIdentity } from "../../../storage/directory/identity-file.ts";
 import { loadPeers } from "../../../storage/directory/peers-file.ts";
-import type { CheckProgress } from "../../../storage/directory/store-check.ts";
+import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";
 import type { Config } from "../../base/config/config.ts";
 import { delay } from "../../base/runtime/timers.ts";
 import { helloBeforeStart } from "../membership/identify.ts";

@@ -1,10 +1,8 @@
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
 import { hasCode } from "../../../storage/backup/failure.ts";
-import {
-  DataDirectory,
-  type DataDirectoryOptions,
-} from "../../../storage/directory/data-directory.ts";
-import type { CheckProgress } from "../../../storage/directory/store-check.ts";
+import { DataDirectory } from "../../../storage/directory/data-directory.ts";
+import type { DataDirectoryOptions } from "../../../storage/directory/directory-options.ts";
+import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";
 import { AuditLog } from "../../base/access/audit-log.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { BackupStore } from "../../control/backup/schedule/store.ts";
@@ -89,6 +87,13 @@ export async function openParts(
     openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
     progress,
     findRunning,
+    onMended: (store, keys) =>
+      log.warn({ store, keys }, "mended keys that an earlier release had split between two tables"),
+    onSplit: () =>
+      log.error(
+        {},
+        "a compaction has split a key between two tables: restart this node, which mends the key, and report this bug",
+      ),
     onConverted: () => {
       const { nodeId, data: path } = config;
       const detail = `${nodeId} has converted the data directory of an earlier release, which can no longer open it`;

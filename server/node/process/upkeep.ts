@@ -3,7 +3,7 @@ import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";
-import { StoreDamage } from "../../../storage/directory/store-damage.ts";
+import { StoreDamage } from "../../../storage/leveldb/store-damage.ts";
 import { saveVoters, type ShardVoters } from "../../../storage/directory/voters-file.ts";
 import type { DatabaseLongLog } from "../../../storage/log/database-long-log.ts";
 import { Reclaimer } from "../../../storage/upkeep/reclaimer.ts";
@@ -73,7 +73,7 @@ export class DiskUpkeep {
     this.#spaceWatch = new SpaceWatch({
       space: directory.space,
       compact: async () => {
-        for (const reclaimer of reclaimers) {
+        for (const reclaimer of this.#scrubber.hasFoundDamage ? [] : reclaimers) {
           await reclaimer.relieve();
         }
       },
@@ -220,7 +220,9 @@ export class DiskUpkeep {
 
   /** Makes reads refuse the rows whose values are damaged. The guard does that for tables. */
   #loseValues({ why, rows = [] }: FoundDamage): void {
-    rows.forEach((range) => this.#parts.directory.damage.lost.add({ ...range, why }));
+    const { damage } = this.#parts.directory;
+    damage.isFound = true;
+    rows.forEach((range) => damage.lost.add({ ...range, why }));
   }
 
   /** Resolves to the shards of which another voter has a complete replica that is in service. */

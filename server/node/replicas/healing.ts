@@ -76,7 +76,8 @@ export class Healing {
 
   #isComplete(): boolean {
     const { nodeId } = this.#node.config;
-    const [{ multiRaft }, { map }] = [this.#core.replicas, this.#core.meta];
+    const { multiRaft } = this.#core.replicas;
+    const { map } = this.#core.meta;
     const placed = map?.shards.filter(
       ({ voters, learners }) => voters.includes(nodeId) || learners.includes(nodeId),
     );

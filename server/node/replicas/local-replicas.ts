@@ -13,7 +13,7 @@ import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { Database } from "../../../storage/disk/database.ts";
-import { mayGrow } from "../../../storage/commands/command-table.ts";
+import { changesData, mayGrow } from "../../../storage/commands/command-table.ts";
 import { encodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import type { CommandEnvelope } from "../../../storage/commands/commands.ts";
 import { hasRecords, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
@@ -41,7 +41,7 @@ export interface ReplicasHome {
   /** The database of the Raft logs. By default, they are in `database`, too. */
   readonly log?: Database;
   readonly witness: Witness | null;
-  readonly damage: KnownDamage;
+  readonly damage: KnownDamage & { readonly isFound?: boolean };
   /** The room that the disk has for the long log. Omitted if the disk cannot become full. */
   readonly space?: { readonly longLogBytes: number };
 }
@@ -142,6 +142,7 @@ export class LocalReplicas implements Replicas {
         options.namespaces?.isWatched === true ||
         options.isTraced?.() === true,
       space,
+      refusesWrites: (shard) => this.refusesWrites(shard),
       events,
     });
   }
@@ -182,12 +183,28 @@ export class LocalReplicas implements Replicas {
     return replica?.machine;
   }
 
+  /**
+   * Returns whether this node has the only copy of a shard, on a disk with known damage. All shards
+   * share their files, so any write can make a compaction spread the damage. The meta shard is
+   * exempt, because backups and recoveries need its few writes.
+   */
+  refusesWrites(shard: ShardId): boolean {
+    const { database, damage } = this.#options.home;
+    const isDamaged = damage.isFound === true || (database.lost?.all.length ?? 0) > 0;
+    return (
+      isDamaged && shard !== metaShard && this.multiRaft.replica(shard)?.hasOtherVoters === false
+    );
+  }
+
   /** Returns what a shard lacks to apply a command, or null. Only its leader knows for sure. */
   shortageFor(
     shard: ShardId,
     envelope: Omit<CommandEnvelope, "request">,
     isDiskLow: boolean,
   ): Shortage | null {
+    if (this.refusesWrites(shard) && changesData(envelope.command)) {
+      return "intact_disk";
+    }
     const isLeader = this.multiRaft.replica(shard)?.raft.isLeader === true;
     const machine = isLeader ? this.machine(shard) : null;
     if (isDiskLow && mayGrow(envelope.command, machine?.view)) {

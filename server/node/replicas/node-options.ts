@@ -97,6 +97,8 @@ export type ClusterNodeEvents = Pick<
   readonly onRefused?: (code: ErrorCode) => void;
   /** Called for each replica that was found damaged on the disk at the start. */
   readonly onDamaged?: (shard: ShardId) => void;
+  /** Called for each replica whose rows do not match its digest. */
+  readonly onWrongRows?: (shard: ShardId) => void;
   readonly onTick: (elapsedTicks: number) => void;
   /** Called for changes that an operator may want to know about, such as a step of a job. */
   readonly onEvent?: (event: ClusterEvent) => void;

@@ -3,7 +3,7 @@ import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { createServer as createTlsServer } from "node:https";
 import { Server as NetServer, type Socket } from "node:net";
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
-import type { CheckProgress } from "../../../storage/directory/store-check.ts";
+import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { listenHost } from "../../base/config/addresses.ts";
 import type { Config } from "../../base/config/config.ts";

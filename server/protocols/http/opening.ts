@@ -1,6 +1,6 @@
 import type { LiveCertificate } from "../../../cluster/transport/certificate.ts";
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
-import type { CheckProgress } from "../../../storage/directory/store-check.ts";
+import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";
 import type { Config } from "../../base/config/config.ts";
 import { sendCheckNotices } from "../../node/process/check-notices.ts";
 import type { Log } from "../../base/runtime/log.ts";

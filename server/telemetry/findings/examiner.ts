@@ -28,7 +28,7 @@ export interface ExaminerOptions {
   readonly ask: () => Promise<LoadByNode>;
   readonly facts: () => Pick<
     NodeFacts,
-    "incompleteShards" | "splitFrom" | "newProcesses" | "issuers" | "limitedUsers"
+    "incompleteShards" | "splitFrom" | "newProcesses" | "issuers" | "limitedUsers" | "wrongReplicas"
   >;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
@@ -149,6 +149,7 @@ export function isReport(value: unknown): value is Report {
     isListOf("string", rest["newProcesses"] ?? []) &&
     isListOf("string", rest["limitedUsers"] ?? []) &&
     areIssuers(rest["issuers"] ?? []) &&
+    areWrongReplicas(rest["wrongReplicas"] ?? []) &&
     isListOf("string", splitFrom)
   );
 }
@@ -157,6 +158,12 @@ function areIssuers(value: unknown): boolean {
   const isIssuer = (it: unknown): boolean =>
     isRecord(it) && isListOf("string", [it["name"], it["terms"], it["failure"]]);
   return Array.isArray(value) && value.every(isIssuer);
+}
+
+function areWrongReplicas(value: unknown): boolean {
+  const isReplica = (it: unknown): boolean =>
+    isRecord(it) && typeof it["shard"] === "number" && typeof it["difference"] === "string";
+  return Array.isArray(value) && value.every(isReplica);
 }
 
 function isListOf(type: "number" | "string", value: unknown): boolean {

@@ -2,6 +2,7 @@ import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { isActive } from "../../../cluster/sharding/jobs.ts";
 import { Violation } from "../violation.ts";
 import type { Machine } from "./machine.ts";
+import { recomputeDigest } from "../../support/rows.ts";
 
 /** Returns what the nodes do not agree about yet, or null. All nodes must agree after healing. */
 export function disagreementOf(machines: readonly Machine[]): string | null {
@@ -88,7 +89,7 @@ export async function checkDigests(
         continue;
       }
       const { digest } = machine;
-      const anew = await settle(machine.recomputeDigest());
+      const anew = await settle(recomputeDigest(machine));
       if (anew !== digest) {
         throw new Violation(
           "digest-is-true",

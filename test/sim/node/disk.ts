@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import {
   type Identity,
   type Membership,
@@ -8,7 +9,17 @@ import type { Positions, Starts } from "../../../storage/directory/positions.ts"
 import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/applied-record.ts";
-import { journalRange, recordKind, shardOf, turnOf } from "../../../storage/disk/keys.ts";
+import { sealRecord } from "../../../storage/disk/checksum.ts";
+import { StateDigest } from "../../../storage/disk/digest.ts";
+import {
+  journalRange,
+  recordKind,
+  shardOf,
+  turnOf,
+  stateKey,
+  statePrefix,
+  statePrefixBytes,
+} from "../../../storage/disk/keys.ts";
 import type { Witness } from "../../../storage/log/database-log-store.ts";
 import { noDamage } from "../../../storage/log/known-damage.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
@@ -84,6 +95,8 @@ export class Disk {
   #rewindsBefore = -1;
   #damagedKeys: readonly KeyRange[] = [];
   /** The database of the state in the newest process. */
+  /** Whether a test has called `plant`. */
+  hasStrayRows = false;
   #state: SimulatedDatabase | null = null;
   /** Whether `rot` was called since the disk was empty. */
   hasRotted = false;
@@ -318,6 +331,19 @@ export class Disk {
     return true;
   }
 
+  /** Returns the rows of all states. */
+  rows(): readonly (readonly [Uint8Array, Uint8Array])[] {
+    return recordsOf(this.#image.freeze(), "state").filter(([key]) => key[0] === recordKind.state);
+  }
+
+  /** Writes a row behind the back of the running process, as a store that brings a key back. */
+  plant(key: Uint8Array, value: Uint8Array): Promise<void> {
+    this.hasStrayRows = true;
+    const batch = (this.#state ?? assert.fail("no process runs")).batch();
+    batch.put(key, value);
+    return batch.write(true);
+  }
+
   /** Deletes all records of these databases, but keeps the identity of the node. */
   loseFolders(lost: readonly Folder[]): void {
     this.hasRotted = true;
@@ -340,7 +366,7 @@ export class Disk {
   }
 
   /**
-   * Changes the stored digest of one random replica, so that the replica differs from the others.
+   * Adds a row to one random replica and its digest, so that the replica differs from the others.
    * No process may be using the disk. Returns the replica's shard, or null if the disk has no such
    * replica.
    */
@@ -356,9 +382,12 @@ export class Disk {
       return null;
     }
     const { key, shard, record } = this.#options.random.pick(found);
-    const extra = Buffer.from(record.extra);
-    extra.writeUInt8(extra.readUInt8(0) ^ 1, 0);
-    this.#image.set(key, encodeAppliedRecord(shard, { ...record, extra }));
+    const row = stateKey(statePrefix(shard, record.generation), unusedTable, Buffer.from("odd"));
+    const sealed = sealRecord(row, Buffer.from("odd"), statePrefixBytes);
+    const digest = new StateDigest(record.extra);
+    digest.add(sealed);
+    this.#image.set(row, sealed);
+    this.#image.set(key, encodeAppliedRecord(shard, { ...record, extra: digest.encode() }));
     return shard;
   }
 
@@ -461,6 +490,7 @@ export class Disk {
   }
 }
 
+const unusedTable = 250;
 const lowest = new Uint8Array(0);
 const highest = new Uint8Array(64).fill(0xff);
 

@@ -220,6 +220,7 @@ export class Machine {
         onPeerFrame: () => {},
         onWrite: () => {},
         onTick: () => {},
+        onWrongRows: (shard) => this.#foundWrongRows(shard),
         onStatesDiffer: (shard, finding) => events.onStatesDiffer(this.id, shard, finding),
         onSnapshot: (shard, operation, error) => {
           if (operation === "install" && error === null) {
@@ -263,6 +264,13 @@ export class Machine {
       soonMs: () => 0.005 + random.next() * 0.05,
       onUncaught: (error) => events.onUncaught(this.id, error),
     });
+  }
+
+  #foundWrongRows(shard: ShardId): void {
+    if (!this.disk.hasStrayRows) {
+      const error = new Error(`the rows of shard ${shard} do not match its digest`);
+      this.#options.events.onFatal(this.id, error);
+    }
   }
 
   #observe(node: ClusterNode): void {

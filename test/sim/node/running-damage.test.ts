@@ -100,12 +100,12 @@ test("one of two voters that has lost its store gets a copy from the other", asy
   assert.equal(await get(cluster, name, "b", true), "old");
 });
 
-test("a lone damaged node refuses the lost keys, and serves the others", async () => {
+test("a lone damaged node refuses the lost keys and all writes, and serves the other keys", async () => {
   const { cluster } = await damagedLeader(1);
   assert.equal(await get(cluster, "n1", "b"), "damaged");
   assert.equal(await put(cluster, "n1", "b", "new"), "damaged");
-  assert.equal(await put(cluster, "n1", "c", "new"), "stored");
-  assert.equal(await get(cluster, "n1", "c"), "new");
+  assert.equal(await put(cluster, "n1", "c", "new"), "damaged");
+  assert.equal(await get(cluster, "n1", "c"), "old");
 });
 
 test("a lone node goes on when a damaged key is due to expire", async () => {
@@ -116,10 +116,8 @@ test("a lone node goes on when a damaged key is due to expire", async () => {
   await cluster.pass(5000);
   flip();
   await cluster.pass(10_000);
-  assert.equal(await get(cluster, "n1", "a"), null);
   assert.equal(await get(cluster, "n1", "b"), "damaged");
-  assert.equal(await get(cluster, "n1", "c"), null);
-  assert.equal(await put(cluster, "n1", "c", "new"), "stored");
+  assert.match(await rescue(cluster), /the keys from "b"/);
 });
 
 test("a watch that needs lost keys says so, instead of trying for ever", async () => {
@@ -136,11 +134,13 @@ test("a watch that needs lost keys says so, instead of trying for ever", async (
   assert.equal(await cluster.run("n1", watch, 60_000), "damaged");
 });
 
-test("a lone node whose write meets damage applies no more, and serves stale reads", async () => {
+test("a lone node whose write meets damage applies no more, and saves the rest", async () => {
   const { cluster, flip } = await damagedLeader(1, true);
-  const command = make.put("b", "new");
+  // The transaction changes c before it needs b.
+  const success = [make.put("c", "half"), make.put("b", "new")];
+  const command = { type: "transaction", compares: [], success, failure: [] } as const;
   const write = ({ router }: ClusterNode): Promise<string> => {
-    const writing = router.execute(command.key, command, cluster.context("n1"), null);
+    const writing = router.execute(Buffer.from("c"), command, cluster.context("n1"), null);
     // The write is admitted, but not applied yet.
     flip();
     return writing.then(() => "stored", codeOf);
@@ -155,9 +155,10 @@ test("a lone node whose write meets damage applies no more, and serves stale rea
   assert.equal(replica?.state.durableIndex, durable, "half an entry never reaches the disk");
   assert.equal(await put(cluster, "n1", "c", "new"), "damaged");
   assert.deepEqual(
-    [await get(cluster, "n1", "a", true), await get(cluster, "n1", "b", true)],
+    [await get(cluster, "n1", "c", true), await get(cluster, "n1", "b", true)],
     ["old", "damaged"],
   );
+  assert.match(await rescue(cluster), /^a c; .*the keys from "b".*the last log entry of shard 1/);
 });
 
 /** Starts a lone node with a TTL group, two large values and a namespace. */
@@ -219,7 +220,7 @@ function rescue(cluster: ScriptedCluster): Promise<string> {
 
 for (const [table, expected] of [
   ["groups", /^a b c shop x y; .*the key "g"$/],
-  ["groupNames", /^a b c shop x y; .*the key "g"$/],
+  ["groupNames", /^a b c g shop x y; .*rows other than keys/],
   ["chunks", /^a b c g shop (x; .*large value "y"|y; .*large value "x")/],
   ["namespaceHeads", /^b c g shop\.partial-\d+ x y; .*keys from "a" .* in the namespace shop/],
   ["namespaceChanges", /^b c g shop\.partial-\d+ x y; .*the key "a" in the namespace shop/],
@@ -234,3 +235,25 @@ for (const [table, expected] of [
     assert.match(await rescue(cluster), expected);
   });
 }
+
+test("a lone node with damage in one shard writes to no other, and to no namespace", async () => {
+  const cluster = await loneWithEverything();
+  const isChunk = (key: Uint8Array): boolean => key[statePrefixBytes] === stateTable.chunks;
+  assert.ok(cluster.machine("n1").disk.flipBit((keys) => keys.filter(isChunk).slice(0, 1)));
+  assert.equal(await rescue(cluster), "backup_failed");
+  const lastIndexes = () =>
+    [...cluster.node("n1").multiRaft.replicas()].flatMap(({ shard: id, raft }) =>
+      id === 0 ? [] : raft.lastIndex,
+    );
+  const before = lastIndexes();
+  for (const key of "abcdefgh") {
+    assert.equal(await put(cluster, "n1", key, "new"), "damaged");
+  }
+  const grant = (node: ClusterNode): Promise<string> =>
+    withCall(node, cluster.context("n1"), new AbortController().signal, async (call) =>
+      (await node.namespaces.open("shop", call)).grant(0n, 60, call),
+    ).then(() => "stored", codeOf);
+  assert.equal(await cluster.run("n1", grant, 60_000), "damaged");
+  await cluster.pass(120_000);
+  assert.deepEqual(lastIndexes(), before);
+});

@@ -2,7 +2,6 @@ import type {
   Database,
   DatabaseBatch,
   DatabaseIterator,
-  DatabaseSnapshot,
   IterateOptions,
   KeyRange,
 } from "../../../storage/disk/database.ts";
@@ -44,11 +43,11 @@ export class SimulatedDatabase implements Database {
     void batch.write(true);
   }
 
-  getSync(key: Uint8Array, snapshot?: DatabaseSnapshot): Uint8Array | undefined {
+  getSync(key: Uint8Array): Uint8Array | undefined {
     if (this.#damaged.length > 0) {
       this.#verify({ gte: key, lt: keyAfter(key) });
     }
-    return this.#memory.getSync(key, snapshot);
+    return this.#memory.getSync(key);
   }
 
   iterate(range: KeyRange, options?: IterateOptions): DatabaseIterator {
@@ -57,6 +56,10 @@ export class SimulatedDatabase implements Database {
       return iterator;
     }
     return {
+      seek: (part) => {
+        range = part;
+        iterator.seek(part);
+      },
       next: async (count) => {
         const pairs = await iterator.next(count);
         const last = options?.reverse === true ? undefined : pairs.at(-1)?.[0];
@@ -104,10 +107,6 @@ export class SimulatedDatabase implements Database {
 
   sizeOf(range: KeyRange): Promise<number> {
     return this.#memory.sizeOf(range);
-  }
-
-  snapshot(): DatabaseSnapshot {
-    return this.#memory.snapshot();
   }
 
   close(): Promise<void> {

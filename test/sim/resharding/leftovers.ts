@@ -3,7 +3,7 @@ import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { decodeStoredRecord, groupOf } from "../../../storage/machine/key-table.ts";
 import { answersOfRow } from "../../../storage/retries/answer-rows.ts";
-import { StateDigest } from "../../../storage/state/digest.ts";
+import { StateDigest } from "../../../storage/disk/digest.ts";
 import type { FrozenState } from "../../../storage/state/frozen-state.ts";
 import type { StateRow } from "../../../storage/state/state-scan.ts";
 import { stateTable } from "../../../storage/state/state-tables.ts";
@@ -28,7 +28,7 @@ export async function checkLeftovers({ meta, replicas }: ClusterNode): Promise<t
       "one owner",
       () => `${id} differs from the map`,
     );
-    const state = machine.freeze();
+    const { state } = machine.freeze();
     const none = async (table: Table, isLeft: (row: StateRow) => boolean): Promise<void> => {
       const left = (await rowsOf(state, table)).find(isLeft);
       check(
@@ -58,11 +58,10 @@ export async function checkLeftovers({ meta, replicas }: ClusterNode): Promise<t
 }
 
 async function rowsOf(state: FrozenState, table: Table): Promise<readonly StateRow[]> {
-  const scan = state.scan(stateTable[table], new StateDigest());
+  const scan = state.scan(state.rangeOf(stateTable[table]), new StateDigest());
   const all: StateRow[] = [];
   for (let rows; (rows = await scan.next(1000)).length > 0;) {
     all.push(...rows);
   }
-  await scan.close();
   return all;
 }

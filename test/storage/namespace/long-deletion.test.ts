@@ -34,7 +34,7 @@ function eventsOf({ machine }: NamespaceHarness, revision: number): readonly Nam
 async function backupOf({ machine }: NamespaceHarness): Promise<readonly string[]> {
   const frozen = machine.freeze();
   const blocks = await Array.fromAsync(frozenRecords(frozen, machine.digest));
-  await frozen.close();
+  await frozen.state.close();
   return blocks.flatMap(({ kvs }) => kvs.map(({ key }) => Buffer.from(key).toString()));
 }
 

@@ -8,6 +8,7 @@ import { namespaceLimits } from "../../../storage/namespace/requests.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
 import { everything, NamespaceHarness, put, remove } from "./harness.ts";
+import { recomputeDigest } from "../../support/rows.ts";
 
 const grant = (id: bigint, ttlSeconds: number) =>
   ({ type: "grant", id, ttlSeconds, quotaBytes: 2 ** 30 }) as const;
@@ -50,7 +51,7 @@ describe("The state machine of a namespace", () => {
       { usedBytes, keys, isSweeping },
       { usedBytes: 69, keys: 1, isSweeping: false },
     );
-    assert.equal(await harness.machine.recomputeDigest(), harness.machine.digest);
+    assert.equal(await recomputeDigest(harness.machine), harness.machine.digest);
   });
 
   it("refuses puts above the quota, until a deletion is compacted", async () => {
@@ -203,7 +204,7 @@ describe("The state machine of a namespace", () => {
     for await (const block of frozenRecords(frozen, source.machine.digest)) {
       [0, 1].forEach(() => target.send({ type: "load", ...block, quotaBytes: null }));
     }
-    await frozen.close();
+    await frozen.state.close();
     assert.deepEqual([target.read(), target.run(put("d"))], ["loading", "loading"]);
     target.send({ type: "load_end", revision: 100 });
     assert.deepEqual([target.read(99), target.read(100)], ["compacted", source.read()]);

@@ -13,7 +13,16 @@ import { PayloadDisk } from "../../support/payload-disk.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
 import { SimulatedDisk } from "../simulated-disk.ts";
-import { prefix, readRow, rowKey, smallLimits, verifyAll, writeRow, writeTurn } from "./rig.ts";
+import {
+  prefix,
+  readRow,
+  rowKey,
+  smallLimits,
+  verifyAll,
+  valuesIn,
+  writeRow,
+  writeTurn,
+} from "./rig.ts";
 
 const empty = new Uint8Array(0);
 
@@ -176,16 +185,16 @@ test("the next process collects the garbage that it finds", async () => {
   assert.equal(disk.bytes, 20_000);
 });
 
-test("a file stays while a turn or an open snapshot points to it", async () => {
+test("a file stays while a turn or an open iterator points to it", async () => {
   const { random, disk, open, store, values } = await filled(16);
-  const snapshot = store.state.snapshot();
+  const iterator = store.state.iterate(prefixRange(prefix));
   for (let name = 0; name < 16; name += 1) {
     await writeRow(store, name, null);
   }
   await writeTurn(store, 100, random.bytes(1000));
   await store.collect();
-  values.forEach((value, name) => assert.deepEqual(readRow(store, name, snapshot), value));
-  await snapshot.close();
+  assert.deepEqual(await valuesIn(iterator), values);
+  await iterator.close();
   await store.collect();
   assert.equal(disk.bytes, 1000);
   await store.close();
@@ -197,9 +206,9 @@ test("a file stays while a turn or an open snapshot points to it", async () => {
   assert.equal(disk.bytes, 0);
 });
 
-test("an open snapshot keeps no file that was begun after it", async () => {
+test("an open iterator keeps no file that was begun after it", async () => {
   const { random, disk, store, values } = await filled(16);
-  const snapshot = store.state.snapshot();
+  const iterator = store.state.iterate(prefixRange(prefix));
   for (let turn = 100; turn < 260; turn += 1) {
     const value = random.bytes(1000);
     await writeTurn(store, turn, value);
@@ -207,19 +216,19 @@ test("an open snapshot keeps no file that was begun after it", async () => {
   }
   await store.collect();
   assert.equal(disk.bytes, 32_000);
-  values.forEach((value, name) => assert.deepEqual(readRow(store, name, snapshot), value));
+  assert.deepEqual(await valuesIn(iterator), values);
 });
 
-test("the collector copies little while an open snapshot keeps the originals", async () => {
+test("the collector copies little while an open iterator keeps the originals", async () => {
   const { disk, store } = await filled(160);
-  const snapshot = store.state.snapshot();
+  const iterator = store.state.iterate(prefixRange(prefix));
   for (let name = 0; name < 160; name += 8) {
     await writeRow(store, name, null);
   }
   await idle(store);
   await store.collect();
   assert.ok(disk.bytes <= 160_000 + 2 * smallLimits.fileBytesMax, `${disk.bytes} bytes`);
-  await snapshot.close();
+  await iterator.close();
   await store.collect();
   assert.equal(disk.bytes, 140_000);
 });

@@ -16,6 +16,7 @@ import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../../support/shard-harness.ts";
 import { smallLimits } from "./rig.ts";
+import { recomputeDigest } from "../../support/rows.ts";
 
 /** Returns a shard on payload files, and counts the reads of these files. */
 async function open(historyBytes = 1_000_000, level = newestFeatureLevel) {
@@ -79,7 +80,7 @@ test("a put and a deletion read the old value only for those who ask", async () 
   assert.equal(result.type === "put" && textOf(result.previous?.value), c);
   assert.deepEqual(reads, { now: 1, ahead: 1 });
   assert.deepEqual(watched(), [null, a, b, null, c]);
-  assert.equal(shard.machine.digest, await shard.machine.recomputeDigest());
+  assert.equal(shard.machine.digest, await recomputeDigest(shard.machine));
 });
 
 test("old values are read ahead again while a watch asks for them", async () => {
@@ -174,5 +175,5 @@ test("a short history has the right old values, whatever the collector does", as
     }
   }
   assert.ok(disk.removedFiles > 20);
-  assert.equal(shard.machine.digest, await shard.machine.recomputeDigest());
+  assert.equal(shard.machine.digest, await recomputeDigest(shard.machine));
 });

@@ -1,6 +1,6 @@
 import { ShardId } from "../../../cluster/types.ts";
 import { openRecord, sealRecord } from "../../../storage/disk/checksum.ts";
-import type { DatabaseSnapshot } from "../../../storage/disk/database.ts";
+import type { DatabaseIterator } from "../../../storage/disk/database.ts";
 import {
   Generation,
   journalKey,
@@ -51,10 +51,17 @@ export async function writeRow(store: PayloadStore, name: number, value: Uint8Ar
 }
 
 /** Returns the value of a row, or null. Throws if it is damaged. */
-export function readRow(store: PayloadStore, name: number, snapshot?: DatabaseSnapshot) {
+export function readRow(store: PayloadStore, name: number) {
   const key = rowKey(name);
-  const record = store.state.getSync(key, snapshot);
+  const record = store.state.getSync(key);
   return record ? Buffer.from(openRecord(key, record, statePrefixBytes).subarray(1)) : null;
+}
+
+/** Resolves to the values that an iterator of rows has, and keeps it open. */
+export async function valuesIn(iterator: DatabaseIterator): Promise<readonly Buffer[]> {
+  return (await iterator.next(1000)).map(([key, record]) =>
+    Buffer.from(openRecord(key, record, statePrefixBytes).subarray(1)),
+  );
 }
 
 /** Returns the damage in all files. */

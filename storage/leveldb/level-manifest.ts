@@ -2,7 +2,8 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
-import { writeDurably } from "./durable-file.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
+import { writeDurably } from "../disk/durable-file.ts";
 import { LittleEndianReader, sequenceBytes, varint } from "./level-encoding.ts";
 import { appendToLevelLog, encodeLevelLog, type LevelLog, readLevelLog } from "./level-log.ts";
 
@@ -23,6 +24,14 @@ export interface LiveTable {
 export interface LevelManifest {
   readonly path: string;
   readonly tables: readonly LiveTable[];
+  /**
+   * The tables that the manifest has listed since the store was last opened, also replaced ones.
+   */
+  readonly everListed: readonly LiveTable[];
+  /** The number of the oldest log whose records may be in no table. */
+  readonly logNumber: number;
+  /** A number that no file had when the manifest was last changed. */
+  readonly nextFileNumber: number;
   /** Offset at which a change of the list can be appended. */
   readonly end: number;
 }
@@ -57,12 +66,31 @@ export async function readStoreFile(
 export async function readManifest(store: string): Promise<LevelManifest> {
   const { path, records, end } = await readRecords(store);
   const tables = new Map<number, LiveTable>();
+  const everListed: LiveTable[] = [];
+  let logNumber = 0;
+  let nextFileNumber = 0;
   for (const record of records) {
-    const { added, deleted } = readEdit(record, path);
-    deleted.forEach((number) => tables.delete(number));
-    added.forEach((table) => tables.set(table.number, table));
+    const edit = readEdit(record, path);
+    edit.deleted.forEach((number) => tables.delete(number));
+    for (const table of edit.added) {
+      tables.set(table.number, table);
+      everListed.push(table);
+    }
+    logNumber = edit.logNumber ?? logNumber;
+    nextFileNumber = edit.nextFileNumber ?? nextFileNumber;
   }
-  return { path, tables: [...tables.values()], end };
+  return { path, tables: [...tables.values()], everListed, logNumber, nextFileNumber, end };
+}
+
+/** Returns the keys with which one table ends and another one begins, except in level 0. */
+export function sharedBordersOf(tables: readonly LiveTable[]): readonly Uint8Array[] {
+  const deep = tables.filter(({ level }) => level > 0);
+  const endings = Map.groupBy(deep, ({ largest }) => latin1Of(largest));
+  return deep
+    .filter(({ number, smallest }) =>
+      endings.get(latin1Of(smallest))?.some((other) => other.number !== number),
+    )
+    .map(({ smallest }) => smallest);
 }
 
 async function readRecords(store: string): Promise<LevelLog & { readonly path: string }> {
@@ -119,7 +147,8 @@ export async function dropTables(
 export async function resizeTable(store: string, table: LiveTable, bytes: number): Promise<void> {
   const entryWith = (size: number): Buffer =>
     Buffer.from([...[table.number, size, table.first.length].flatMap(varint), ...table.first]);
-  const [before, after] = [entryWith(table.bytes), entryWith(bytes)];
+  const before = entryWith(table.bytes);
+  const after = entryWith(bytes);
   const { path, records } = await readRecords(store);
   const changed = records.map((record) => {
     const at = record.indexOf(before);
@@ -141,21 +170,33 @@ const editTag = {
   previousLogNumber: 9,
 } as const;
 
-/** Returns the tables that one record of the manifest at `path` adds, and the numbers of others. */
-export function readEdit(
-  record: Uint8Array,
-  path: string,
-): { readonly added: readonly LiveTable[]; readonly deleted: readonly number[] } {
+/** One record of a manifest. A number is null if the record does not change it. */
+export interface ManifestEdit {
+  readonly added: readonly LiveTable[];
+  /** The numbers of the tables that leave their level. */
+  readonly deleted: readonly number[];
+  readonly logNumber: number | null;
+  readonly nextFileNumber: number | null;
+}
+
+/** Decodes one record of the manifest at `path`. */
+export function readEdit(record: Uint8Array, path: string): ManifestEdit {
   const edit = new LittleEndianReader(record, () => damagedFile(path, "malformed edit"));
   const added: LiveTable[] = [];
   const deleted: number[] = [];
+  let logNumber: number | null = null;
+  let nextFileNumber: number | null = null;
   while (edit.remaining > 0) {
     switch (edit.varint()) {
       case editTag.comparator:
         edit.lengthPrefixed();
         break;
       case editTag.logNumber:
+        logNumber = edit.varint();
+        break;
       case editTag.nextFileNumber:
+        nextFileNumber = edit.varint();
+        break;
       case editTag.lastSequence:
       case editTag.previousLogNumber:
         edit.varint();
@@ -175,15 +216,16 @@ export function readEdit(
         throw edit.malformed();
     }
   }
-  return { added, deleted };
+  return { added, deleted, logNumber, nextFileNumber };
 }
 
 function readTable(edit: LittleEndianReader): LiveTable {
-  const [level, number, bytes] = [edit.varint(), edit.varint(), edit.varint()];
-  const [first, last] = [
-    new Uint8Array(edit.lengthPrefixed()),
-    new Uint8Array(edit.lengthPrefixed()),
-  ];
-  const [smallest, largest] = [first.slice(0, -sequenceBytes), last.slice(0, -sequenceBytes)];
+  const level = edit.varint();
+  const number = edit.varint();
+  const bytes = edit.varint();
+  const first = new Uint8Array(edit.lengthPrefixed());
+  const last = new Uint8Array(edit.lengthPrefixed());
+  const smallest = first.slice(0, -sequenceBytes);
+  const largest = last.slice(0, -sequenceBytes);
   return { number, level, bytes, smallest, largest, first, last };
 }

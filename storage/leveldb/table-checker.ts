@@ -1,7 +1,7 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { StoreFailure } from "../disk/failure.ts";
-import type { TableFile } from "../disk/level-database.ts";
+import type { TableFile } from "../disk/level-tables.ts";
 import { LittleEndianReader, snappyUncompress } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, readStoreFile } from "./level-manifest.ts";

@@ -1,5 +1,5 @@
-import { sealBytes } from "../disk/checksum.ts";
-import { readU32 } from "../disk/keys.ts";
+import { sealBytes } from "./checksum.ts";
+import { readU32 } from "./keys.ts";
 
 /**
  * A fingerprint of a set of sealed records. It depends only on the records, not on their order or
@@ -27,15 +27,31 @@ export class StateDigest {
   }
 
   add(record: Uint8Array): void {
-    const seal = readU32(record, record.length - sealBytes);
-    this.#lane1 = (this.#lane1 + mix(seal ^ seed1)) >>> 0;
-    this.#lane2 = (this.#lane2 + mix(seal ^ seed2)) >>> 0;
+    this.replace(null, sealOf(record));
   }
 
-  remove(record: Uint8Array): void {
-    const seal = readU32(record, record.length - sealBytes);
-    this.#lane1 = (this.#lane1 - mix(seal ^ seed1)) >>> 0;
-    this.#lane2 = (this.#lane2 - mix(seal ^ seed2)) >>> 0;
+  /** Replaces a record, which is given by its seal. Null stands for no record. */
+  replace(before: number | null, after: number | null): void {
+    if (before !== null) {
+      this.#lane1 = (this.#lane1 - mix(before ^ seed1)) >>> 0;
+      this.#lane2 = (this.#lane2 - mix(before ^ seed2)) >>> 0;
+    }
+    if (after !== null) {
+      this.#lane1 = (this.#lane1 + mix(after ^ seed1)) >>> 0;
+      this.#lane2 = (this.#lane2 + mix(after ^ seed2)) >>> 0;
+    }
+  }
+
+  /** Returns by how much this digest exceeds another. Equal changes of both do not alter that. */
+  minus(other: StateDigest): StateDigest {
+    const difference = new StateDigest();
+    difference.#lane1 = (this.#lane1 - other.#lane1) >>> 0;
+    difference.#lane2 = (this.#lane2 - other.#lane2) >>> 0;
+    return difference;
+  }
+
+  get isZero(): boolean {
+    return this.#lane1 === 0 && this.#lane2 === 0;
   }
 
   /** Returns the digest as 8 bytes. */
@@ -50,6 +66,11 @@ export class StateDigest {
   toString(): string {
     return hex(this.#lane1) + hex(this.#lane2);
   }
+}
+
+/** Returns the seal of a record, or null if there is no record. */
+export function sealOf(record: Uint8Array | null): number | null {
+  return record === null ? null : readU32(record, record.length - sealBytes) | 0;
 }
 
 const seed1 = 0x9e3779b1;

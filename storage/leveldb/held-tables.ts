@@ -12,10 +12,16 @@ import {
 import { readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
-import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
-import { currentManifest, damagedFile, type LiveTable, readEdit } from "./level-manifest.ts";
+import {
+  currentManifest,
+  damagedFile,
+  type LiveTable,
+  readEdit,
+  sharedBordersOf,
+} from "./level-manifest.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
 
 /** Name of the folder in a store that has a second link to each table. */
@@ -27,18 +33,21 @@ export interface HeldTable extends LiveTable {
   readonly path: string;
 }
 
-/** Called with a table that a compaction has read, and with the keys of the whole compaction. */
-type OnCompacted = (table: HeldTable, keys: KeyRange) => void;
+/** The callbacks of `HeldTables`. */
+export interface TableEvents {
+  /** Called with a table that a compaction has read, and with the keys of the whole compaction. */
+  readonly onCompacted: (table: HeldTable, keys: KeyRange) => void;
+  /** Called with a key whose versions a compaction has written to two tables. */
+  readonly onSplit: (key: Uint8Array) => void;
+}
 
 /**
  * Follows the tables of an open store by reading the end of its manifest. LevelDB appends a change
  * there before it takes effect, so the list is never behind a read that has already ended.
  */
 export class HeldTables {
-  /** Called with a key whose versions lie in two tables that LevelDB may compact one by one. */
-  onSplit: (key: Uint8Array) => void = () => {};
   readonly #store: string;
-  readonly #onCompacted: OnCompacted;
+  readonly #events: TableEvents;
   readonly #live = new Map<number, HeldTable>();
   /** The tables of each level, ordered by their largest keys. Only those of level 0 overlap. */
   readonly #levels: HeldTable[][] = [];
@@ -49,8 +58,9 @@ export class HeldTables {
   #end = 0;
 
   /** The caller must have the lock of the store, or have checked that nobody has. */
-  constructor(store: string, onCompacted: OnCompacted) {
-    [this.#store, this.#onCompacted] = [store, onCompacted];
+  constructor(store: string, events: TableEvents) {
+    this.#store = store;
+    this.#events = events;
     restoreDeleted(store);
     rmSync(join(store, heldFolder), { recursive: true, force: true });
   }
@@ -82,9 +92,11 @@ export class HeldTables {
       added.forEach((table) => this.hold(table));
       for (const table of inputs) {
         this.#compacted.add(table);
-        this.#onCompacted(table, spanOf(inputs));
+        this.#events.onCompacted(table, spanOf(inputs));
       }
-      splitKeysOf(added).forEach((key) => this.onSplit(key));
+      if (inputs.length > 0) {
+        sharedBordersOf(added).forEach(this.#events.onSplit);
+      }
     }
   }
 
@@ -106,7 +118,8 @@ export class HeldTables {
   }
 
   /** Returns the tables that may have keys of the range, also those that are not released yet. */
-  overlapping({ gte, lt }: KeyRange): readonly HeldTable[] {
+  overlapping(range: KeyRange): readonly HeldTable[] {
+    const { gte, lt } = range;
     const found: HeldTable[] = [];
     this.#levels.forEach((level, depth) => {
       for (let at = firstReaching(level, gte), table; (table = level[at]) !== undefined; at++) {
@@ -119,18 +132,11 @@ export class HeldTables {
       }
     });
     for (const table of this.#compacted) {
-      if (compare(table.smallest, lt) < 0 && compare(table.largest, gte) >= 0) {
+      if (mayHaveKeys(table, range)) {
         found.push(table);
       }
     }
     return found;
-  }
-
-  /** Returns the keys whose versions lie both in this table and in a live one. */
-  splitKeysBeside(table: LiveTable): readonly Uint8Array[] {
-    return this.overlapping(spanOf([table]))
-      .filter(({ number }) => this.#live.has(number))
-      .flatMap((other) => splitKeysOf([table, other]));
   }
 
   /** Frees the space of a table that a compaction has read. */
@@ -159,7 +165,8 @@ export class HeldTables {
   }
 
   #link(table: LiveTable): string {
-    const [original, link] = [tablePath(this.#store, table), this.#linkOf(table)];
+    const original = tablePath(this.#store, table);
+    const link = this.#linkOf(table);
     try {
       mkdirSync(join(this.#store, heldFolder), { recursive: true });
       linkSync(original, link);
@@ -183,15 +190,6 @@ function restoreDeleted(store: string): void {
       renameSync(join(folder, name), path);
     }
   }
-}
-
-/** Returns the keys with which one table ends and another one begins. Level 0 is always safe. */
-function splitKeysOf(tables: readonly LiveTable[]): readonly Uint8Array[] {
-  const deep = tables.filter(({ level }) => level > 0);
-  const ending = new Map(deep.toReversed().map((table) => [latin1Of(table.largest), table]));
-  return deep
-    .filter((table) => (ending.get(latin1Of(table.smallest)) ?? table) !== table)
-    .map(({ smallest }) => smallest);
 }
 
 /**
@@ -248,7 +246,8 @@ function readFrom(file: number, start: number): Buffer {
 
 /** Returns the position of the first table whose largest key is not below `key`. */
 function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
-  let [low, high] = [0, level.length];
+  let low = 0;
+  let high = level.length;
   while (low < high) {
     const middle = (low + high) >>> 1;
     if (compare(level[middle]?.largest ?? key, key) < 0) {
@@ -268,6 +267,11 @@ function compare(one: Uint8Array, other: Uint8Array): number {
     }
   }
   return one.length - other.length;
+}
+
+/** Returns whether the keys of a table overlap a range. */
+export function mayHaveKeys({ smallest, largest }: LiveTable, { gte, lt }: KeyRange): boolean {
+  return compare(smallest, lt) < 0 && compare(largest, gte) >= 0;
 }
 
 /** Returns the smallest range with all keys of these tables. */

@@ -2,7 +2,8 @@ import { crc32c } from "../disk/checksum.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
-import { LittleEndianReader, sequenceBytes, varint } from "./level-encoding.ts";
+import { recordsOfBlock } from "./level-block.ts";
+import { sequenceBytes, varint } from "./level-encoding.ts";
 import { checksumOf, masked } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -71,23 +72,8 @@ function sizeOfBlock(content: Buffer, offset: number): number | null {
 /** Returns the internal keys in a block, or null if it is no block of records, as a filter is. */
 function keysOf(content: Buffer, handle: BlockHandle): readonly Buffer[] | null {
   try {
-    const block = Buffer.from(readBlock(content, handle, ""));
-    const restarts = block.length < 4 ? Infinity : block.readUInt32LE(block.length - 4);
-    const end = block.length - 4 - 4 * restarts;
-    if (end < 0) {
-      return null;
-    }
-    const reader = new LittleEndianReader(block.subarray(0, end), () =>
-      damagedFile("a block", "malformed record"),
-    );
-    const keys: Buffer[] = [];
-    for (let key = Buffer.alloc(0); restarts > 0 && reader.remaining > 0;) {
-      const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
-      key = Buffer.concat([key.subarray(0, shared), reader.take(own)]);
-      keys.push(key);
-      reader.skip(valueBytes);
-    }
-    return keys;
+    const malformed = (): StoreFailure => damagedFile("a block", "malformed record");
+    return Array.from(recordsOfBlock(readBlock(content, handle, ""), malformed), ({ key }) => key);
   } catch (error) {
     if (error instanceof StoreFailure) {
       return null;

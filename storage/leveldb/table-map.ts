@@ -2,7 +2,7 @@ import { readSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
-import { readU32 } from "../disk/keys.ts";
+import { type BlockRecord, recordsOfBlock } from "./level-block.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
@@ -24,6 +24,7 @@ const scratch = Buffer.allocUnsafeSlow(256 * 1024);
  */
 export class TableMap {
   readonly #table: LiveTable;
+  readonly #path: string;
   readonly #malformed: () => StoreFailure;
   readonly #index: Buffer;
   readonly #filters: Buffer;
@@ -50,9 +51,13 @@ export class TableMap {
     if (filters === undefined) {
       throw malformed();
     }
-    [this.#table, this.#malformed] = [table, malformed];
-    [this.#indexAt, this.#filtersAt] = [index, filters];
-    [this.#index, this.#filters] = [load(index), load(filters)];
+    this.#table = table;
+    this.#path = path;
+    this.#malformed = malformed;
+    this.#indexAt = index;
+    this.#filtersAt = filters;
+    this.#index = load(index);
+    this.#filters = load(filters);
     this.blocks = this.#index.readUInt32LE(this.#index.length - 4);
   }
 
@@ -63,7 +68,8 @@ export class TableMap {
 
   /** Returns the first block that can have `key` or a higher key, or `blocks` if there is none. */
   find(key: Uint8Array): number {
-    let [low, high] = [0, this.blocks];
+    let low = 0;
+    let high = this.blocks;
     while (low < high) {
       const middle = (low + high) >>> 1;
       if (this.#isBelow(middle, key)) {
@@ -75,18 +81,25 @@ export class TableMap {
     return low;
   }
 
-  /** Returns false if the table certainly has no record with this key, not even a deletion. */
-  mayHave(key: Uint8Array): boolean {
+  /**
+   * Returns the block in which LevelDB looks for a key. Returns null if the table certainly has no
+   * record with this key, not even a deletion.
+   */
+  blockFor(key: Uint8Array): number | null {
     const block = this.find(key);
-    if (block === this.blocks) {
-      return false;
-    }
+    return block < this.blocks && this.#passesFilter(block, key) ? block : null;
+  }
+
+  #passesFilter(block: number, key: Uint8Array): boolean {
     // The filters are followed by their offsets, the offset of that list, and the size of the part
     // of the file that each filter describes (doc/table_format.md of LevelDB 1.20).
     const filters = this.#filters;
-    const part = Math.floor(this.#entry(block).offset / 2 ** filters.readUInt8(filters.length - 1));
+    const part = Math.floor(
+      this.#handleOf(block).offset / 2 ** filters.readUInt8(filters.length - 1),
+    );
     const at = filters.readUInt32LE(filters.length - 5) + 4 * part;
-    const [start, end] = [filters.readUInt32LE(at), filters.readUInt32LE(at + 4) - 1];
+    const start = filters.readUInt32LE(at);
+    const end = filters.readUInt32LE(at + 4) - 1;
     let hash = bloomHash(key);
     const step = (hash >>> 17) | (hash << 15);
     for (let probes = filters.readUInt8(end); probes > 0; probes--, hash = (hash + step) >>> 0) {
@@ -98,51 +111,32 @@ export class TableMap {
     return true;
   }
 
-  /**
-   * Returns true if the block for a key is intact and has no record of it. Filters often take a
-   * key for another, and this costs less than verifying the index.
-   */
-  lacks(file: number, key: Uint8Array): boolean {
-    const handle = this.#entry(this.find(key));
-    const stored = read(file, handle.offset, handle.size + blockTrailerBytes);
-    if (!matches(stored, handle.size)) {
-      return false;
-    }
-    const block = readBlock(stored, handle, "", handle.offset);
-    const restarts = readU32(block.subarray(-4).toReversed(), 0);
-    const reader = new LittleEndianReader(block.subarray(0, -4 - 4 * restarts), this.#malformed);
-    // A record stores only the end of its key, after the bytes that it shares with the one before.
-    for (let equal = 0; restarts > 0 && reader.remaining > 0;) {
-      const [shared, own, valueBytes] = [reader.varint(), reader.varint(), reader.varint()];
-      const rest = reader.take(own);
-      equal = Math.min(equal, shared);
-      if (equal === shared) {
-        while (equal < key.length && rest[equal - shared] === key[equal]) {
-          equal += 1;
-        }
-      }
-      if (equal === key.length && shared + own === key.length + sequenceBytes) {
-        return false;
-      }
-      reader.skip(valueBytes);
-    }
-    return true;
+  /** Returns the records of a block. Throws StoreFailure `corrupt` if it is damaged. */
+  recordsOf(file: number, block: number): readonly BlockRecord[] {
+    const handle = this.#handleOf(block);
+    const stored = Buffer.from(read(file, handle.offset, handle.size + blockTrailerBytes));
+    const content = readBlock(stored, handle, this.#path, handle.offset);
+    return [...recordsOfBlock(content, this.#malformed)];
   }
 
-  /** Returns whether the file still has the index, and if asked the filters, of this copy. */
-  isIndexIntact(file: number, withFilters: boolean): boolean {
-    return isIntact(file, this.#indexAt) && (!withFilters || isIntact(file, this.#filtersAt));
+  /** Returns whether the file still has the index of this copy. */
+  isIndexIntact(file: number): boolean {
+    return isIntact(file, this.#indexAt);
+  }
+
+  areFiltersIntact(file: number): boolean {
+    return isIntact(file, this.#filtersAt);
   }
 
   isBlockIntact(file: number, block: number): boolean {
-    return isIntact(file, this.#entry(block));
+    return isIntact(file, this.#handleOf(block));
   }
 
   /** Makes the damaged blocks in a copy of the file valid and empty. Returns their keys. */
   emptyDamagedBlocks(content: Buffer): readonly KeyRange[] {
     const lost: KeyRange[] = [];
     for (let block = 0; block < this.blocks; block++) {
-      const { offset, size } = this.#entry(block);
+      const { offset, size } = this.#handleOf(block);
       const stored = content.subarray(offset, offset + size + blockTrailerBytes);
       if (!matches(stored, size)) {
         // Zeros mean "not compressed" and "no restart points", so LevelDB reads no record.
@@ -157,8 +151,8 @@ export class TableMap {
   keysOf(block: number): KeyRange {
     const { smallest, largest } = this.#table;
     return {
-      gte: block === 0 ? smallest : Buffer.from(this.#entry(block - 1).key),
-      lt: keyAfter(block === this.blocks - 1 ? largest : this.#entry(block).key),
+      gte: block === 0 ? smallest : Buffer.from(this.#boundOf(block - 1)),
+      lt: keyAfter(block === this.blocks - 1 ? largest : this.#boundOf(block)),
     };
   }
 
@@ -167,14 +161,24 @@ export class TableMap {
     return this.#index.readUInt32LE(this.#index.length - 4 * (1 + this.blocks - block));
   }
 
-  /** Returns the place of a block, and a key that none of its keys exceeds. */
-  #entry(block: number): BlockHandle & { readonly key: Uint8Array } {
-    const entry = this.#index.subarray(this.#startOf(block) + 1);
-    const reader = new LittleEndianReader(entry, this.#malformed);
+  /** Returns a key that none of the keys of a block exceeds. */
+  #boundOf(block: number): Uint8Array {
+    const reader = new LittleEndianReader(this.#index, this.#malformed);
+    return reader.take(this.#skipToKey(reader, block)).subarray(0, -sequenceBytes);
+  }
+
+  #handleOf(block: number): BlockHandle {
+    const reader = new LittleEndianReader(this.#index, this.#malformed);
+    reader.skip(this.#skipToKey(reader, block));
+    return reader.handle();
+  }
+
+  /** Moves a reader from the start of the index to the key of an entry. Returns its length. */
+  #skipToKey(reader: LittleEndianReader, block: number): number {
+    reader.skip(this.#startOf(block) + 1);
     const keyBytes = reader.varint();
     reader.varint();
-    const key = reader.take(keyBytes).subarray(0, -sequenceBytes);
-    return { key, offset: reader.varint(), size: reader.varint() };
+    return keyBytes;
   }
 
   /** Compares the key of an entry without allocating, unless it is long. */
@@ -183,7 +187,7 @@ export class TableMap {
     const at = this.#startOf(block);
     const stored = index[at + 1] ?? 0;
     if (stored >= 0x80) {
-      return Buffer.compare(this.#entry(block).key, key) < 0;
+      return Buffer.compare(this.#boundOf(block), key) < 0;
     }
     const length = stored - sequenceBytes;
     for (let i = 0; i < length && i < key.length; i++) {

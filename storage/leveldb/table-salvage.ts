@@ -4,7 +4,7 @@ import { StoreFailure, storeFailure } from "../disk/failure.ts";
 import { recordKind } from "../disk/keys.ts";
 import { noRepairAdvice } from "../log/known-damage.ts";
 import { changeDamageFile, damageFolder, keptPath, readDamageFile } from "./damage-file.ts";
-import { writeDurably } from "./durable-file.ts";
+import { writeDurably } from "../disk/durable-file.ts";
 import { type LiveTable, readManifest, resizeTable } from "./level-manifest.ts";
 import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
@@ -61,7 +61,8 @@ export async function salvage(
   if (typeof content === "string") {
     return guard?.inspect(table);
   }
-  const [hasLost, hasGrown] = [lost.length > 0, content.length > table.bytes];
+  const hasLost = lost.length > 0;
+  const hasGrown = content.length > table.bytes;
   if (hasLost) {
     damage.cuttingOut(table.number, lost);
   }
@@ -85,14 +86,15 @@ export async function salvage(
 /**
  * Takes back the lost ranges of each table that is complete again, in the store or in `damaged/`.
  * That is safe while the manifest lists the table, because then no compaction has read its gaps.
+ * Resolves to the tables that it has tried.
  */
-export async function reinstateTables(store: string): Promise<void> {
+export async function reinstateTables(store: string): Promise<readonly LiveTable[]> {
   const folder = damageFolder(dirname(store));
   const names = new Set(await readdir(folder).catch(() => []));
   // The check of the store deals with a damaged manifest.
   const manifest = names.size === 0 ? null : await readManifest(store).catch(() => null);
   if (manifest === null) {
-    return;
+    return [];
   }
   const cut = new Set(readDamageFile(folder).copied.map(({ table }) => table));
   const tables = manifest.tables.filter(
@@ -105,6 +107,7 @@ export async function reinstateTables(store: string): Promise<void> {
       }
     });
   }
+  return tables;
 }
 
 async function reinstate(store: string, table: LiveTable, folder: string): Promise<void> {

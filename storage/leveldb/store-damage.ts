@@ -18,8 +18,7 @@ import {
   readDamageFile,
   removeDamageFolder,
 } from "./damage-file.ts";
-import { writeDurably } from "./durable-file.ts";
-import { syncDirectory } from "./identity-file.ts";
+import { syncDirectory, writeDurably } from "../disk/durable-file.ts";
 import { overtaken } from "./repair-lock.ts";
 import { tablePath } from "./table-checker.ts";
 
@@ -46,6 +45,8 @@ export interface StoreDamageOptions {
 export class StoreDamage implements KnownDamage {
   /** The ranges of the open state that no read may use. */
   readonly lost = new LostRanges();
+  /** Whether scrubbing has found a damaged file since the start. */
+  isFound = false;
   readonly #options: StoreDamageOptions;
   #copied: readonly CopiedRange[] = [];
   readonly #folder: string;
@@ -74,7 +75,8 @@ export class StoreDamage implements KnownDamage {
     options: StoreDamageOptions,
     unrecorded: readonly KeyRange[] = [],
   ): Promise<StoreDamage> {
-    const [folder, store] = [damageFolder(options.path), join(options.path, "store")];
+    const folder = damageFolder(options.path);
+    const store = join(options.path, "store");
     const isOpen = await access(folder).then(
       () => true,
       () => false,

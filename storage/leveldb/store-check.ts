@@ -1,7 +1,8 @@
-import { readdir, readFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { StoreFailure } from "../disk/failure.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
+import { logsIn } from "../disk/log-space.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
 import { allKeys } from "../disk/key-ranges.ts";
 import { spanOf } from "./held-tables.ts";
@@ -32,22 +33,24 @@ export interface CheckProgress {
  * A table that no running node can restore is salvaged instead. With `guard`, it may lose rows,
  * which become `damage.lost`. If more than rows is damaged there, and the other voters are only
  * away, it throws `DamagedRead`, like any start that needs lost rows.
+ *
+ * Resolves to false if the whole store was moved to `damaged/`.
  */
 export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
   guard: TableGuard | null = null,
-): Promise<void> {
+): Promise<boolean> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
   if (manifest === null) {
-    return;
+    return false;
   }
   await keepDamagedLogs(store, damage);
   const damaged = await findDamagedTables(store, manifest, progress);
   if (damaged.length === 0) {
-    return;
+    return true;
   }
   const tables = damaged.map(({ table }) => table);
   const spans = tables.map((table) => spanOf([table]));
@@ -75,6 +78,7 @@ export async function checkStore(
     }
     await dropTables(manifest, tables);
   });
+  return true;
 }
 
 /**
@@ -114,11 +118,8 @@ export async function giveUp(store: string, damage: StoreDamage, error: unknown)
  * unfinished write there. Recovery later notices if a turn is missing.
  */
 async function keepDamagedLogs(store: string, damage: StoreDamage): Promise<void> {
-  for (const name of await readdir(store)) {
+  for (const name of await logsIn(store)) {
     const path = join(store, name);
-    if (!/^\d+\.log$/.test(name)) {
-      continue;
-    }
     const { damagedAt, end } = readLevelLog(await readFile(path));
     if (damagedAt !== null && damagedAt < end) {
       await damage.keep(path);

@@ -72,23 +72,27 @@ export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailur
   const reader = new LittleEndianReader(bytes, malformed);
   const result = Buffer.alloc(Math.min(reader.varint(), uncompressedBytesMax));
   let length = 0;
-  while (reader.remaining > 0) {
-    const tag = reader.byte();
-    if ((tag & 3) === 0) {
-      const literal = reader.take(1 + literalLength(tag >>> 2, reader));
-      if (length + literal.length > result.length) {
-        throw malformed();
-      }
-      result.set(literal, length);
-      length += literal.length;
-      continue;
+  for (let at = bytes.length - reader.remaining; at < bytes.length;) {
+    const tag = bytes[at++] ?? 0;
+    const kind = tag & 3;
+    const code = tag >>> 2;
+    // The tag is followed by the length of a long literal, or by the distance of a copy.
+    const numberBytes = kind === 0 ? Math.max(0, code - 59) : kind === 3 ? 4 : kind;
+    let number = 0;
+    for (let i = numberBytes - 1; i >= 0; i--) {
+      number = 256 * number + (bytes[at + i] ?? 0);
     }
-    const { distance, count } = copyOf(tag, reader);
-    if (distance === 0 || distance > length || length + count > result.length) {
+    at += numberBytes;
+    const count = kind === 1 ? 4 + (code & 7) : 1 + (kind === 0 && code >= 60 ? number : code);
+    const source = kind === 0 ? bytes : result;
+    let from = kind === 0 ? at : length - number - (kind === 1 ? 256 * (code >>> 3) : 0);
+    at += kind === 0 ? count : 0;
+    const isInSource = kind === 0 || (from >= 0 && from < length);
+    if (!isInSource || at > bytes.length || length + count > result.length) {
       throw malformed();
     }
-    for (let i = 0; i < count; i++, length++) {
-      result[length] = result[length - distance] ?? 0;
+    for (const end = length + count; length < end;) {
+      result[length++] = source[from++] ?? 0;
     }
   }
   if (length !== result.length) {
@@ -102,25 +106,6 @@ export function snappyUncompress(bytes: Uint8Array, malformed: () => StoreFailur
  * a damaged length from allocating gigabytes.
  */
 const uncompressedBytesMax = 256 * 1024 * 1024;
-
-function literalLength(code: number, reader: LittleEndianReader): number {
-  return code < 60 ? code : littleEndian(reader.take(code - 59));
-}
-
-function copyOf(
-  tag: number,
-  reader: LittleEndianReader,
-): { readonly distance: number; readonly count: number } {
-  if ((tag & 3) === 1) {
-    const low = reader.byte();
-    return { distance: ((tag >>> 5) << 8) | low, count: 4 + ((tag >>> 2) & 7) };
-  }
-  return { distance: littleEndian(reader.take((tag & 3) === 2 ? 2 : 4)), count: 1 + (tag >>> 2) };
-}
-
-function littleEndian(bytes: Uint8Array): number {
-  return bytes.reduceRight((value, byte) => value * 256 + byte, 0);
-}
 
 /** Returns the bytes of a number, as `LittleEndianReader.varint` reads them. */
 export function varint(value: number): number[] {

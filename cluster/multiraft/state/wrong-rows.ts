@@ -1,0 +1,50 @@
+import type { NodeId } from "../../types.ts";
+import type { DesiredReplicas } from "../options.ts";
+import type { Replica } from "../replica.ts";
+import type { StateClaim } from "../state-comparison.ts";
+
+/*
+ * A replica whose rows do not match its digest must be replaced. But several replicas of a shard
+ * can be wrong at once, even all. If each deleted its data by itself, the shard could lose its
+ * majority. So a wrong replica only reports itself. A leader whose own rows are verified makes it a
+ * learner, one voter at a time, and only a learner deletes its data.
+ */
+
+const reportPrefix = "wrong rows on ";
+
+/** Returns whether the rows of a replica on this node are known not to match its digest. */
+export function hasWrongRows({ machine }: Replica): boolean {
+  return typeof machine.rows?.mismatch === "string";
+}
+
+/**
+ * Returns the report of a wrong replica. Earlier releases take it for a digest that nobody shares.
+ */
+export function reportOf({ machine, raft }: Replica): StateClaim {
+  return { index: machine.appliedIndex, digest: reportPrefix + raft.id };
+}
+
+/** Returns whether a claim is such a report. */
+export function isReport({ digest }: StateClaim): boolean {
+  return digest.startsWith(reportPrefix);
+}
+
+/** Returns the members that a leader should aim at, with wrong replicas as learners. */
+export function withWrongAsLearners(replica: Replica, desired: DesiredReplicas): DesiredReplicas {
+  const { wrongMembers, raft, machine } = replica;
+  if (wrongMembers.isEmpty || !raft.isLeader) {
+    return desired;
+  }
+  const isVoter = (id: NodeId): boolean => raft.configuration.voters.includes(id);
+  const wrong = desired.voters.filter((id) => wrongMembers.has(id));
+  const mayDemote =
+    machine.rows?.isVerified === true &&
+    desired.voters.includes(raft.id) &&
+    desired.voters.every(isVoter);
+  const learners = mayDemote ? wrong.slice(0, 1) : wrong.filter((id) => !isVoter(id));
+  return {
+    ...desired,
+    voters: desired.voters.filter((id) => !learners.includes(id)),
+    learners: [...desired.learners, ...learners],
+  };
+}

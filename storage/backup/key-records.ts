@@ -1,0 +1,184 @@
+import { Revision } from "../../cluster/types.ts";
+import { jobWithRest, withJob } from "../commands/job-state.ts";
+import { withManifest } from "../commands/manifest.ts";
+import { latin1Of } from "../disk/key-ranges.ts";
+import type { FrozenShard } from "../machine/frozen-shard.ts";
+import {
+  decodeKeyDeadline,
+  decodeStoredRecord,
+  groupOf,
+  hasOwnDeadline,
+  type StoredRecord,
+} from "../machine/key-table.ts";
+import { recordAfterAll } from "../machine/transactions.ts";
+import { decodeStoredGroup } from "../machine/ttl-groups.ts";
+import { remainingAt } from "../state/expiry-clock.ts";
+import type { IntactRows } from "../state/intact-rows.ts";
+import type { StateRow } from "../state/state-scan.ts";
+import { stateTable } from "../state/state-tables.ts";
+import { type CommitOf, type DecidedKey, DecidedWrites } from "./decided-writes.ts";
+import type { BackupRecord } from "./records.ts";
+
+/** The rest of a key's time to live and of its delay. Null stands for the whole time. */
+interface KeyTimes {
+  readonly remainingMs: number | null;
+  readonly delayMs: number | null;
+}
+
+const wholeTimes: KeyTimes = { remainingMs: null, delayMs: null };
+/** No TTL group has this id. */
+const unknownGroup = Revision(Number.MAX_SAFE_INTEGER);
+
+/**
+ * Makes the records of the TTL groups and keys of a frozen shard. It joins keys, deadlines, delays
+ * and decided writes, which all have one order. Rows that do not fit together are no error here,
+ * because the digest shows them, and an operator may have accepted them.
+ */
+export class KeyRecords {
+  readonly #shard: FrozenShard;
+  readonly #intact: IntactRows;
+  /** The TTL groups. They need less memory than the deadlines that each replica has for them. */
+  readonly #groupNames = new Map<Revision, string>();
+  readonly #groupIds = new Map<string, Revision>();
+
+  constructor(shard: FrozenShard, intact: IntactRows) {
+    this.#shard = shard;
+    this.#intact = intact;
+  }
+
+  async *read(commitOf: CommitOf): AsyncGenerator<BackupRecord[]> {
+    const intact = this.#intact;
+    for await (const rows of intact.of(stateTable.groups, this.#isOwn)) {
+      yield rows.map((row) => this.#groupRecord(row));
+    }
+    const writes = await intact.attempt(() => DecidedWrites.of(this.#shard, commitOf));
+    if (writes === undefined) {
+      intact.lose("the writes of any transactions in progress");
+    }
+    yield* this.#keys(writes ?? new DecidedWrites());
+  }
+
+  readonly #isOwn = ({ key }: StateRow): boolean => this.#shard.ownership.owns(key);
+
+  #groupRecord({ key, body }: StateRow): BackupRecord {
+    const { id, ttlMs, ...time } = decodeStoredGroup(body);
+    const name = latin1Of(key);
+    this.#groupNames.set(id, name);
+    this.#groupIds.set(name, id);
+    return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, this.#shard.clockMs) };
+  }
+
+  async *#keys(writes: DecidedWrites): AsyncGenerator<BackupRecord[]> {
+    const intact = this.#intact;
+    const deadlines = new TimeRows(intact.of(stateTable.deadlines), this.#shard.clockMs);
+    const delays = new TimeRows(intact.of(stateTable.delays), this.#shard.clockMs);
+    for await (const rows of intact.of(stateTable.keys, this.#isOwn)) {
+      const records: BackupRecord[] = [];
+      for (const { key, body } of rows) {
+        this.#addNewKeys(records, writes, key);
+        const stored = decodeStoredRecord(body);
+        const remainingMs = hasOwnDeadline(stored) ? await deadlines.restOf(key) : null;
+        const delayMs = stored.job?.delayMs ? await delays.restOf(key) : null;
+        const decided = writes.take(key);
+        const record = decided === undefined ? stored : this.#recordAfter(stored, decided);
+        this.#add(records, key, record, {
+          remainingMs: record?.deadlineRevision === stored.deadlineRevision ? remainingMs : null,
+          delayMs: record?.job === stored.job ? delayMs : null,
+        });
+      }
+      yield records;
+    }
+    const last: BackupRecord[] = [];
+    this.#addNewKeys(last, writes, null);
+    yield last;
+    // The digest also covers the times of keys that are moving.
+    for (const times of [deadlines, delays]) {
+      while (await times.step()) {
+        yield [];
+      }
+    }
+  }
+
+  /** Adds the keys below `end` that decided writes create. */
+  #addNewKeys(records: BackupRecord[], writes: DecidedWrites, end: Uint8Array | null): void {
+    for (let next = writes.takeBelow(end); next !== undefined; next = writes.takeBelow(end)) {
+      // A lost key only seems to be new, and an append to it would give a wrong value.
+      if (!this.#intact.lacks(stateTable.keys, next.key)) {
+        this.#add(records, next.key, this.#recordAfter(null, next), wholeTimes);
+      }
+    }
+  }
+
+  /** Returns the record that `txn_finish` will leave, or null if the key will not exist. */
+  #recordAfter(stored: StoredRecord | null, decided: DecidedKey): StoredRecord | null {
+    const join = (name: Uint8Array): Revision => this.#groupIds.get(latin1Of(name)) ?? unknownGroup;
+    return recordAfterAll(stored, decided.operations, decided.revision, { join });
+  }
+
+  /** Adds a key, unless it is deleted, or its TTL group is gone. It would then never expire. */
+  #add(
+    records: BackupRecord[],
+    key: Uint8Array,
+    stored: StoredRecord | null,
+    { remainingMs, delayMs }: KeyTimes,
+  ): void {
+    if (stored === null) {
+      return;
+    }
+    const id = groupOf(stored);
+    const group = id === null ? null : this.#groupNames.get(id);
+    if (group === undefined) {
+      return this.#intact.leaveOut(key);
+    }
+    const { value, contentType, version, createRevision, modRevision } = stored;
+    const ttlMs = id === null ? stored.ttlMs : null;
+    const record = withManifest<BackupRecord>(stored.large, {
+      type: "key",
+      key,
+      value,
+      contentType,
+      version,
+      createRevision,
+      modRevision,
+      ttlMs,
+      remainingMs: ttlMs === null ? null : (remainingMs ?? ttlMs),
+      group: group === null ? null : Buffer.from(group, "latin1"),
+    });
+    const job = jobWithRest(stored, (whole) => delayMs ?? whole);
+    records.push(withJob(job, record));
+  }
+}
+
+/** Reads a table of deadlines or delays along with the keys. */
+class TimeRows {
+  readonly #steps: AsyncIterator<readonly StateRow[], void>;
+  readonly #clockMs: number;
+  #rows: readonly StateRow[] = [];
+  #at = 0;
+
+  constructor(steps: AsyncIterator<readonly StateRow[], void>, clockMs: number) {
+    this.#steps = steps;
+    this.#clockMs = clockMs;
+  }
+
+  /** Resolves to the time that a key has left, or null if it has no row. The keys must ascend. */
+  async restOf(key: Uint8Array): Promise<number | null> {
+    do {
+      for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
+        const order = Buffer.compare(row.key, key);
+        if (order >= 0) {
+          return order === 0 ? remainingAt(decodeKeyDeadline(row.body), this.#clockMs) : null;
+        }
+      }
+    } while (await this.step());
+    return null;
+  }
+
+  /** Reads the next rows. Resolves to false if there are none. */
+  async step(): Promise<boolean> {
+    const { done, value } = await this.#steps.next();
+    this.#rows = done === true ? [] : value;
+    this.#at = 0;
+    return done !== true;
+  }
+}

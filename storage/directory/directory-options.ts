@@ -1,0 +1,33 @@
+import type { NodeId } from "../../cluster/types.ts";
+import type { CheckProgress } from "../leveldb/store-check.ts";
+import type { StoreDamageOptions } from "../leveldb/store-damage.ts";
+import type { PayloadLimits } from "../payloads/payload-limits.ts";
+
+/** Options for opening a data directory. */
+export interface DataDirectoryOptions {
+  readonly path: string;
+  readonly nodeId: NodeId;
+  /**
+   * Id of the cluster to which the node must belong. Null accepts the cluster that the directory
+   * records.
+   */
+  readonly clusterId: string | null;
+  /** Other nodes in the settings. They may have copies of data that is damaged on this node. */
+  readonly peers?: Iterable<NodeId>;
+  /** See `StoreDamageOptions`. It is called only if damage is found. */
+  readonly findRunning?: StoreDamageOptions["findRunning"];
+  /** Counts the bytes that the check of the files has verified. */
+  readonly progress?: CheckProgress;
+  /** Size of the write buffers of both databases together. */
+  readonly writeBufferBytes?: number;
+  /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
+  readonly cacheBytes?: number;
+  readonly openFilesMax?: number;
+  readonly payloadLimits?: PayloadLimits;
+  /** Called when a directory of an older format has been converted for good. */
+  readonly onConverted?: () => void;
+  /** Called when the start has mended the split keys of an earlier release in a database. */
+  readonly onMended?: (store: string, keys: number) => void;
+  /** Called if a compaction has split a key. That is a bug, which the next start mends. */
+  readonly onSplit?: (key: Uint8Array) => void;
+}

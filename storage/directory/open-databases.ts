@@ -1,0 +1,148 @@
+import { join } from "node:path";
+import { hasFeature } from "../../cluster/feature-level.ts";
+import { NodeId } from "../../cluster/types.ts";
+import { instanceKey } from "../disk/keys.ts";
+import { LevelDatabase, type LevelDatabaseOptions } from "../disk/level-database.ts";
+import { LostRanges } from "../disk/lost-ranges.ts";
+import { findCopiedDamage } from "../leveldb/held-tables.ts";
+import type { LiveTable } from "../leveldb/level-manifest.ts";
+import { mendSplitKeys } from "../leveldb/split-keys.ts";
+import { checkStore, giveUp } from "../leveldb/store-check.ts";
+import { StoreDamage, type StoreDamageOptions } from "../leveldb/store-damage.ts";
+import { TableGuard } from "../leveldb/table-guard.ts";
+import { reinstateTables } from "../leveldb/table-salvage.ts";
+import type { DataDirectoryOptions } from "./directory-options.ts";
+import type { DiskSpace } from "./disk-space.ts";
+import type { Identity, StoredIdentity } from "./identity-file.ts";
+import { loadPeers } from "./peers-file.ts";
+import { loadVoters } from "./voters-file.ts";
+
+/** The open database of the state, with the guard of its reads and the damage of the directory. */
+export interface OpenState {
+  readonly state: LevelDatabase;
+  readonly guard: TableGuard;
+  readonly damage: StoreDamage;
+}
+
+/** Memory that the guard may use for each table that LevelDB may keep open. */
+const guardBytesPerTable = 8 * 1024;
+
+/** Verifies and opens the database of the state. `identity` is null in a new directory. */
+export async function openState(
+  options: DataDirectoryOptions,
+  sizes: DatabaseSizes,
+  identity: StoredIdentity | null,
+): Promise<OpenState> {
+  const store = join(options.path, "store");
+  const returned = await reinstateTables(store);
+  const damage = await openDamage(options, identity);
+  await LevelDatabase.checkUnused(store);
+  const guard = new TableGuard({
+    store,
+    damage,
+    copyBytesMax: guardBytesPerTable * (sizes.openFilesMax ?? 1000),
+    onSplit: (key) => options.onSplit?.(key),
+  });
+  let state: LevelDatabase | null = null;
+  try {
+    state = await openDatabase(options, { store, sizes, identity, damage, guard, returned });
+    state.verifier = guard;
+    await guard.attach();
+    damage.checkCurrent();
+    return { state, guard, damage };
+  } catch (error) {
+    await state?.close();
+    await guard.close();
+    throw error;
+  }
+}
+
+/** One of the two databases of a directory, before it is opened. */
+export interface ClosedDatabase {
+  readonly store: string;
+  readonly sizes: DatabaseSizes;
+  readonly identity: StoredIdentity | null;
+  readonly damage: StoreDamage;
+  readonly guard?: TableGuard;
+  /** Tables that an earlier start had found damaged. */
+  readonly returned?: readonly LiveTable[];
+}
+
+/**
+ * Opens a database. An existing database is verified first. If it is too damaged to be opened, a
+ * new one replaces it.
+ */
+export async function openDatabase(
+  { progress, onMended }: DataDirectoryOptions,
+  { store, sizes, identity, damage, guard, returned = [] }: ClosedDatabase,
+): Promise<LevelDatabase> {
+  const isNew = identity?.isComplete !== true;
+  const open = (): Promise<LevelDatabase> =>
+    LevelDatabase.open(store, { ...sizes, createIfMissing: isNew || damage.covers(instanceKey) });
+  if (isNew) {
+    return open();
+  }
+  if (await checkStore(store, damage, progress, guard)) {
+    const mended = await mendSplitKeys(store, guard?.lost ?? new LostRanges(), returned);
+    if (mended > 0) {
+      onMended?.(store, mended);
+    }
+  }
+  return open().catch(async (error: unknown) => {
+    await giveUp(store, damage, error);
+    return open();
+  });
+}
+
+async function openDamage(
+  options: DataDirectoryOptions,
+  identity: Identity | null,
+): Promise<StoreDamage> {
+  const { path, nodeId } = options;
+  return StoreDamage.open(
+    {
+      path,
+      nodeId,
+      voters: (await loadVoters(path)) ?? (await guessVoters(options, identity)),
+      repairsPairs: identity !== null && hasFeature(identity.featureLevel, "pair_repair"),
+      findRunning: options.findRunning,
+    },
+    await findCopiedDamage(join(path, "store")),
+  );
+}
+
+/** Takes all known nodes for voters, in a directory that has not saved the voters of the map. */
+async function guessVoters(
+  { path, nodeId, peers = [] }: DataDirectoryOptions,
+  identity: Identity | null,
+): Promise<StoreDamageOptions["voters"]> {
+  const known = new Set(identity?.clusterId ? [...peers, ...identity.founders.keys()] : []);
+  known.delete(nodeId);
+  // Only their number matters, and the file `peers` has no ids.
+  const count = Math.max(known.size, (await loadPeers(path)).length);
+  const others = Array.from({ length: count }, (_, at) => NodeId(`other-${at}`));
+  return new Map([[null, [nodeId, ...others]]]);
+}
+
+/** The memory of one database. */
+export type DatabaseSizes = Omit<LevelDatabaseOptions, "createIfMissing"> & {
+  writeBufferBytes: number;
+};
+
+/**
+ * Divides the memory between both databases. They get equal buffers, because the same data passes
+ * through both. The log is read rarely and in order, so it needs hardly any cache.
+ */
+export function databaseSizes(
+  options: DataDirectoryOptions,
+  space: DiskSpace,
+): Record<"state" | "log", DatabaseSizes> {
+  const { cacheBytes, openFilesMax } = options;
+  const writeBufferBytes = Math.floor(
+    (options.writeBufferBytes ?? space.limits.writeBufferBytes) / 2,
+  );
+  return {
+    state: { writeBufferBytes, cacheBytes, openFilesMax },
+    log: { writeBufferBytes, cacheBytes: 256 * 1024, openFilesMax: 74 },
+  };
+}

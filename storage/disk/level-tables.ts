@@ -1,0 +1,71 @@
+import { randomBytes } from "node:crypto";
+import type { KeyRange } from "./database.ts";
+import type { Level } from "./level.ts";
+import type { LevelWrites } from "./level-writes.ts";
+
+/** A table of LevelDB: an immutable file with records. */
+export interface TableFile {
+  readonly number: number;
+  readonly bytes: number;
+}
+
+/** The parts of a database that the work on its tables needs. */
+export interface TablesHost {
+  readonly level: Level;
+  readonly writes: LevelWrites;
+  /** Resolves when the space of the tables that compactions have replaced is free. */
+  readonly freed: () => Promise<void>;
+}
+
+const firstKey = new Uint8Array(1);
+const lastKey = new Uint8Array(64).fill(0xff);
+
+/** Lists and compacts the tables of an open LevelDB. */
+export class LevelTables {
+  readonly #host: TablesHost;
+
+  constructor(host: TablesHost) {
+    this.#host = host;
+  }
+
+  /** Returns the tables that belong to the database now. */
+  list(): readonly TableFile[] {
+    const lines = this.#host.level.getProperty("leveldb.sstables").matchAll(/^ (\d+):(\d+)\[/gm);
+    return Array.from(lines, ([, number, bytes]) => ({
+      number: Number(number),
+      bytes: Number(bytes),
+    }));
+  }
+
+  /** Removes deleted and overwritten data from the disk. Needs room for a copy of the range. */
+  async compact(range: KeyRange = { gte: firstKey, lt: lastKey }): Promise<void> {
+    await this.#host.writes.compact(range);
+    await this.#host.freed();
+  }
+
+  /** Moves recent writes from LevelDB's log to a table, and deletes files that nothing uses. */
+  flush(): Promise<void> {
+    // No table has this key, so nothing else is compacted.
+    return this.#host.writes.compact({ gte: lastKey, lt: lastKey });
+  }
+
+  /**
+   * Rewrites the tables of a range without deleted and overwritten data. Needs free space for a
+   * copy of the range. Call `flush` first.
+   *
+   * @param innerKeys keys in the range, at least one within each table that must be rewritten
+   */
+  async rewrite(range: KeyRange, innerKeys: readonly Uint8Array[]): Promise<void> {
+    const { level, writes } = this.#host;
+    // LevelDB rewrites a table of the deepest level only if a newer table overlaps it. Deleting
+    // unused keys creates such a table.
+    const deletions = innerKeys.map((key) => ({ type: "del" as const, key: unusedKeyAfter(key) }));
+    await writes.run(() => level.batch(deletions, { sync: true }), 0);
+    await this.compact(range);
+  }
+}
+
+/** Returns a key close above `key`. It has 128 random bits, so no record has it. */
+function unusedKeyAfter(key: Uint8Array): Uint8Array {
+  return Buffer.concat([key, Buffer.alloc(8), randomBytes(16)]);
+}

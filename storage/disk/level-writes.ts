@@ -1,0 +1,97 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import type { KeyRange } from "./database.ts";
+import type { Level } from "./level.ts";
+import { LogSpace, newestLogIn } from "./log-space.ts";
+
+/** The state of the database that its writes share with its reads. */
+export interface LevelHealth {
+  /** Throws the error that has stopped the database, if there is one. */
+  checkUsable(): void;
+  /** Stops the database, and returns the error that has stopped it. */
+  poison(doing: string, error: unknown): Error;
+}
+
+const flushPollMs = 1;
+
+/**
+ * Runs the operations that can write to LevelDB's buffer or begin its flush, one at a time and in
+ * the order of the calls. level-moment.ts says what depends on that. Each caller waits for its
+ * write, so the queue is no longer than the number of writers.
+ */
+export class LevelWrites {
+  /** Approximate size of all writes so far in LevelDB's log. */
+  writtenBytes = 0;
+  readonly #level: Level;
+  readonly #health: LevelHealth;
+  readonly #logSpace: LogSpace;
+  readonly #waiting: (() => void)[] = [];
+  #isBusy = false;
+  #compactions = 0;
+
+  constructor(level: Level, health: LevelHealth) {
+    this.#level = level;
+    this.#health = health;
+    this.#logSpace = new LogSpace(level.location, () => this.#compactions === 0);
+  }
+
+  /**
+   * Runs one write of LevelDB. Rejects if the database has failed before or meanwhile.
+   *
+   * @param bytes approximate size of the write in LevelDB's log, or 0 for upkeep
+   */
+  async run(write: () => Promise<void>, bytes: number): Promise<void> {
+    if (this.#isBusy) {
+      await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    }
+    this.#isBusy = true;
+    try {
+      this.#health.checkUsable();
+      await write();
+      if (bytes > 0) {
+        this.writtenBytes += bytes;
+        this.#logSpace.wrote(bytes);
+      }
+    } catch (error) {
+      throw this.#health.poison("writing to", error);
+    } finally {
+      const next = this.#waiting.shift();
+      this.#isBusy = next !== undefined;
+      next?.();
+    }
+    this.#health.checkUsable();
+  }
+
+  /** Resolves when the writes that were called before have ended. Never rejects. */
+  idle(): Promise<void> {
+    return this.run(() => Promise.resolve(), 0).catch(() => {});
+  }
+
+  /**
+   * Flushes the buffer, and compacts a range. Other writes wait only until the flush has begun,
+   * which a new log file shows.
+   */
+  async compact({ gte, lt }: KeyRange): Promise<void> {
+    const { location } = this.#level;
+    let compaction = Promise.resolve();
+    this.#compactions += 1;
+    try {
+      await this.run(async () => {
+        // If the files cannot be listed, other writes wait for the whole compaction.
+        const before = await newestLogIn(location).catch(() => null);
+        compaction = this.#level.compactRange(gte, lt);
+        const ended = compaction.then(() => true);
+        while (!(await Promise.race([ended, sleep(flushPollMs, false)]))) {
+          if (before !== null && (await newestLogIn(location).catch(() => before)) !== before) {
+            return;
+          }
+        }
+      }, 0);
+      await compaction;
+    } catch (error) {
+      throw this.#health.poison("writing to", error);
+    } finally {
+      this.#compactions -= 1;
+    }
+    this.#health.checkUsable();
+  }
+}

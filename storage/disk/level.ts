@@ -1,0 +1,11 @@
+import type { ClassicLevel } from "classic-level";
+import { Level as UniversalLevel } from "level";
+
+/**
+ * The binding of LevelDB. In Node.js, `level` exports the class of `classic-level`. Its own types
+ * omit the methods that browsers lack, such as `compactRange`.
+ */
+export const Level = UniversalLevel as typeof ClassicLevel;
+
+/** An instance of that class, with bytes as keys and values. */
+export type Level = ClassicLevel<Uint8Array, Uint8Array>;

@@ -1,0 +1,236 @@
+import { existsSync } from "node:fs";
+import type { KeyRange } from "../disk/database.ts";
+import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
+import { keyAfter } from "../disk/key-ranges.ts";
+import type { LostRanges, ReadVerifier } from "../disk/lost-ranges.ts";
+import { type HeldTable, HeldTables, mayHaveKeys, spanOf } from "./held-tables.ts";
+import { currentManifest, damagedFile, type LiveTable } from "./level-manifest.ts";
+import type { StoreDamage } from "./store-damage.ts";
+import { TableChecker, tablePath } from "./table-checker.ts";
+import { type CheckTime, TableChecks } from "./table-checks.ts";
+
+/*
+ * LevelDB stores a checksum with each block, but its binding does not verify it on reads. The seal
+ * of a row does not help against a damaged key, index or filter: LevelDB then misses the newest
+ * record, and returns an older one or none.
+ *
+ * So the guard repeats each read in part. It follows the manifest to know the tables, asks its own
+ * verified copies of their indexes and filters which blocks the read needs, and compares these
+ * blocks with their checksums. Both readers see the same bytes in the system's cache. A damaged
+ * block becomes a lost range, and every read of that range fails.
+ */
+
+/** Time for which a verified block is still in the system's cache, so no disk can change it. */
+const trustMs = 1000;
+/** Time without a read after which the copies of indexes and filters are dropped. */
+const copiesIdleMs = 60_000;
+
+/** Options of a `TableGuard`. */
+export interface TableGuardOptions {
+  readonly store: string;
+  readonly damage: Pick<StoreDamage, "lost" | "copied">;
+  /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 30 KB. */
+  readonly copyBytesMax: number;
+  /** Called if a compaction has split a key, which level-moment.ts rules out. */
+  readonly onSplit: (key: Uint8Array) => void;
+}
+
+/** Verifies the blocks behind the reads of an open store. */
+export class TableGuard implements ReadVerifier {
+  readonly lost: LostRanges;
+  readonly #options: TableGuardOptions;
+  readonly #tables: HeldTables;
+  /** By the numbers of their tables, the oldest first. */
+  readonly #checks = new Map<number, TableChecks>();
+  #copyBytes = 0;
+  #usedMs = 0;
+  /** Sentences about the damaged tables, by their numbers. */
+  readonly #damaged = new Map<number, string>();
+  /** Replaced tables that LevelDB has not deleted yet, because an older iterator may read them. */
+  #retired: readonly HeldTable[] = [];
+  /** Their number when the deleted ones were last sorted out. */
+  #retiredKept = 0;
+  #checker: TableChecker | null = null;
+  #checking: Promise<void> = Promise.resolve();
+  #unchecked = 0;
+
+  constructor(options: TableGuardOptions) {
+    this.#options = options;
+    this.lost = options.damage.lost;
+    this.#tables = new HeldTables(options.store, {
+      onCompacted: (table, keys) => this.#compacted(table, keys),
+      onSplit: options.onSplit,
+    });
+  }
+
+  /** Call when LevelDB has opened the store. */
+  async attach(): Promise<void> {
+    this.#tables.attach(await currentManifest(this.#options.store));
+  }
+
+  /** Notices new and replaced tables. Call periodically, because LevelDB compacts by itself. */
+  follow(): void {
+    this.#tables.follow();
+    if (this.#copyBytes > 0 && performance.now() - this.#usedMs > copiesIdleMs) {
+      this.#checks.forEach((_checks, number) => this.#forget(number));
+    }
+  }
+
+  verifyKey(key: Uint8Array, nowMs: number): void {
+    const time = this.#begin(nowMs, trustMs);
+    const range = { gte: key, lt: keyAfter(key) };
+    for (const table of this.#tables.overlapping(range)) {
+      this.#verify(table, key, time);
+    }
+    this.lost.refuse(range);
+  }
+
+  verifyRange(range: KeyRange): void {
+    this.#verifyRange(range, this.#begin(performance.now(), trustMs));
+  }
+
+  verifyAgain(range: KeyRange): void {
+    this.#verifyRange(range, this.#begin(performance.now(), -Infinity));
+  }
+
+  #begin(nowMs: number, ageMsMax: number): CheckTime {
+    this.#usedMs = nowMs;
+    this.#tables.follow();
+    return { nowMs, trustedSinceMs: nowMs - ageMsMax };
+  }
+
+  #verifyRange(range: KeyRange, time: CheckTime): void {
+    const retired = this.#retired.filter((table) => mayHaveKeys(table, range));
+    for (const table of [...this.#tables.overlapping(range), ...retired]) {
+      this.#verify(table, range, time);
+    }
+    this.lost.refuse(range);
+  }
+
+  /** Adds all damaged blocks of a table to `lost`. May be called before `attach`. */
+  inspect(table: LiveTable): void {
+    const held = this.#tables.table(table.number) ?? this.#tables.hold(table);
+    this.#forget(table.number);
+    this.#verify(held, spanOf([table]), this.#begin(performance.now(), 0));
+  }
+
+  /** Like `inspect`, but does nothing if the table no longer belongs to the store. */
+  inspectLive(number: number): void {
+    this.#tables.follow();
+    const table = this.#tables.table(number);
+    if (table !== null) {
+      this.inspect(table);
+    }
+  }
+
+  /** Resolves when the inputs of all finished compactions are verified, and their space is free. */
+  idle(): Promise<void> {
+    this.#tables.follow();
+    return this.#checking;
+  }
+
+  /** Call when LevelDB has closed the store. */
+  async close(): Promise<void> {
+    try {
+      await this.idle();
+    } finally {
+      await this.#tables.close();
+    }
+  }
+
+  /** Verifies the parts of a table that the read of a key or of a range needs. */
+  #verify(table: HeldTable, read: Uint8Array | KeyRange, time: CheckTime): void {
+    try {
+      const checks = this.#checksOf(table, time.nowMs);
+      const damaged =
+        read instanceof Uint8Array
+          ? checks.ofKey(table.path, read, time)
+          : checks.ofRange(table.path, read, time);
+      for (const keys of damaged) {
+        this.#lose(table, keys, this.#sentence(table, "wrong checksum in a block"));
+      }
+    } catch (error) {
+      if (error instanceof StoreFailure) {
+        this.#lose(table, spanOf([table]), error.message);
+      } else if (isUnreadable(error)) {
+        this.#lose(table, spanOf([table]), this.#sentence(table, "the disk cannot read it"));
+      } else if (existsSync(table.path)) {
+        throw storeFailure(`reading ${table.path}`, error);
+      } else {
+        this.#retired = this.#retired.filter((each) => each !== table);
+        this.#forget(table.number);
+      }
+    }
+  }
+
+  #lose({ number }: HeldTable, keys: KeyRange, why: string): void {
+    this.#damaged.set(number, why);
+    this.lost.add({ ...keys, why });
+  }
+
+  #nameOf(table: LiveTable): string {
+    return tablePath(this.#options.store, table);
+  }
+
+  #sentence(table: LiveTable, why: string): string {
+    return damagedFile(this.#nameOf(table), why).message;
+  }
+
+  #checksOf(table: HeldTable, nowMs: number): TableChecks {
+    let checks = this.#checks.get(table.number);
+    if (checks === undefined) {
+      checks = new TableChecks(table.path, table, this.#nameOf(table), nowMs);
+      for (const number of this.#checks.keys()) {
+        if (this.#copyBytes + checks.bytes <= this.#options.copyBytesMax) {
+          break;
+        }
+        this.#forget(number);
+      }
+      this.#checks.set(table.number, checks);
+      this.#copyBytes += checks.bytes;
+    }
+    return checks;
+  }
+
+  #forget(number: number): void {
+    this.#copyBytes -= this.#checks.get(number)?.bytes ?? 0;
+    this.#checks.delete(number);
+  }
+
+  #retire(table: HeldTable): void {
+    const tables = [...this.#retired, { ...table, path: this.#nameOf(table) }];
+    // Asking for every file each time would take quadratic time during a long backup.
+    const isDue = tables.length > 2 * this.#retiredKept;
+    this.#retired = tables.filter(
+      ({ number, path }) => (!isDue && number !== table.number) || existsSync(path),
+    );
+    this.#retiredKept = isDue ? this.#retired.length : this.#retiredKept;
+  }
+
+  /** A changed key disturbs the order of a compaction's output, so all its keys are in doubt. */
+  #compacted(table: HeldTable, keys: KeyRange): void {
+    const copied = (why: string | null | undefined): void => {
+      if (typeof why === "string") {
+        const range = { ...keys, why: `${why}, and a compaction has copied the damage` };
+        this.lost.add(range);
+        this.#options.damage.copied(range);
+      }
+    };
+    const known = this.#damaged.get(table.number);
+    copied(known);
+    this.#unchecked += 1;
+    const check = async (): Promise<void> => {
+      // Without a second link, the file is gone.
+      if (known === undefined && table.path !== this.#nameOf(table)) {
+        this.#checker ??= new TableChecker(this.#options.store);
+        copied(await this.#checker.whatIsWrong(table, table.path).catch(() => null));
+      }
+      this.#checker = --this.#unchecked === 0 ? null : this.#checker;
+      this.#retire(table);
+      await this.#tables.release(table);
+      this.#forget(table.number);
+    };
+    // The next start deletes a link that could not be deleted now.
+    this.#checking = this.#checking.then(check).catch(() => {});
+  }
+}

@@ -1,0 +1,34 @@
+import type { Ownership } from "../arcs/ownership.ts";
+import type { FrozenState } from "../state/frozen-state.ts";
+import { stateTable } from "../state/state-tables.ts";
+import type { PreparedPart } from "../transactions/rows.ts";
+import type { ShardTables } from "./shard-tables.ts";
+
+/** The state of a data shard at one applied index, for a backup. The caller must close `state`. */
+export interface FrozenShard {
+  readonly state: FrozenState;
+  readonly ownership: Ownership;
+  readonly prepared: readonly PreparedPart[];
+  /** The stored time of the expiry clock. */
+  readonly clockMs: number;
+}
+
+/** The tables that a backup scans. */
+const scanned: readonly number[] = [
+  stateTable.keys,
+  stateTable.deadlines,
+  stateTable.answers,
+  stateTable.groups,
+  stateTable.chunks,
+  stateTable.delays,
+];
+
+/** Freezes the rows of a shard whose tables are flushed. Reads nothing from the disk. */
+export function freezeShard({ store, arcs, ledger, deadlines }: ShardTables): FrozenShard {
+  return {
+    state: store.freeze(scanned),
+    ownership: arcs.ownership,
+    prepared: [...ledger.parts.values()],
+    clockMs: deadlines.expiryClock.storedMs,
+  };
+}

@@ -1,0 +1,124 @@
+import type { ShardId } from "../../cluster/types.ts";
+import type { Database, SplitRecord } from "../disk/database.ts";
+import { chunksTable, prefixRange, statePrefixBytes } from "../disk/keys.ts";
+import { type FilterPool, KnownRows } from "./known-rows.ts";
+import { type OverlayRow, SplitRow } from "./overlay.ts";
+import type { RowCache } from "./row-cache.ts";
+import { stateTable } from "./state-tables.ts";
+
+/** The places in which `StoredRows` looks. */
+export interface StoredRowsOptions {
+  readonly shard: ShardId;
+  readonly database: Database;
+  /** The cache for the rows of all shards of the node, or null to read each from the database. */
+  readonly cache: RowCache | null;
+  /** Memory for recognising missing rows; see `KnownRows`. */
+  readonly filters: FilterPool | null;
+  /** Returns the keys of the rows that are not in the database yet. */
+  readonly unwritten: () => readonly Uint8Array[];
+}
+
+/** Reads the rows of one state that are on disk, and spares the disk by a cache and a filter. */
+export class StoredRows {
+  readonly #options: StoredRowsOptions;
+  #cache: RowCache | null;
+  #known: KnownRows | null = null;
+  #isEnding = false;
+
+  constructor(options: StoredRowsOptions) {
+    this.#options = options;
+    this.#cache = options.cache;
+  }
+
+  /** Call at the start, and when the state has moved to another prefix. */
+  open(prefix: Uint8Array): void {
+    const { shard, database, filters, unwritten } = this.#options;
+    const source = { shard, database, range: prefixRange(prefix), unwritten };
+    this.#known?.close();
+    this.#known = filters && new KnownRows(filters, source);
+  }
+
+  /** Returns the sealed record of a row, or null. With `maySplit`, it may lack a large value. */
+  get(key: Uint8Array): Uint8Array | null;
+  get(key: Uint8Array, maySplit: boolean): Uint8Array | SplitRecord | null;
+  get(key: Uint8Array, maySplit = false): Uint8Array | SplitRecord | null {
+    const known = this.#cache?.get(key);
+    if (known !== undefined) {
+      return known;
+    }
+    if (this.#known?.lacks(key) === true) {
+      return null;
+    }
+    const { database } = this.#options;
+    const record =
+      (maySplit && database.getHead ? database.getHead(key) : database.getSync(key)) ?? null;
+    if (record === null) {
+      this.#known?.missed();
+    } else if (!(record instanceof Uint8Array)) {
+      // The collector moves values, so the place of one must not be cached.
+      return record;
+    }
+    this.#cacheOf(key)?.loaded(key, record, this.#isEnding);
+    return record;
+  }
+
+  /** See `StateStore.lengthOf`. */
+  lengthOf(key: Uint8Array, isReadNext: boolean): number {
+    const known = this.#cache?.lengthOf(key);
+    if (known !== undefined) {
+      return known;
+    }
+    const stored = this.get(key, !isReadNext);
+    return stored === null || stored instanceof Uint8Array
+      ? (stored?.length ?? 0)
+      : stored.rest.length + stored.tail.length;
+  }
+
+  /** Returns whether `get` would answer without the database. */
+  isInMemory(key: Uint8Array): boolean {
+    return this.#cache?.has(key) === true || this.#known?.lacks(key) === true;
+  }
+
+  /** Must be called when a row that did not exist is written to the overlay. */
+  created(key: Uint8Array): void {
+    this.#known?.created(key);
+  }
+
+  /** Must be called for each row of the overlay when it is on disk. */
+  written(row: OverlayRow): void {
+    const { key } = row;
+    if (row instanceof SplitRow) {
+      this.#cacheOf(key)?.replaced(key, row.length);
+    } else {
+      const isIndex = key[statePrefixBytes] === stateTable.namespaceHeads;
+      this.#cacheOf(key)?.written(key, row.record, isIndex);
+    }
+  }
+
+  /**
+   * Turns the cache on or off for this state. Turning it off empties the cache of the whole node,
+   * because the rows of this state would go out of date there.
+   */
+  useCache(isUsed: boolean): void {
+    if (!isUsed) {
+      this.#cache?.clear();
+    }
+    this.#cache = isUsed ? this.#options.cache : null;
+  }
+
+  /** Runs code that reads rows about to be deleted. The cache keeps such rows only briefly. */
+  ending<T>(run: () => T): T {
+    this.#isEnding = true;
+    try {
+      return run();
+    } finally {
+      this.#isEnding = false;
+    }
+  }
+
+  /** Returns the cache for a row. A large value or the feed would push all other rows out of it. */
+  #cacheOf(key: Uint8Array): RowCache | null {
+    const table = key[statePrefixBytes];
+    return table === chunksTable || table === stateTable.feed ? null : this.#cache;
+  }
+}
