@@ -73,6 +73,8 @@ export class Stage {
   needsAllData = false;
   /** Whether an arc move has begun. */
   hasMoved = false;
+  /** The losses that the applied plans of recoveries have named. */
+  readonly announcedLosses = new Set<string>();
   /** The term of the latest recovery, and the time of the latest loss of data. */
   recoveryTerm = 0;
   lossMs = -1;

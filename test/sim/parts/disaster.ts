@@ -386,6 +386,7 @@ export class Disaster implements Part {
   ): Promise<"over" | "begun" | "refused"> {
     const stage = this.#stage;
     this.#plans.set(id, this.#plans.get(id) ?? plan);
+    plan.shards.forEach(({ mayLose }) => stage.announcedLosses.add(mayLose));
     const ending = await stage.operate(
       null,
       ({ recovery }, call) =>

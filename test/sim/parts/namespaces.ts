@@ -261,7 +261,9 @@ export function tenants(stage: Stage): Part {
     stop: loops.stop,
     check: () => (generation.isOver ? undefined : writeToEveryNamespace(stage)),
     checkLastBackup: (records) =>
-      all.forEach((it) => checkTenant(it, namespacesIn(records).get(it.name), generation.isOver)),
+      all.forEach((it) =>
+        checkTenant(it, namespacesIn(records).get(it.name), stage.announcedLosses),
+      ),
   };
 }
 
@@ -278,7 +280,7 @@ async function writeToEveryNamespace(stage: Stage): Promise<void> {
 function checkTenant(
   { name, created, deleted, keys }: Tenant,
   found: KeyValue[] | undefined,
-  isRecovered: boolean,
+  announcedLosses: ReadonlySet<string>,
 ): void {
   const promise = "namespaces stay";
   const isGone = typeof deleted === "object" && deleted.lostMs === null;
@@ -286,8 +288,9 @@ function checkTenant(
   if (deleted === undefined && created?.lostMs === null) {
     const has = (key: string): boolean => found?.some((it) => text(it.key) === key) === true;
     const lost = [...keys].find(([key, place]) => place?.lostMs === null && !has(key));
-    // A recovery deletes an empty namespace that a restore may have filled.
-    const exists = found !== undefined || isRecovered;
+    // A recovery deletes an empty namespace that a restore may have filled, if its plan says so.
+    const announcement = new RegExp(`namespace ${name}\\b.* it is deleted`);
+    const exists = found !== undefined || [...announcedLosses].some((it) => announcement.test(it));
     check(exists && lost === undefined, promise, () => `${name} lacks ${lost?.[0]}`);
   }
 }
