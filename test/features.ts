@@ -17,8 +17,15 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["cluster"],
   },
   durability: {
-    pattern: /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory/,
-    gate: ["storage/power-loss"],
+    pattern:
+      /power-loss|crash|corruption|damage|bit-flips|disk|journal|data-directory|wrong-rows|level-|split-keys/,
+    gate: [
+      "storage/power-loss",
+      "storage/crash-points",
+      "storage/disk-failures",
+      "storage/data-directory",
+      "e2e/wrong-rows",
+    ],
   },
   membership: {
     pattern:
@@ -37,7 +44,7 @@ export const features: Readonly<Record<string, Feature>> = {
   terraform: { pattern: /terraform/, gate: ["ecosystem/terraform"] },
   backups: {
     pattern: /backup|restore|archive|standby/,
-    gate: ["e2e/continuous-backup"],
+    gate: ["e2e/continuous-backup", "e2e/restore"],
   },
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
   command: {

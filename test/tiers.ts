@@ -20,17 +20,9 @@ const slow = [
   "ops/kubernetes",
   "server/{backup-schedule,connections,events,groups,kv,large-values,list-options,lock-wait,login}",
   "server/{openapi,terraform,usage,watch-http,watch-random}",
-  "storage/{arc-moves,corruption,database,expiry-clock,kv-determinism,namespace/long-deletion}",
+  "storage/{arc-moves,corruption,database,expiry-clock,kv-determinism,level-model,namespace/long-deletion}",
   "storage/{payloads/collector,payloads/payload-store,reclaimer,row-cache,store-damage,workload}",
   "transport/grpc-transport",
-];
-
-/** Those of them that take too long for the gate, too. */
-const slowest = [
-  "client/{combining/burst,forgotten-connections}",
-  "sim/node/{broken-nodes,changed-shards,near-*,node-sim,quiet-links,reader-*,second-faults}",
-  "sim/node/*-{backups,moves,recovery,watches}",
-  "storage/{corruption,store-damage}",
 ];
 
 /** Returns the name of a test file: its path below test/, without `.test.ts`. */
@@ -57,7 +49,7 @@ export function tierOf(file: string): Tier {
     return "quick";
   }
   if (isIn(slow)) {
-    return isIn(slowest) ? "full" : "gate";
+    return "gate";
   }
   if (!startsPrograms(file)) {
     return "quick";
