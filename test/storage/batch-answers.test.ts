@@ -8,6 +8,7 @@ import { timePassedMsMax } from "../../storage/retries/kept-answers.ts";
 import { stateLimits } from "../../storage/state/state-limits.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { seed } from "../support/seed.ts";
+import { recomputeDigest } from "../support/rows.ts";
 import { bytes, hex, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { moves, MovingShards, nameThat } from "./moving-shards.ts";
 
@@ -136,7 +137,7 @@ test("shared rows answer like single ones, through acknowledgements, moves and r
     }
     const kept = [...(await answerRows(pair.donor)), ...(await answerRows(pair.taker))];
     assert.equal(kept.flat().length, model.size);
-    assert.equal(await pair.donor.machine.recomputeDigest(), pair.donor.machine.digest);
+    assert.equal(await recomputeDigest(pair.donor.machine), pair.donor.machine.digest);
   });
   await fc.assert(property, { seed, numRuns: 80 });
 });
