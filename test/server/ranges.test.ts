@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { Guard } from "../../server/data/keyspace/guard.ts";
 import { MergedScan } from "../../server/data/keyspace/merged-scan.ts";
@@ -196,6 +197,27 @@ describe("ranges of keys", () => {
     assert.ok(JSON.stringify(items).includes(`"key64":"${key64}"`));
     const folded = await page("/v1/kv?prefix=%FF&delimiter=%00&keys_only");
     assert.equal(folded.prefixes?.length, 1);
+  });
+
+  test("a scan reads one chunk of each shard ahead, and again if that has failed", async (context) => {
+    const shards = server.service.shardsOf(Buffer.from("k/")).length;
+    let queries = 0;
+    context.after(() => (server.service.intercept = () => {}));
+    server.service.intercept = () =>
+      ++queries > shards && queries <= 2 * shards
+        ? Promise.reject(new ServiceError("client_limit", "no room"))
+        : undefined;
+    const range = { prefix: Buffer.from("k/"), start: Buffer.from("k/"), end: null };
+    const how = { keysOnly: true, delimiter: null, limit: 10, bytesMax: 1000, readsAhead: true };
+    const call = server.call();
+    const consistency = { type: "linearizable" } as const;
+    const listing = await server.keyspace.scan({ ...range, ...how, consistency }, call);
+    await listing.hasMore();
+    await nextTurn();
+    assert.equal(queries, 2 * shards);
+    const keys: string[] = [];
+    await listing.forEach((it) => "key" in it && keys.push(Buffer.from(it.key).toString()) > 0);
+    assert.deepEqual(keys, names);
   });
 
   test("the merge skips to a key that no shard has read yet", async () => {
