@@ -77,8 +77,16 @@ export class KeyRecords {
       for (const { key, body } of rows) {
         this.#addNewKeys(records, writes, key);
         const stored = decodeStoredRecord(body);
-        const remainingMs = hasOwnDeadline(stored) ? await deadlines.restOf(key) : null;
-        const delayMs = stored.job?.delayMs ? await delays.restOf(key) : null;
+        const hasDeadline = hasOwnDeadline(stored);
+        const hasDelay = Boolean(stored.job?.delayMs);
+        while (hasDeadline && !deadlines.reaches(key)) {
+          await deadlines.step();
+        }
+        while (hasDelay && !delays.reaches(key)) {
+          await delays.step();
+        }
+        const remainingMs = hasDeadline ? deadlines.restOf(key) : null;
+        const delayMs = hasDelay ? delays.restOf(key) : null;
         const decided = writes.take(key);
         const record = decided === undefined ? stored : this.#recordAfter(stored, decided);
         this.#add(records, key, record, {
@@ -155,23 +163,29 @@ class TimeRows {
   readonly #clockMs: number;
   #rows: readonly StateRow[] = [];
   #at = 0;
+  #isDone = false;
 
   constructor(steps: AsyncIterator<readonly StateRow[], void>, clockMs: number) {
     this.#steps = steps;
     this.#clockMs = clockMs;
   }
 
-  /** Resolves to the time that a key has left, or null if it has no row. The keys must ascend. */
-  async restOf(key: Uint8Array): Promise<number | null> {
-    do {
-      for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
-        const order = Buffer.compare(row.key, key);
-        if (order >= 0) {
-          return order === 0 ? remainingAt(decodeKeyDeadline(row.body), this.#clockMs) : null;
-        }
+  /** Passes the rows before a key. Returns false if `step` is due. The keys must ascend. */
+  reaches(key: Uint8Array): boolean {
+    for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
+      if (Buffer.compare(row.key, key) >= 0) {
+        return true;
       }
-    } while (await this.step());
-    return null;
+    }
+    return this.#isDone;
+  }
+
+  /** Returns the time that a key has left, or null if it has no row. Call after `reaches`. */
+  restOf(key: Uint8Array): number | null {
+    const row = this.#rows[this.#at];
+    return row !== undefined && Buffer.compare(row.key, key) === 0
+      ? remainingAt(decodeKeyDeadline(row.body), this.#clockMs)
+      : null;
   }
 
   /** Reads the next rows. Resolves to false if there are none. */
@@ -179,6 +193,7 @@ class TimeRows {
     const { done, value } = await this.#steps.next();
     this.#rows = done === true ? [] : value;
     this.#at = 0;
-    return done !== true;
+    this.#isDone = done === true;
+    return !this.#isDone;
   }
 }

@@ -112,6 +112,8 @@ export interface IterateOptions {
   readonly reverse?: boolean;
   /** True: return only keys, with empty values. */
   readonly keysOnly?: boolean;
+  /** The first bytes of all keys, if the caller uses `nextNames`. Needs `keysOnly`, and ascends. */
+  readonly namesAfter?: Uint8Array;
   /** Returns false for a key whose value the caller ignores. The value may then be incomplete. */
   readonly needsValue?: ((key: Uint8Array) => boolean) | undefined;
 }
@@ -126,6 +128,11 @@ export interface DatabaseIterator {
    * end of the range.
    */
   next(count: number): Promise<readonly DatabasePair[]>;
+  /**
+   * In place of `next` and `seek`: returns the keys without `namesAfter`, as strings with one
+   * character per byte. Absent if that is no faster.
+   */
+  nextNames?(count: number): Promise<readonly string[]>;
   /**
    * Continues with another part of the iterator's range, as it was at the same moment. Only for
    * ascending order, and not during a step. Blocks the event loop like `getSync`, and also while it

@@ -1,10 +1,11 @@
-import type { Iterator } from "classic-level";
+import type { Iterator, Snapshot } from "classic-level";
 import { assert } from "../../cluster/assert.ts";
 import type { DatabaseIterator, DatabasePair, IterateOptions, KeyRange } from "./database.ts";
 import { storeFailure } from "./failure.ts";
-import { keyAfter } from "./key-ranges.ts";
+import { keyAfter, latin1Of } from "./key-ranges.ts";
 import type { Level } from "./level.ts";
 import { atThisMoment } from "./level-moment.ts";
+import { LevelNames, textKeys } from "./level-names.ts";
 import type { LevelHealth } from "./level-writes.ts";
 import { overlaps, type ReadVerifier } from "./lost-ranges.ts";
 import { reportNativeGarbage } from "./native-garbage.ts";
@@ -29,6 +30,10 @@ export interface IteratorHost {
 /** An iterator of a LevelDatabase. It verifies the blocks that each step has passed. */
 export class LevelIterator implements DatabaseIterator {
   readonly #iterator: Iterator<Level, Uint8Array, Uint8Array>;
+  /** A second iterator of the same moment, until it meets a key that it cannot read. */
+  #names: LevelNames | null = null;
+  /** The last name that `#names` has returned. */
+  #lastName: string | null = null;
   readonly #options: IterateOptions;
   readonly #host: IteratorHost;
   /** The part of the range that no step has passed yet. */
@@ -43,16 +48,25 @@ export class LevelIterator implements DatabaseIterator {
     this.#host = host;
     this.#rest = range;
     this.#options = options;
-    this.#iterator = atThisMoment(host.level, (snapshot) =>
-      host.level.iterator({
+    const { reverse = false, keysOnly, namesAfter } = options;
+    const open = <Key>(keyEncoding: "view" | typeof textKeys, snapshot: Snapshot) =>
+      host.level.iterator<Key, Key>({
         snapshot,
-        gte: range.gte,
-        lt: range.lt,
-        reverse: options.reverse ?? false,
-        values: options.keysOnly !== true,
+        gte: range.gte as Key,
+        lt: range.lt as Key,
+        reverse,
+        keyEncoding: keyEncoding as string,
+        values: keysOnly !== true,
+        // The binding would make an empty buffer for each value that it leaves out.
+        valueEncoding: keysOnly === true ? "utf8" : "view",
         highWaterMarkBytes: stepBytesMax,
-      }),
-    );
+      });
+    this.#iterator = atThisMoment(host.level, (snapshot) => {
+      if (namesAfter !== undefined && (namesAfter.at(-1) ?? 0) < 0x80) {
+        this.#names = new LevelNames(open<string>(textKeys, snapshot), namesAfter);
+      }
+      return open<Uint8Array>("view", snapshot);
+    });
   }
 
   get isOpen(): boolean {
@@ -68,7 +82,28 @@ export class LevelIterator implements DatabaseIterator {
     this.#isNarrowed = true;
   }
 
-  async next(count: number): Promise<readonly DatabasePair[]> {
+  next(count: number): Promise<readonly DatabasePair[]> {
+    return this.#step(
+      count,
+      (rows) => this.#read(rows),
+      ([key]) => key,
+    );
+  }
+
+  nextNames(count: number): Promise<readonly string[]> {
+    return this.#step(
+      count,
+      (rows) => this.#readNames(rows),
+      (name) => this.#keyOf(name),
+    );
+  }
+
+  /** Reads rows, and verifies the blocks behind them. */
+  async #step<Row>(
+    count: number,
+    read: (count: number) => Promise<readonly Row[]>,
+    keyOf: (row: Row) => Uint8Array,
+  ): Promise<readonly Row[]> {
     const { verifier, health } = this.#host;
     const { gte, lt } = this.#rest;
     if (Buffer.compare(gte, lt) >= 0) {
@@ -78,10 +113,10 @@ export class LevelIterator implements DatabaseIterator {
     if (isDamaged && this.#options.reverse !== true) {
       verifier.lost.refuse({ gte, lt: keyAfter(gte) });
     }
-    let pairs: readonly DatabasePair[] = [];
+    let rows: readonly Row[] = [];
     try {
       // LevelDB looks one record beyond the range. If that fails, the binding drops the whole step.
-      pairs = await this.#read(isDamaged ? 1 : count);
+      rows = await read(isDamaged ? 1 : count);
     } catch (error) {
       verifier?.verifyAgain(this.#rest);
       if (!isDamaged || storeFailure("reading", error).code !== "corrupt") {
@@ -89,10 +124,11 @@ export class LevelIterator implements DatabaseIterator {
       }
     }
     if (this.#isNarrowed) {
-      pairs = pairs.filter(([key]) => Buffer.compare(key, lt) < 0);
+      rows = rows.filter((row) => Buffer.compare(keyOf(row), lt) < 0);
     }
-    verifier?.verifyRange(this.#pass(pairs.at(-1)?.[0]));
-    return pairs;
+    const last = rows.at(-1);
+    verifier?.verifyRange(this.#pass(last === undefined ? undefined : keyOf(last)));
+    return rows;
   }
 
   /** Returns the keys that a step has passed. It ended with `last`, or at the end of the range. */
@@ -112,7 +148,6 @@ export class LevelIterator implements DatabaseIterator {
 
   async #read(count: number): Promise<readonly DatabasePair[]> {
     const read = await this.#iterator.nextv(count);
-    // LevelDB's binding leaves omitted values undefined.
     const pairs: DatabasePair[] =
       this.#options.keysOnly === true ? read.map(([key]) => [key, noBytes]) : read;
     const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
@@ -120,7 +155,33 @@ export class LevelIterator implements DatabaseIterator {
     return pairs;
   }
 
+  async #readNames(count: number): Promise<readonly string[]> {
+    if (this.#names !== null) {
+      const names = await this.#names.next(count);
+      const bytes = names?.reduce((sum, name) => sum + name.length, 0) ?? stepBytesMax;
+      this.#copiedBytes = Math.max(this.#copiedBytes, bytes + 2 * count * rowSlotBytes);
+      if (names !== null) {
+        this.#lastName = names.at(-1) ?? this.#lastName;
+        return names;
+      }
+      await this.#names.close();
+      this.#names = null;
+      if (this.#lastName !== null) {
+        // That key exists, so the seek need not pass deleted ones.
+        this.#iterator.seek(this.#keyOf(this.#lastName));
+        await this.#read(1);
+      }
+    }
+    const start = this.#options.namesAfter?.length;
+    return (await this.#read(count)).map(([key]) => latin1Of(key.subarray(start)));
+  }
+
+  #keyOf(name: string): Uint8Array {
+    return Buffer.concat([this.#options.namesAfter ?? noBytes, Buffer.from(name, "latin1")]);
+  }
+
   async close(): Promise<void> {
+    await this.#names?.close();
     await this.#iterator.close();
     this.#isOpen = false;
     reportNativeGarbage(this.#copiedBytes);

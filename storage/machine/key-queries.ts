@@ -269,28 +269,32 @@ export class KeyQueries {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#options.arcs.visible();
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));
-    const scan = this.#store.scan(stateTable.keys, start, end, undefined, { keysOnly: true });
+    const keyOf = (name: string): Uint8Array => Buffer.from(name, "latin1");
+    const counts = (name: string): boolean =>
+      !changed.has(name) && isVisible?.(keyOf(name)) !== false;
+    const scan = this.#store.names(stateTable.keys, start, end);
     let count = 0;
     let next: Uint8Array | null = null;
     try {
       for (let left = limit; next === null;) {
-        const rows = await scan.next(Math.min(countedPerStep, left + 1));
-        const last = rows.at(-1);
+        const names = await scan.next(Math.min(countedPerStep, left + 1));
+        const last = names.at(-1);
         if (last === undefined) {
           break;
         }
-        for (const { key } of rows.slice(0, left)) {
-          const hasChanged = changed.size > 0 && changed.has(latin1Of(key));
-          count += hasChanged || isVisible?.(key) === false ? 0 : 1;
-        }
-        next = rows[left]?.key ?? null;
-        left -= rows.length;
+        count +=
+          changed.size === 0 && isVisible === undefined
+            ? Math.min(names.length, left)
+            : names.slice(0, left).filter(counts).length;
+        const first = names[left];
+        next = first === undefined ? null : keyOf(first);
+        left -= names.length;
         // The database has to pass the values that lie between the keys.
         if (
           left > 0 &&
-          (await this.#store.sizeOfRange(stateTable.keys, start, last.key)) > bytesMax
+          (await this.#store.sizeOfRange(stateTable.keys, start, keyOf(last))) > bytesMax
         ) {
-          next = keyAfter(last.key);
+          next = keyAfter(keyOf(last));
         }
       }
     } finally {
@@ -303,7 +307,8 @@ export class KeyQueries {
   }
 
   async #contents({ ofGroups, start }: ContentsQuery): Promise<QueryResult> {
-    const [asOf, items] = [this.#asOf(), new Array<ContentsItem>()];
+    const asOf = this.#asOf();
+    const items: ContentsItem[] = [];
     const table = ofGroups ? stateTable.groups : stateTable.keys;
     let next: Uint8Array | null = null;
     let bytes = 0;
@@ -388,19 +393,19 @@ export class KeyQueries {
   }
 
   #item(key: Uint8Array, record: StoredRecord, { keysOnly, withGroups }: ScanQuery): ScanItem {
-    const live = this.#live(key, keysOnly ? { ...record, value: noBytes } : record);
+    const live = this.#live(key, record, keysOnly ? noBytes : record.value);
     const id = withGroups === true ? groupOf(record) : null;
     const group = id === null ? null : this.#groups.nameOf(id);
     return group === null ? { key, record: live } : { key, record: live, group };
   }
 
-  #live(key: Uint8Array, record: StoredRecord): LiveRecord {
+  #live(key: Uint8Array, record: StoredRecord, value = record.value): LiveRecord {
     const job = record.job && jobWithRest(record, (ms) => this.#keys.remainingMs(key, ms, "delay"));
-    return withJob(job, withManifest(record.large, this.#timed(key, record)));
+    return withJob(job, withManifest(record.large, this.#timed(key, record, value)));
   }
 
-  #timed(key: Uint8Array, record: StoredRecord): LiveRecord {
-    const { value, contentType, createRevision, modRevision, version, ttlMs } = record;
+  #timed(key: Uint8Array, record: StoredRecord, value: Uint8Array): LiveRecord {
+    const { contentType, createRevision, modRevision, version, ttlMs } = record;
     if (ttlMs === groupTtlMs) {
       const time = this.#groups.timeOf(record.deadlineRevision);
       return { value, contentType, createRevision, modRevision, version, ...time };
@@ -475,5 +480,5 @@ const contentsMax = 1000;
  */
 const rowsPerStep = 1024;
 /** Number of keys that a count reads at a time. Other requests run between these steps. */
-const countedPerStep = 512;
+const countedPerStep = 1024;
 const noBytes = new Uint8Array(0);

@@ -30,6 +30,7 @@ import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
 import { createSnapshotReader } from "../snapshot/reader.ts";
 import type { SnapshotReceiver } from "../snapshot/receiver.ts";
+import { NameScan } from "./name-scan.ts";
 import { FrozenState } from "./frozen-state.ts";
 import { KeyCount } from "./key-count.ts";
 import type { FilterPool } from "./known-rows.ts";
@@ -403,18 +404,15 @@ export class StateStore {
    * null, the scan extends to the end of the table. The caller must close it.
    *
    * @param needsBody returns false for keys whose rows the scan should return with an empty body
-   * @param how with `keysOnly`, all bodies are empty
    */
   scan(
     table: number,
     start: Uint8Array,
     end: Uint8Array | null,
     needsBody?: (key: Uint8Array) => boolean,
-    how: Pick<IterateOptions, "reverse" | "keysOnly"> = {},
+    how: Pick<IterateOptions, "reverse"> = {},
   ): StateScan {
-    const needsValue = how.keysOnly
-      ? () => false
-      : needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
+    const needsValue = needsBody && ((key: Uint8Array): boolean => needsBody(keyInTable(key)));
     const range = stateRange(this.#prefix, table, start, end);
     return new StateScan(
       this.#database,
@@ -424,6 +422,11 @@ export class StateStore {
       needsValue,
       how.reverse,
     );
+  }
+
+  /** Like `scan`, for the keys alone. */
+  names(table: number, start: Uint8Array, end: Uint8Array | null): NameScan {
+    return new NameScan(this.#database, this.#overlay, stateRange(this.#prefix, table, start, end));
   }
 
   /** Resolves to the approximate size on the disk of a table's rows with `start <= key < end`. */

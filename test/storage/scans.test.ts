@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { after, describe, it } from "node:test";
 import fc from "fast-check";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
+import { LevelNames } from "../../storage/disk/level-names.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { ScanQuery } from "../../storage/commands/queries.ts";
@@ -71,16 +72,48 @@ for (const { name, open } of databases) {
       await harness.database.close();
     });
 
+    it("counts keys of any bytes, stored or not, between bounds of any bytes", async () => {
+      // Text comes first, so that a count meets other bytes only after some steps.
+      const piece = fc.constantFrom("00", "61", "62", "c3a4", "c3", "efbbbf", "efbfbd", "ff");
+      const word = fc.array(piece, { minLength: 1, maxLength: 3 }).map((all) => all.join(""));
+      const changes = fc.array(fc.tuple(word, fc.boolean()), { maxLength: 30, size: "max" });
+      const bounds = fc.tuple(word, word).map((both) => both.toSorted());
+      const keyOf = (hex: string) => Buffer.from(hex, "hex");
+      const harness = await ShardHarness.create({}, await open());
+      const texts = Array.from({ length: 1100 }, (_, at) => `0${at}`);
+      harness.run(...texts.map((key) => make.put(key, "")));
+      const keys = new Set(texts.map((key) => Buffer.from(key).toString("hex")));
+      const limits = fc.constantFrom(3, 1030, 5000);
+      const property = fc.asyncProperty(changes, bounds, limits, async (all, range, limit) => {
+        await harness.persist();
+        for (const [hex, isPut] of all) {
+          harness.run({ ...(isPut ? make.put("", "") : make.delete("")), key: keyOf(hex) });
+          keys[isPut ? "add" : "delete"](hex);
+        }
+        for (const [start = "", end = "ffffffff"] of [range, []]) {
+          const inside = [...keys].filter((hex) => hex >= start && hex < end).sort();
+          const query = { mode: "count", start: keyOf(start), end: keyOf(end), limit } as const;
+          const { count, next } = (await scan(harness, query)).counted ?? assert.fail();
+          assert.deepEqual(
+            [count, next && Buffer.from(next).toString("hex")],
+            [Math.min(limit, inside.length), inside[limit] ?? null],
+          );
+        }
+      });
+      await fc.assert(property, { ...fuzzParameters(30), endOnFailure: true });
+      await harness.database.close();
+    });
+
     it("stops a count that passes many stored bytes", async () => {
       const database = await open();
       const harness = await ShardHarness.create({}, database);
-      harness.run(...Array.from({ length: 600 }, (_, at) => make.put(`k${1000 + at}`, `${at}`)));
+      harness.run(...Array.from({ length: 1100 }, (_, at) => make.put(`k${1000 + at}`, `${at}`)));
       await harness.persist();
       await (database instanceof LevelDatabase ? database.tables.flush() : null);
       const first = await scan(harness, { mode: "count", bytesMax: 1 });
       const rest = await scan(harness, { mode: "count", start: first.counted?.next ?? bytes("") });
       assert.deepEqual([first.more, rest.more], [true, false]);
-      assert.equal((first.counted?.count ?? 0) + (rest.counted?.count ?? 0), 600);
+      assert.equal((first.counted?.count ?? 0) + (rest.counted?.count ?? 0), 1100);
       await database.close();
     });
 
@@ -206,4 +239,30 @@ it("Point reads of several keys end before the first value that exceeds the limi
   assert.equal(await read(["a", "b", "missing", "c"], 6), 1);
   assert.equal(await read(["c", "missing", "a"], 2), 2);
   assert.equal(await read(["a"], 2), 0);
+});
+
+it("LevelDB returns names after a prefix of any bytes, and makes buffers only if it must", async (context) => {
+  const path = await mkdtemp(join(directory, "db-"));
+  const database = await LevelDatabase.open(path, { createIfMissing: true });
+  for (const prefix of ["20e201", "21f09f8001", "22c3a4", "23c3"].map((it) =>
+    Buffer.from(it, "hex"),
+  )) {
+    const names = ["a", "\xa4", "\xc3\xa4", "\xff"];
+    const batch = database.batch();
+    names.forEach((name) =>
+      batch.put(Buffer.concat([prefix, Buffer.from(name, "latin1")]), prefix),
+    );
+    await batch.write(false);
+    const range = { gte: prefix, lt: Buffer.of(prefix.readUInt8() + 1) };
+    const iterator = database.iterate(range, { keysOnly: true, namesAfter: prefix });
+    const { mock } = context.mock.method(LevelNames.prototype, "next");
+    for (const name of [...names, undefined]) {
+      assert.equal((await iterator.nextNames?.(1))?.[0], name);
+    }
+    const asText = await Promise.all(mock.calls.map(({ result }) => result));
+    assert.deepEqual(asText, prefix.at(-1) === 1 ? [["a"], null] : []);
+    mock.restore();
+    await iterator.close();
+  }
+  await database.close();
 });

@@ -73,6 +73,20 @@ async function keysIn(database: Database, range: KeyRange): Promise<readonly str
   return (await Array.fromAsync(pairsOf(database, range))).map(([key]) => hex(key));
 }
 
+/** Like `keysIn` for all keys, in the way of a count. */
+async function namesIn(database: Database): Promise<readonly string[]> {
+  const iterator = database.iterate(all, { keysOnly: true, namesAfter: all.gte });
+  const keys: string[] = [];
+  try {
+    for (let names; (names = await iterator.nextNames?.(7))?.length;) {
+      keys.push(...names.map((name) => hex(Buffer.from(`\x20${name}`, "latin1"))));
+    }
+    return keys;
+  } finally {
+    await iterator.close();
+  }
+}
+
 function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("hex");
 }
@@ -92,18 +106,27 @@ test("a flipped bit anywhere in a table gives right answers or errors", async (c
     await flip(path, round % 8 === 0 ? random.between(0, 999) : at, random.between(0, 7));
     const listed = [...expected.keys()].map((row) => hex(keyOf(row))).sort();
     const list = async () => assert.deepEqual(await keysIn(level, all), listed);
-    errors += isInKey && at < key + 2 ? await unlessDamaged(list) : 0;
+    const count = async () => assert.deepEqual(await namesIn(level), listed);
+    errors += isInKey && at < key + 2 ? await unlessDamaged(round % 8 === 1 ? list : count) : 0;
     for (let row = 0; row < rows; row++) {
       errors += await unlessDamaged(() => {
         const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
         assert.equal(found && hex(found), wanted && hex(wanted), `round ${round}, row ${row}`);
       });
     }
+    errors += await unlessDamaged(count);
     errors += await unlessDamaged(list);
     assert.equal(level.failure, null);
     await directory.close();
   }
   assert.ok(errors > 0);
+});
+
+test("a read of names alone notices a damaged key", async (context) => {
+  const { directory, level, path } = await twoTables(context);
+  await flip(path, (await readFile(path)).indexOf("-12") + 1);
+  await assert.rejects(namesIn(level), DamagedRead);
+  await directory.close();
 });
 
 test("every read is verified, however busy the store is", async (context) => {

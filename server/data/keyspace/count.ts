@@ -13,7 +13,7 @@ export interface CountPage extends Counted {
 }
 
 /** Keys and stored bytes that the shards pass for one page if their shares are equal. */
-const pageKeys = 32_768;
+const pageKeys = 131_072;
 const pageBytes = 64 * 1024 * 1024;
 
 /** Counts the first keys of a range. The shards send only numbers. */
