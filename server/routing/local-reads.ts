@@ -21,6 +21,7 @@ import { KeysLost } from "./damage.ts";
 import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
 import { maxStalenessOf } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
+import { ScanPace } from "./scan-pace.ts";
 
 /** The dependencies of local reads. */
 export interface LocalReadsOptions {
@@ -73,9 +74,11 @@ const lookMsMax = 100;
 export class LocalReads {
   readonly #options: LocalReadsOptions;
   readonly #scans = new Slots(scansMax);
+  readonly #pace: ScanPace;
 
   constructor(options: LocalReadsOptions) {
     this.#options = options;
+    this.#pace = new ScanPace(options.timers);
   }
 
   /**
@@ -238,11 +241,13 @@ export class LocalReads {
     }
     return this.#scans.run(async () => {
       const { clock } = this.#options;
+      await this.#pace.begin(query.limit);
       // The client has disconnected or the deadline has passed, so nobody needs the result.
       if (terms.signal?.aborted || clock() > terms.deadlineMs) {
         throw tooManyReads(machine.shard);
       }
       const result = await machine.query(query);
+      this.#pace.ended(result.type === "scan" ? result.items.length : 0);
       // Finish large scans one at a time, so that other requests can run between them.
       const bytes = bytesOfList(result);
       await runWork(bytes, () => pay(terms, bytes));

@@ -339,6 +339,14 @@ export class Call {
     return null;
   }
 
+  /**
+   * Resolves when the node has handled the input that waits now. Returns null unless the protocol
+   * runs on the real event loop, and overrides it.
+   */
+  nextIteration(): Promise<void> | null {
+    return null;
+  }
+
   /** Runs the writes of the client's batches; see `Account.batchWrites`. */
   get batchWrites(): Slots {
     return this.#account.batchWrites;

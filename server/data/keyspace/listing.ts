@@ -80,7 +80,7 @@ export class Listing {
   async hasMore(): Promise<boolean> {
     if (this.#stepBytes >= bytesPerStep) {
       this.#stepBytes = 0;
-      await this.#call.nextSlice();
+      await (this.#call.nextSlice() ?? this.#call.nextIteration());
     }
     return !this.#hasEnded && this.#scan.fill();
   }

@@ -150,7 +150,7 @@ export class MergedScan {
     this.#last = null;
     this.#narrow(this.#rest, key);
     const isSkipped = (item: ScanItem | undefined): boolean =>
-      item !== undefined && compareKeys(item.key, key) < 0 !== (this.#range.reverse === true);
+      item !== undefined && Buffer.compare(item.key, key) < 0 !== (this.#range.reverse === true);
     for (const part of [...this.#ready.splice(0), ...this.#drained.splice(0)]) {
       while (isSkipped(part.items[part.at])) {
         part.at += 1;
@@ -230,7 +230,8 @@ export class MergedScan {
     while (low < high) {
       const middle = (low + high) >>> 1;
       const other = ready[middle];
-      if (direction * compareKeys(other?.items[other.at]?.key ?? item.key, item.key) > 0) {
+      const key = other?.items[other.at]?.key ?? item.key;
+      if (direction * compareKeys(key, item.key, this.#range.prefix.length) > 0) {
         low = middle + 1;
       } else {
         high = middle;
@@ -357,10 +358,13 @@ function dropAhead(part: ShardPart): void {
   void ahead?.chunk.then(ahead.held.release);
 }
 
-/** Orders keys like `Buffer.compare`, whose call takes longer than a few bytes do. */
-function compareKeys(one: Uint8Array, other: Uint8Array): number {
-  const length = Math.min(one.length, other.length, shortKeyBytes);
-  for (let at = 0; at < length; at++) {
+/**
+ * Orders keys whose first `equalBytes` are equal. The next few bytes mostly decide, and take less
+ * time than a call of `Buffer.compare`.
+ */
+function compareKeys(one: Uint8Array, other: Uint8Array, equalBytes: number): number {
+  const length = Math.min(one.length, other.length, equalBytes + shortKeyBytes);
+  for (let at = equalBytes; at < length; at++) {
     if (one[at] !== other[at]) {
       return (one[at] ?? 0) - (other[at] ?? 0);
     }

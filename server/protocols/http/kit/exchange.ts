@@ -3,6 +3,7 @@ import { performance } from "node:perf_hooks";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type ErrorCode, ServiceError } from "../../../base/api/errors.ts";
 import { Call, type CallOptions } from "../../../data/keyspace/call.ts";
+import { soon } from "../../../base/runtime/timers.ts";
 import { parseTraceparent } from "../../../base/tracing/trace-context.ts";
 import type { Span, Tracer } from "../../../base/tracing/tracing.ts";
 import type { RequestObserver } from "../../../telemetry/request-observer.ts";
@@ -125,6 +126,10 @@ export class Exchange extends Call {
   /** See `FairScheduler.next`. */
   override nextSlice(): Promise<void> | null {
     return this.#options.connections.nextSlice(this.#account);
+  }
+
+  override nextIteration(): Promise<void> {
+    return new Promise((resolve) => soon(resolve));
   }
 
   /** Pauses the body of the request until the next slice of its client. */
