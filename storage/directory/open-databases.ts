@@ -26,6 +26,8 @@ export interface OpenState {
 
 /** Memory that the guard may use for each table that LevelDB may keep open. */
 const guardBytesPerTable = 8 * 1024;
+/** Files that the guard may keep open. A process with few files lets LevelDB have 1,000 tables. */
+const guardFiles = { few: 16, many: 256 };
 
 /** Verifies and opens the database of the state. `identity` is null in a new directory. */
 export async function openState(
@@ -37,10 +39,12 @@ export async function openState(
   const returned = await reinstateTables(store);
   const damage = await openDamage(options, identity);
   await LevelDatabase.checkUnused(store);
+  const { openFilesMax = 1000 } = sizes;
   const guard = new TableGuard({
     store,
     damage,
-    copyBytesMax: guardBytesPerTable * (sizes.openFilesMax ?? 1000),
+    copyBytesMax: guardBytesPerTable * openFilesMax,
+    filesMax: openFilesMax > 1000 ? guardFiles.many : guardFiles.few,
     onSplit: (key) => options.onSplit?.(key),
   });
   let state: LevelDatabase | null = null;

@@ -118,12 +118,21 @@ export class HeldTables {
   }
 
   /** Returns the tables that may have keys of the range, also those that are not released yet. */
-  overlapping(range: KeyRange): readonly HeldTable[] {
-    const { gte, lt } = range;
+  overlapping({ gte, lt }: KeyRange): readonly HeldTable[] {
+    return this.#between(gte, lt, 0);
+  }
+
+  /** Like `overlapping`, for one key. */
+  holding(key: Uint8Array): readonly HeldTable[] {
+    return this.#between(key, key, 1);
+  }
+
+  /** @param isClosed 1 if `end` belongs to the range, else 0 */
+  #between(start: Uint8Array, end: Uint8Array, isClosed: 0 | 1): readonly HeldTable[] {
     const found: HeldTable[] = [];
     this.#levels.forEach((level, depth) => {
-      for (let at = firstReaching(level, gte), table; (table = level[at]) !== undefined; at++) {
-        if (compare(table.smallest, lt) < 0) {
+      for (let at = firstReaching(level, start), table; (table = level[at]) !== undefined; at++) {
+        if (compare(table.smallest, end) < isClosed) {
           found.push(table);
         } else if (depth > 0 && compare(table.smallest, table.largest) < 0) {
           // A table with versions of only one key may stand before another that ends with that key.
@@ -132,7 +141,7 @@ export class HeldTables {
       }
     });
     for (const table of this.#compacted) {
-      if (mayHaveKeys(table, range)) {
+      if (compare(table.smallest, end) < isClosed && compare(table.largest, start) >= 0) {
         found.push(table);
       }
     }
@@ -261,9 +270,11 @@ function firstReaching(level: readonly LiveTable[], key: Uint8Array): number {
 
 /** Like `Buffer.compare`, whose native call costs more than comparing two short keys. */
 function compare(one: Uint8Array, other: Uint8Array): number {
-  for (let i = 0; i < one.length && i < other.length; i++) {
-    if (one[i] !== other[i]) {
-      return (one[i] ?? 0) - (other[i] ?? 0);
+  const length = Math.min(one.length, other.length);
+  for (let i = 0; i < length; i++) {
+    const difference = (one[i] ?? 0) - (other[i] ?? 0);
+    if (difference !== 0) {
+      return difference;
     }
   }
   return one.length - other.length;

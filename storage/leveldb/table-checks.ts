@@ -1,6 +1,7 @@
-import { closeSync, openSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
-import { damagedFile, type LiveTable } from "./level-manifest.ts";
+import type { HeldTable } from "./held-tables.ts";
+import { damagedFile } from "./level-manifest.ts";
+import type { OpenTables } from "./open-tables.ts";
 import { TableMap } from "./table-map.ts";
 
 /** The places of index and filters in the list of times. The blocks follow. */
@@ -25,20 +26,13 @@ export class TableChecks {
   readonly #map: TableMap;
   readonly #name: string;
   readonly #verifiedMs: Float64Array;
-  /** The descriptor during a check that has needed the file. */
-  #file: number | null = null;
+  readonly #files: OpenTables;
 
-  /**
-   * @param path the file to read
-   * @param name the path that messages name
-   */
-  constructor(path: string, table: LiveTable, name: string, nowMs: number) {
+  /** @param name the path that messages name */
+  constructor(table: HeldTable, files: OpenTables, name: string, nowMs: number) {
     this.#name = name;
-    try {
-      this.#map = new TableMap(this.#open(path), table, name);
-    } finally {
-      this.#close();
-    }
+    this.#files = files;
+    this.#map = new TableMap(files.open(table), table, name);
     this.#verifiedMs = new Float64Array(firstBlockSlot + this.#map.blocks);
     this.#verifiedMs.fill(nowMs, 0, firstBlockSlot).fill(-Infinity, firstBlockSlot);
   }
@@ -48,50 +42,47 @@ export class TableChecks {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }
 
-  ofKey(path: string, key: Uint8Array, time: CheckTime): readonly KeyRange[] {
+  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly KeyRange[] {
     const block = this.#map.blockFor(key);
     if (block === null) {
       return noRanges;
     }
-    try {
-      this.#checkPart(path, filtersSlot, time);
-      return this.#checkBlocks(path, block, block, time);
-    } finally {
-      this.#close();
-    }
+    this.#checkPart(table, filtersSlot, time);
+    return this.#checkBlocks(table, block, block, time);
   }
 
-  ofRange(path: string, { gte, lt }: KeyRange, time: CheckTime): readonly KeyRange[] {
+  ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly KeyRange[] {
     const map = this.#map;
-    try {
-      return this.#checkBlocks(path, map.find(gte), Math.min(map.find(lt), map.blocks - 1), time);
-    } finally {
-      this.#close();
-    }
+    return this.#checkBlocks(table, map.find(gte), Math.min(map.find(lt), map.blocks - 1), time);
   }
 
-  #checkBlocks(path: string, first: number, last: number, time: CheckTime): readonly KeyRange[] {
-    this.#checkPart(path, indexSlot, time);
+  #checkBlocks(
+    table: HeldTable,
+    first: number,
+    last: number,
+    time: CheckTime,
+  ): readonly KeyRange[] {
+    this.#checkPart(table, indexSlot, time);
     let damaged = noRanges;
     for (let block = first; block <= last; block++) {
-      if (!this.#isIntact(path, firstBlockSlot + block, time)) {
+      if (!this.#isIntact(table, firstBlockSlot + block, time)) {
         damaged = [...damaged, this.#map.keysOf(block)];
       }
     }
     return damaged;
   }
 
-  #checkPart(path: string, slot: number, time: CheckTime): void {
-    if (!this.#isIntact(path, slot, time)) {
+  #checkPart(table: HeldTable, slot: number, time: CheckTime): void {
+    if (!this.#isIntact(table, slot, time)) {
       throw damagedFile(this.#name, "wrong checksum in its index or filter");
     }
   }
 
-  #isIntact(path: string, slot: number, { nowMs, trustedSinceMs }: CheckTime): boolean {
+  #isIntact(table: HeldTable, slot: number, { nowMs, trustedSinceMs }: CheckTime): boolean {
     if ((this.#verifiedMs[slot] ?? -Infinity) > trustedSinceMs) {
       return true;
     }
-    const file = this.#open(path);
+    const file = this.#files.open(table);
     const isIntact =
       slot === indexSlot
         ? this.#map.isIndexIntact(file)
@@ -100,16 +91,5 @@ export class TableChecks {
           : this.#map.isBlockIntact(file, slot - firstBlockSlot);
     this.#verifiedMs[slot] = isIntact ? nowMs : -Infinity;
     return isIntact;
-  }
-
-  #open(path: string): number {
-    return (this.#file ??= openSync(path, "r"));
-  }
-
-  #close(): void {
-    if (this.#file !== null) {
-      closeSync(this.#file);
-      this.#file = null;
-    }
   }
 }

@@ -5,6 +5,7 @@ import { keyAfter } from "../disk/key-ranges.ts";
 import type { LostRanges, ReadVerifier } from "../disk/lost-ranges.ts";
 import { type HeldTable, HeldTables, mayHaveKeys, spanOf } from "./held-tables.ts";
 import { currentManifest, damagedFile, type LiveTable } from "./level-manifest.ts";
+import { OpenTables } from "./open-tables.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
 import { type CheckTime, TableChecks } from "./table-checks.ts";
@@ -22,6 +23,8 @@ import { type CheckTime, TableChecks } from "./table-checks.ts";
 
 /** Time for which a verified block is still in the system's cache, so no disk can change it. */
 const trustMs = 1000;
+/** Time for which reads of keys may overlook a new table. It is in the system's cache, too. */
+const followMs = 2;
 /** Time without a read after which the copies of indexes and filters are dropped. */
 const copiesIdleMs = 60_000;
 
@@ -31,6 +34,8 @@ export interface TableGuardOptions {
   readonly damage: Pick<StoreDamage, "lost" | "copied">;
   /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 30 KB. */
   readonly copyBytesMax: number;
+  /** Number of files that the guard may keep open. */
+  readonly filesMax: number;
   /** Called if a compaction has split a key, which level-moment.ts rules out. */
   readonly onSplit: (key: Uint8Array) => void;
 }
@@ -42,8 +47,10 @@ export class TableGuard implements ReadVerifier {
   readonly #tables: HeldTables;
   /** By the numbers of their tables, the oldest first. */
   readonly #checks = new Map<number, TableChecks>();
+  readonly #files: OpenTables;
   #copyBytes = 0;
-  #usedMs = 0;
+  /** Time at which a read last followed the manifest. */
+  #usedMs = -Infinity;
   /** Sentences about the damaged tables, by their numbers. */
   readonly #damaged = new Map<number, string>();
   /** Replaced tables that LevelDB has not deleted yet, because an older iterator may read them. */
@@ -57,6 +64,7 @@ export class TableGuard implements ReadVerifier {
   constructor(options: TableGuardOptions) {
     this.#options = options;
     this.lost = options.damage.lost;
+    this.#files = new OpenTables(options.filesMax);
     this.#tables = new HeldTables(options.store, {
       onCompacted: (table, keys) => this.#compacted(table, keys),
       onSplit: options.onSplit,
@@ -71,29 +79,38 @@ export class TableGuard implements ReadVerifier {
   /** Notices new and replaced tables. Call periodically, because LevelDB compacts by itself. */
   follow(): void {
     this.#tables.follow();
+    // An open file would keep the space of a table that LevelDB has deleted.
+    this.#files.closeAll();
     if (this.#copyBytes > 0 && performance.now() - this.#usedMs > copiesIdleMs) {
       this.#checks.forEach((_checks, number) => this.#forget(number));
     }
   }
 
   verifyKey(key: Uint8Array, nowMs: number): void {
-    const time = this.#begin(nowMs, trustMs);
-    const range = { gte: key, lt: keyAfter(key) };
-    for (const table of this.#tables.overlapping(range)) {
+    const hasDamage = this.lost.all.length > 0;
+    if (hasDamage || nowMs - this.#usedMs > followMs) {
+      this.#usedMs = nowMs;
+      this.#tables.follow();
+    }
+    const time = { nowMs, trustedSinceMs: nowMs - trustMs };
+    for (const table of this.#tables.holding(key)) {
       this.#verify(table, key, time);
     }
-    this.lost.refuse(range);
+    if (this.lost.all.length > 0) {
+      this.lost.refuse({ gte: key, lt: keyAfter(key) });
+    }
   }
 
   verifyRange(range: KeyRange): void {
-    this.#verifyRange(range, this.#begin(performance.now(), trustMs));
+    this.#verifyRange(range, this.#begin(trustMs));
   }
 
   verifyAgain(range: KeyRange): void {
-    this.#verifyRange(range, this.#begin(performance.now(), -Infinity));
+    this.#verifyRange(range, this.#begin(-Infinity));
   }
 
-  #begin(nowMs: number, ageMsMax: number): CheckTime {
+  #begin(ageMsMax: number): CheckTime {
+    const nowMs = performance.now();
     this.#usedMs = nowMs;
     this.#tables.follow();
     return { nowMs, trustedSinceMs: nowMs - ageMsMax };
@@ -111,7 +128,7 @@ export class TableGuard implements ReadVerifier {
   inspect(table: LiveTable): void {
     const held = this.#tables.table(table.number) ?? this.#tables.hold(table);
     this.#forget(table.number);
-    this.#verify(held, spanOf([table]), this.#begin(performance.now(), 0));
+    this.#verify(held, spanOf([table]), this.#begin(0));
   }
 
   /** Like `inspect`, but does nothing if the table no longer belongs to the store. */
@@ -134,6 +151,7 @@ export class TableGuard implements ReadVerifier {
     try {
       await this.idle();
     } finally {
+      this.#files.closeAll();
       await this.#tables.close();
     }
   }
@@ -144,8 +162,8 @@ export class TableGuard implements ReadVerifier {
       const checks = this.#checksOf(table, time.nowMs);
       const damaged =
         read instanceof Uint8Array
-          ? checks.ofKey(table.path, read, time)
-          : checks.ofRange(table.path, read, time);
+          ? checks.ofKey(table, read, time)
+          : checks.ofRange(table, read, time);
       for (const keys of damaged) {
         this.#lose(table, keys, this.#sentence(table, "wrong checksum in a block"));
       }
@@ -179,7 +197,7 @@ export class TableGuard implements ReadVerifier {
   #checksOf(table: HeldTable, nowMs: number): TableChecks {
     let checks = this.#checks.get(table.number);
     if (checks === undefined) {
-      checks = new TableChecks(table.path, table, this.#nameOf(table), nowMs);
+      checks = new TableChecks(table, this.#files, this.#nameOf(table), nowMs);
       for (const number of this.#checks.keys()) {
         if (this.#copyBytes + checks.bytes <= this.#options.copyBytesMax) {
           break;
@@ -195,6 +213,7 @@ export class TableGuard implements ReadVerifier {
   #forget(number: number): void {
     this.#copyBytes -= this.#checks.get(number)?.bytes ?? 0;
     this.#checks.delete(number);
+    this.#files.close(number);
   }
 
   #retire(table: HeldTable): void {

@@ -28,6 +28,8 @@ export class TableMap {
   readonly #malformed: () => StoreFailure;
   readonly #index: Buffer;
   readonly #filters: Buffer;
+  /** The offset of each block's entry. In an index, each entry is a restart point. */
+  readonly #starts: DataView;
   readonly #indexAt: BlockHandle;
   readonly #filtersAt: BlockHandle;
   /** Number of data blocks. */
@@ -59,6 +61,11 @@ export class TableMap {
     this.#index = load(index);
     this.#filters = load(filters);
     this.blocks = this.#index.readUInt32LE(this.#index.length - 4);
+    const startsAt = this.#index.length - 4 * (1 + this.blocks);
+    if (startsAt < 0) {
+      throw malformed();
+    }
+    this.#starts = new DataView(this.#index.buffer, startsAt);
   }
 
   /** Memory of the copy. */
@@ -156,9 +163,8 @@ export class TableMap {
     };
   }
 
-  /** Returns the offset of a block's entry. In an index, each entry is a restart point. */
   #startOf(block: number): number {
-    return this.#index.readUInt32LE(this.#index.length - 4 * (1 + this.blocks - block));
+    return this.#starts.getUint32(4 * block, true);
   }
 
   /** Returns a key that none of the keys of a block exceeds. */
@@ -190,7 +196,8 @@ export class TableMap {
       return Buffer.compare(this.#boundOf(block), key) < 0;
     }
     const length = stored - sequenceBytes;
-    for (let i = 0; i < length && i < key.length; i++) {
+    const common = Math.min(length, key.length);
+    for (let i = 0; i < common; i++) {
       const difference = (index[at + 3 + i] ?? 0) - (key[i] ?? 0);
       if (difference !== 0) {
         return difference < 0;

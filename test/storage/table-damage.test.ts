@@ -145,6 +145,7 @@ test("a block is verified again after a second, and at once if a seal fails", as
   context.mock.method(performance, "now", () => nowMs);
   for (const trigger of ["time", "seal"]) {
     const { directory, level, path } = await twoTables(context);
+    nowMs += 1000;
     assert.ok(level.getSync(keyOf(57)) !== undefined);
     await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)));
     nowMs += 999;
