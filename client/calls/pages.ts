@@ -1,4 +1,5 @@
 import { now, soon } from "../time.ts";
+import { textOf } from "../values.ts";
 import * as wire from "../wire.ts";
 
 /** Reads the page of a list at `cursor`. Resolves to its body. */
@@ -16,34 +17,46 @@ const stallMs = 1000;
  */
 export async function* pagesOf(
   read: PageReader,
-  onPage: (page: wire.Document) => void = () => {},
+  onPage?: (page: wire.Document) => void,
 ): AsyncGenerator<wire.Document> {
   const stop = new AbortController();
-  const parsed = async (body: Promise<Uint8Array>) => wire.parseDocument(await body);
+  const begin = async (cursor: string) => {
+    const request = { startedMs: now(), body: read(cursor, stop.signal) };
+    request.body.catch(() => {});
+    // Writing to a file never returns to the event loop, so the request must leave first.
+    await new Promise<void>((resolve) => soon(resolve));
+    return request;
+  };
   try {
-    let page = await parsed(read(undefined, stop.signal));
-    onPage(page);
-    yield page;
-    if (page["more"] !== true) {
-      return;
-    }
-    page = await parsed(read(wire.text(page["next_cursor"]), stop.signal));
-    for (onPage(page); page["more"] === true; onPage(page)) {
-      const cursor = wire.text(page["next_cursor"]);
-      const startedMs = now();
-      let next = read(cursor, stop.signal);
-      next.catch(() => {});
-      // Writing to a file never returns to the event loop, so the request must leave first.
-      await new Promise<void>((resolve) => soon(resolve));
-      yield page;
-      if (now() - startedMs > stallMs) {
-        // A full pipe can block the whole process, until the time of the request is up.
-        next = next.catch(() => read(cursor, stop.signal));
+    let body = await read(undefined, stop.signal);
+    for (let isFirst = true; ; isFirst = false) {
+      const text = textOf(body);
+      // The node can work on the next page while this one is parsed.
+      const early = isFirst || onPage !== undefined ? null : cursorAtEndOf(text);
+      let next = early === null ? null : await begin(early);
+      const page = wire.documentOf(JSON.parse(text));
+      onPage?.(page);
+      if (page["more"] !== true) {
+        yield page;
+        return;
       }
-      page = await parsed(next);
+      const cursor = wire.text(page["next_cursor"]);
+      next ??= isFirst ? null : await begin(cursor);
+      yield page;
+      const again = (): Promise<Uint8Array> => read(cursor, stop.signal);
+      if (next === null) {
+        body = await again();
+      } else {
+        // A full pipe can block the whole process, until the time of the request is up.
+        body = await (now() - next.startedMs > stallMs ? next.body.catch(again) : next.body);
+      }
     }
-    yield page;
   } finally {
     stop.abort();
   }
+}
+
+/** Returns `next_cursor` if it is the last member of a page, as nodes write it. */
+function cursorAtEndOf(text: string): string | null {
+  return /,"next_cursor":"([\w-]+)"\}$/.exec(text.slice(text.lastIndexOf(",")))?.[1] ?? null;
 }

@@ -19,11 +19,12 @@ export async function* acceptingLoss(
   try {
     for await (const chunk of stream) {
       const input = Buffer.concat([held, chunk]);
-      while (at + lengthBytes < input.length && !isFailure(input.subarray(at))) {
+      while (at + lengthBytes < input.length && !isFailure(input, at)) {
         at += frameBytesAt(input, at);
       }
       const passed = Math.min(at, input.length);
-      [held, at] = [input.subarray(passed), at - passed];
+      held = input.subarray(passed);
+      at -= passed;
       yield input.subarray(0, passed);
       const end = held.subarray(frameBytesAt(held, 0));
       if (end.length > lengthBytes && end.length >= frameBytesAt(end, 0)) {

@@ -303,9 +303,9 @@ export function encodeFailure(reason: string): Buffer {
   return block;
 }
 
-/** Returns whether a block begins with the frame of `encodeFailure`. */
-export function isFailure(block: Uint8Array): boolean {
-  return block[lengthBytes] === failureCode;
+/** Returns whether the frame at an offset of a block is that of `encodeFailure`. */
+export function isFailure(block: Uint8Array, at = 0): boolean {
+  return block[at + lengthBytes] === failureCode;
 }
 
 /**

@@ -71,10 +71,12 @@ export function nameOfBatch(key: string): Uint8Array {
 }
 
 function hashOf(length: number, resource: Uint8Array, key: string): Uint8Array {
-  const head = Buffer.allocUnsafe(4);
-  head.writeUInt32BE(length, 0);
-  const text = Buffer.concat([head, resource, Buffer.from(key)]);
-  return hash("sha256", text, "buffer").subarray(0, nameBytes);
+  const input = Buffer.allocUnsafe(4 + resource.length + Buffer.byteLength(key));
+  input.writeUInt32BE(length, 0);
+  input.set(resource, 4);
+  input.write(key, 4 + resource.length);
+  // A digest as a buffer would get memory of its own, which costs more than the hash.
+  return Buffer.from(hash("sha256", input, "binary").slice(0, nameBytes), "latin1");
 }
 
 /** Returns the estimated disk space of a row. */

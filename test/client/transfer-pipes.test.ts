@@ -5,7 +5,8 @@ import { pagesOf } from "../../client/calls/pages.ts";
 import type { Item } from "../../client/cli/transfer/items.ts";
 import { Pass, type PassOptions } from "../../client/cli/transfer/pass.ts";
 
-const bodyOf = (more: boolean) => Buffer.from(JSON.stringify({ more, next_cursor: "next" }));
+const bodyOf = (more: boolean) =>
+  Buffer.from(JSON.stringify({ more, next_cursor: more ? "next" : undefined }));
 
 test("a list requests one page ahead after its first, and cancels it when it ends early", async () => {
   const signals: AbortSignal[] = [];

@@ -121,7 +121,7 @@ test(`long lists agree as pages, as lines and through the client (seed ${seed})`
   await using client = new Flotilla({ endpoints: [(await server.listen()).url] });
   const random = new Prng(seed);
   // Among these are bytes that are not UTF-8, the replacement character, and escapes of JSON.
-  const pieces = ["61", "62", "2f", "22", "00", "ff", "c3a4", "efbfbd", "61".repeat(50)];
+  const pieces = ["61", "62", "2f", "22", "5c", "00", "ff", "c3a4", "efbfbd", "61".repeat(50)];
   const hexWord = () => Array.from({ length: 5 }, () => random.pick(pieces)).join("");
   const stored = new Map(Array.from({ length: 900 }, () => [hexWord(), hexWord()]));
   const gathering = server.keyspace.gather();

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { jsonItem } from "../../server/protocols/http/forms/json-values.ts";
+import { itemText } from "../../server/protocols/http/forms/json-values.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 describe("TTL groups over HTTP", () => {
@@ -86,7 +86,7 @@ describe("TTL groups over HTTP", () => {
     assert.deepEqual(before, [undefined, undefined]);
     const name = Uint8Array.of(0xff);
     const item = { key: name, record: { value: name, expiresInMs: null }, group: name };
-    assert.match(JSON.stringify(jsonItem(item as never, false)), /"ttl_group64":"_w"}$/);
+    assert.match(itemText(item as never, false), /"ttl_group64":"_w"}$/);
   });
 
   test("PUT and batches accept the same names of groups", async () => {

@@ -38,8 +38,8 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
   try {
     for await (const keys of keysOf(input, connection, salvage)) {
       for (const key of keys) {
-        if (key.entry.large === undefined && key.chunks === undefined) {
-          file.add(fieldsOf(key));
+        if ("line" in key || (key.entry.large === undefined && key.chunks === undefined)) {
+          file.add("line" in key ? key.line : fieldsOf(key));
           count++;
         } else {
           const outcome = await addLarge(file, caller, key, salvage !== null);
@@ -102,7 +102,7 @@ async function* keysOf(
   input: Input,
   { client, caller }: Connection,
   salvage: Salvage | null,
-): AsyncGenerator<readonly ExportedKey[]> {
+): AsyncGenerator<readonly (ExportedKey | { readonly line: object })[]> {
   const prefix = input.args[0] ?? "";
   if (input.has("snapshot")) {
     // Unlike a list of one moment, a backup lasts as long as it is read.
@@ -114,7 +114,11 @@ async function* keysOf(
   for await (const page of salvage?.pages() ??
     pagesOf((cursor, signal) => readPage(caller, size, query, cursor, signal))) {
     const items = wire.listOf(page["items"]);
-    yield items.map((item) => ({ entry: wire.entryOf(item), job: item["job_state"] }));
+    yield items.map((item) =>
+      item["large"] === undefined
+        ? { line: fieldsOfItem(item) }
+        : { entry: wire.entryOf(item), job: item["job_state"] },
+    );
   }
 }
 
@@ -184,12 +188,12 @@ class ExportFile {
     this.#chunk = "";
     if (chunk !== "") {
       this.#chunkLength = chunkLength;
-      await write(chunk);
+      await write(withPlainLines(chunk));
     }
   }
 
   #release(): void {
-    this.#chunk += this.#held === null ? "" : textOf(this.#held);
+    this.#chunk += this.#held === null ? "" : `${JSON.stringify(this.#held)}\n`;
     this.#held = null;
   }
 }
@@ -265,17 +269,34 @@ function lostText({ shard, range_start: start, range_end: end }: wire.Document):
 }
 
 function fieldsOf({ entry, job }: ExportedKey): Readonly<Record<string, unknown>> {
-  // Nodes report times outside the range that they accept, such as 0 for a key that is due.
-  const left =
-    entry.expiresInMs === null ? null : Math.min(Math.max(1, entry.expiresInMs), ttlMsMax);
-  return { ...entryJson(entry), expires_in_ms: left, job_state: job };
+  return { ...entryJson(entry), expires_in_ms: acceptedMs(entry.expiresInMs), job_state: job };
 }
 
-function textOf(line: object): string {
-  const json = JSON.stringify(line);
-  // Many programs take these characters for the end of a line.
+/** Like `fieldsOf`, for an item of a list. Its key and its value have the right form already. */
+function fieldsOfItem(item: wire.Document): object {
+  return {
+    key: item["key"],
+    key64: item["key64"],
+    value: item["value"],
+    encoding: item["encoding"],
+    content_type: item["content_type"],
+    revision: wire.text(item["revision"]),
+    expires_in_ms: acceptedMs(item["expires_in_ms"] ?? item["ttl_ms"]),
+    ttl_group: item["ttl_group"],
+    ttl_group64: item["ttl_group64"],
+    job_state: item["job_state"],
+  };
+}
+
+/** Nodes report times outside the range that they accept, such as 0 for a key that is due. */
+function acceptedMs(expiresInMs: unknown): number | null {
+  return typeof expiresInMs === "number" ? Math.min(Math.max(1, expiresInMs), ttlMsMax) : null;
+}
+
+/** Escapes the characters that many programs take for the end of a line. */
+function withPlainLines(json: string): string {
   const escape = (each: string): string => `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return `${json.replace(/[\u0085\u2028\u2029]/g, escape)}\n`;
+  return json.replace(/[\u0085\u2028\u2029]/g, escape);
 }
 
 /** Lists the keys of all shards that have a reachable replica, and collects the other shards. */

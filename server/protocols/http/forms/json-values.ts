@@ -75,36 +75,61 @@ export function jsonLiveRecord(record: LiveRecord, withValue: boolean) {
 }
 
 /**
- * Converts a key of a list to JSON, with the members of `jsonKey` and `jsonLiveRecord`. It is one
- * literal, because lists have keys by the thousand. JSON leaves out what is undefined.
+ * Returns the JSON of a key in a list, with the members of `jsonKey` and `jsonLiveRecord`. It is
+ * written out, because lists have keys by the thousand.
  */
-export function jsonItem({ key, record, group }: ScanItem, withValue: boolean): object {
+export function itemText({ key, record, group }: ScanItem, withValue: boolean): string {
   const { large, job, ttlMs, expiresInMs } = record;
-  const keyText = textIfUtf8(key);
-  const hasValue = withValue && large === undefined;
-  const valueText = hasValue ? textIfUtf8(record.value) : undefined;
-  const groupText = group && textIfUtf8(group);
-  return {
-    key: keyText,
-    key64: keyText === undefined ? asBuffer(key).toString("base64url") : undefined,
-    value: hasValue ? (valueText ?? asBuffer(record.value).toString("base64")) : undefined,
-    encoding: hasValue ? (valueText === undefined ? "base64" : "utf8") : undefined,
-    large: large && jsonLarge(large),
-    content_type: record.contentType,
-    revision: String(record.modRevision),
-    create_revision: String(record.createRevision),
-    version: String(record.version),
-    ttl_ms: ttlMs === groupTtlMs ? null : ttlMs,
-    expires_in_ms: expiresInMs === null ? null : Math.ceil(expiresInMs),
-    ttl_group: groupText,
-    ttl_group64:
-      groupText === undefined ? group && asBuffer(group).toString("base64url") : undefined,
-    job_state: job && jobJson(job),
-  };
+  let text = `{${nameMember("key", key)}`;
+  if (large !== undefined) {
+    text += `,"large":${JSON.stringify(jsonLarge(large))}`;
+  } else if (withValue) {
+    const quoted = quotedIfUtf8(record.value);
+    text +=
+      quoted === null
+        ? `,"value":"${asBuffer(record.value).toString("base64")}","encoding":"base64"`
+        : `,"value":${quoted},"encoding":"utf8"`;
+  }
+  text +=
+    `,"content_type":${quotedType(record.contentType)},"revision":"${record.modRevision}"` +
+    `,"create_revision":"${record.createRevision}","version":"${record.version}"` +
+    `,"ttl_ms":${ttlMs === groupTtlMs ? null : ttlMs}` +
+    `,"expires_in_ms":${expiresInMs === null ? null : JSON.stringify(Math.ceil(expiresInMs))}`;
+  text += group === undefined ? "" : `,${nameMember("ttl_group", group)}`;
+  return job === undefined ? `${text}}` : `${text},"job_state":${JSON.stringify(jobJson(job))}}`;
 }
 
-function textIfUtf8(bytes: Uint8Array): string | undefined {
-  return isUtf8(bytes) ? asBuffer(bytes).toString() : undefined;
+function nameMember(member: string, name: Uint8Array): string {
+  const quoted = quotedIfUtf8(name);
+  return quoted === null
+    ? `"${member}64":"${asBuffer(name).toString("base64url")}"`
+    : `"${member}":${quoted}`;
+}
+
+/** Length up to which looking at each byte is faster than two calls of native code. */
+const shortTextBytes = 256;
+
+function quotedIfUtf8(bytes: Uint8Array): string | null {
+  let isPlain = bytes.length <= shortTextBytes;
+  for (let at = 0; isPlain && at < bytes.length; at++) {
+    const byte = bytes[at] ?? 0;
+    // Printable ASCII, except for the quotation mark and the backslash.
+    isPlain = byte >= 0x20 && byte < 0x7f && byte !== 0x22 && byte !== 0x5c;
+  }
+  if (isPlain) {
+    return `"${asBuffer(bytes).toString("latin1")}"`;
+  }
+  return isUtf8(bytes) ? JSON.stringify(asBuffer(bytes).toString()) : null;
+}
+
+/** Neighbours in a list mostly have the same content type. */
+let lastType = { plain: "", quoted: '""' };
+
+function quotedType(plain: string): string {
+  if (plain !== lastType.plain) {
+    lastType = { plain, quoted: JSON.stringify(plain) };
+  }
+  return lastType.quoted;
 }
 
 /** Converts the result of a put or delete to JSON. */
@@ -201,7 +226,7 @@ export function jobStateSchema(description: string) {
   };
   return Type.Optional(Type.Object(members, { description }));
 }
-/** Schema of the result of `jsonItem`. */
+/** Schema of the result of `itemText`. */
 export const liveRecordSchema = Type.Object(
   {
     ...keySchema,

@@ -1,3 +1,5 @@
+import type { ScanItem } from "../../../../storage/commands/queries.ts";
+
 /** Number of items that are encoded together. */
 const runItems = 128;
 /** Size of keys and values up to which encoding a run takes less than a millisecond. */
@@ -9,17 +11,21 @@ const runBytesMax = 128 * 1024;
  */
 export class PageBody {
   readonly #pieces: Uint8Array[] = [Buffer.from('{"items":[')];
-  #run: object[] = [];
+  readonly #textOf: (item: ScanItem) => string;
+  #run: ScanItem[] = [];
   #runBytes = 0;
+
+  constructor(textOf: (item: ScanItem) => string) {
+    this.#textOf = textOf;
+  }
 
   /** Size of the keys and values that `end` still has to encode. */
   get pendingBytes(): number {
     return this.#runBytes;
   }
 
-  /** Adds an item whose key and value have this size. */
-  add(item: object, bytes: number): void {
-    this.#runBytes += bytes;
+  add(item: ScanItem): void {
+    this.#runBytes += item.key.length + item.record.value.length;
     if (this.#run.push(item) === runItems && this.#runBytes <= runBytesMax) {
       this.#encodeRun();
     }
@@ -33,9 +39,8 @@ export class PageBody {
 
   #encodeRun(): void {
     if (this.#run.length > 0) {
-      // The bracket at the start becomes the comma after the previous run.
-      const list = Buffer.from(JSON.stringify(this.#run)).fill(",", 0, 1);
-      this.#pieces.push(list.subarray(this.#pieces.length === 1 ? 1 : 0, -1));
+      const comma = this.#pieces.length === 1 ? "" : ",";
+      this.#pieces.push(Buffer.from(comma + this.#run.map(this.#textOf).join(",")));
     }
     this.#run = [];
     this.#runBytes = 0;

@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
 import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.ts";
 import { guardedItem } from "../deprecated/large-values.ts";
-import { jsonItem, jsonKey } from "../forms/json-values.ts";
+import { itemText, jsonKey } from "../forms/json-values.ts";
 import {
   type Listed,
   type Listing,
@@ -135,7 +135,12 @@ export async function scan(
 
 /** Converts the first results to JSON, until the page is full or the client has no room. */
 async function readPage(request: FastifyRequest, listing: Listing, form: ScanForm, limit: number) {
-  const body = new PageBody();
+  const body = new PageBody((item) => {
+    const text = itemText(item, !form.keys_only);
+    return form.keys_only || item.record.large === undefined
+      ? text
+      : JSON.stringify(guardedItem(request, JSON.parse(text) as object));
+  });
   const prefixes: object[] = [];
   let bytes = 0;
   let count = 0;
@@ -144,8 +149,7 @@ async function readPage(request: FastifyRequest, listing: Listing, form: ScanFor
     const isItem = "key" in listed;
     const size = isItem ? listed.key.length + listed.record.value.length : listed.prefix.length;
     if (isItem) {
-      const item = jsonItem(listed, !form.keys_only);
-      body.add(form.keys_only || !listed.record.large ? item : guardedItem(request, item), size);
+      body.add(listed);
     } else {
       prefixes.push(jsonKey(listed.prefix));
     }
@@ -314,6 +318,7 @@ function takePiece(listing: Listing, limit: number) {
 }
 
 function lineOf(listed: Listed, withValue: boolean): string {
-  const line = "key" in listed ? jsonItem(listed, withValue) : { prefix: jsonKey(listed.prefix) };
-  return `${JSON.stringify(line)}\n`;
+  return "key" in listed
+    ? `${itemText(listed, withValue)}\n`
+    : `${JSON.stringify({ prefix: jsonKey(listed.prefix) })}\n`;
 }
