@@ -92,6 +92,7 @@ export class Replica {
   readonly #isWatched: ReplicaOptions["isWatched"];
   readonly #encodePayload: ReplicaOptions["encodePayload"];
   #configuration: Configuration;
+  #derived: Members | null = null;
   #compacting: LogIndex | null = null;
   #staged: StagedSnapshot | null = null;
   #write: Write | null = null;
@@ -517,23 +518,43 @@ export class Replica {
 
   /** Whether this replica is a member of its group, as far as it knows. */
   get isMember(): boolean {
-    const { configuration, id } = this.raft;
-    const { voters, votersOutgoing, learners } = configuration;
-    return [voters, votersOutgoing, learners].some((ids) => ids.includes(id));
+    return this.#members.isMember;
   }
 
   /** Whether another replica could lead the group. */
   get hasOtherVoters(): boolean {
-    return this.raft.configuration.voters.some((id) => id !== this.raft.id);
+    return this.#members.hasOtherVoters;
   }
 
   /** Returns the members of the group except this replica, always in the same order. */
   otherMembers(): readonly NodeId[] {
-    const { voters, votersOutgoing, learners } = this.raft.configuration;
-    return [...new Set([...voters, ...votersOutgoing, ...learners])].filter(
-      (id) => id !== this.raft.id,
-    );
+    return this.#members.others;
   }
+
+  /** Every request and every tick asks for these, so they are derived once for a configuration. */
+  get #members(): Members {
+    const { configuration, id } = this.raft;
+    if (this.#derived?.configuration !== configuration) {
+      this.#derived = membersOf(configuration, id);
+    }
+    return this.#derived;
+  }
+}
+
+/** A configuration as one of its replicas sees it. */
+interface Members {
+  readonly configuration: Configuration;
+  readonly isMember: boolean;
+  readonly hasOtherVoters: boolean;
+  readonly others: readonly NodeId[];
+}
+
+function membersOf(configuration: Configuration, own: NodeId): Members {
+  const { voters, votersOutgoing, learners } = configuration;
+  const all = new Set([...voters, ...votersOutgoing, ...learners]);
+  const isMember = all.delete(own);
+  const hasOtherVoters = voters.some((id) => id !== own);
+  return { configuration, isMember, hasOtherVoters, others: [...all] };
 }
 
 /**
