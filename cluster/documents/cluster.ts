@@ -163,7 +163,7 @@ const loadSchema = Type.Object({
       "Round trip to a majority of voters, in the node's slowest shard.",
     ),
   ),
-  memory_bytes: Type.Integer(),
+  memory_bytes: Type.Integer("The memory that --memory-budget limits. Mapped files do not count."),
   disk: Type.Nullable(
     Type.Object({
       size_bytes: Type.Integer(),

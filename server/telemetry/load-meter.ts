@@ -3,7 +3,7 @@ import { performance } from "node:perf_hooks";
 import type { Query } from "../../storage/commands/queries.ts";
 import { loadBoundsMs, type NodeLoad, type WorkCount } from "../base/api/node-load.ts";
 import type { Config } from "../base/config/config.ts";
-import { processorLimit } from "../base/runtime/machine-limits.ts";
+import { ownMemoryBytes, processorLimit } from "../base/runtime/machine-limits.ts";
 import { measureProcessors } from "../base/runtime/processors.ts";
 import type { Instruments } from "./instruments.ts";
 import type { DiskSnapshot } from "./observation.ts";
@@ -38,7 +38,7 @@ export function measureLoad(
     machineIdleMs: processors.idleMs,
     machineProcessors: processors.count,
     processorLimit: limit && limit / processCount,
-    memoryBytes: process.memoryUsage.rss(),
+    memoryBytes: ownMemoryBytes(),
     disk: disk?.sizeBytes
       ? {
           sizeBytes: disk.sizeBytes,

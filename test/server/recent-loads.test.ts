@@ -4,7 +4,11 @@ import { totalmem } from "node:os";
 import { dirname, join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
-import { memoryLimit, processorLimit } from "../../server/base/runtime/machine-limits.ts";
+import {
+  memoryLimit,
+  ownMemoryBytes,
+  processorLimit,
+} from "../../server/base/runtime/machine-limits.ts";
 import { RecentLoads } from "../../server/routing/recent-loads.ts";
 import { idleLoad } from "../support/loads.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
@@ -118,6 +122,13 @@ test("the memory of a container is the lowest limit of its groups", async (conte
   ] as const) {
     assert.equal(memoryLimit(await machineWith(context, groups, files)), limit, groups);
   }
+});
+
+test("the memory of a node leaves out mapped files, where the system names them", async (context) => {
+  const status = "VmRSS:\t 1468006 kB\nRssAnon:\t  401408 kB\nRssFile:\t 1066598 kB\n";
+  const root = await machineWith(context, "", { "proc/self/status": status });
+  assert.equal(ownMemoryBytes(root), 392 * 2 ** 20);
+  assert.ok(ownMemoryBytes(await machineWith(context, "", {})) > 2 ** 24);
 });
 
 /** Returns a folder that stands for the root of a machine. */

@@ -18,6 +18,7 @@ export interface NodeLoad {
   readonly machineProcessors: number;
   /** The processors to which a container limits the node. Earlier releases do not say. */
   readonly processorLimit?: number | null;
+  /** Releases up to 0.5.0 include mapped files; see `ownMemoryBytes`. */
   readonly memoryBytes: number;
   /** Number of shards that the node leads. */
   readonly leaderships: number;

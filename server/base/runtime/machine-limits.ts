@@ -35,6 +35,15 @@ export function memoryLimit(root = "/"): number {
   return lowest([totalmem(), process.constrainedMemory(), ...texts.map(Number)]);
 }
 
+/**
+ * Returns the memory of this process that its budget limits. On Linux, that leaves out mapped
+ * files, such as the tables of LevelDB, which belong to the system's file cache.
+ */
+export function ownMemoryBytes(root = "/"): number {
+  const kiB = /^RssAnon:\s*(\d+) kB/m.exec(read(join(root, "proc/self/status")))?.[1];
+  return kiB === undefined ? process.memoryUsage.rss() : 1024 * Number(kiB);
+}
+
 /** Returns the lowest limit. Zero, a negative number and NaN stand for none. */
 function lowest(limits: readonly number[]): number {
   return Math.min(...limits.filter((each) => each > 0));
