@@ -22,6 +22,8 @@ export class RecentLoads {
   readonly #loads: Pick<NodeLoads, "own" | "of">;
   readonly #clock: () => number;
   readonly #measurements = new Map<NodeId, readonly Measurement[]>();
+  /** The results of `of`, which every turn asks for. Each holds while its first part is recent. */
+  readonly #uses = new Map<NodeId, { readonly sinceMs: number; readonly use: Use }>();
   readonly #dueMs = new Map<NodeId, number>();
 
   constructor(nodeId: NodeId, loads: Pick<NodeLoads, "own" | "of">, clock: () => number) {
@@ -37,11 +39,22 @@ export class RecentLoads {
       this.#dueMs.set(node, nowMs + measureEveryMs);
       this.#measure(node);
     }
+    const last = this.#uses.get(node);
+    return last !== undefined && isRecent(last.sinceMs, nowMs)
+      ? last.use
+      : this.#useOf(node, nowMs);
+  }
+
+  #useOf(node: NodeId, nowMs: number): Use | null {
     const known = (this.#measurements.get(node) ?? []).filter(({ atMs }) => isRecent(atMs, nowMs));
-    const [first, last] = [known[0], known.at(-1)];
-    return first === undefined || last === undefined || first === last
-      ? null
-      : useBetween(first.load, last.load);
+    const first = known[0];
+    const last = known.at(-1);
+    if (first === undefined || last === undefined || first === last) {
+      return null;
+    }
+    const use = useBetween(first.load, last.load);
+    this.#uses.set(node, { sinceMs: first.atMs, use });
+    return use;
   }
 
   #measure(node: NodeId): void {
@@ -58,6 +71,7 @@ export class RecentLoads {
    */
   #add(node: NodeId, load: NodeLoad | null): void {
     const atMs = this.#clock();
+    this.#uses.delete(node);
     const before = this.#measurements.get(node) ?? [];
     const isSameProcess = load !== null && load.uptimeMs > (before.at(-1)?.load.uptimeMs ?? 0);
     const kept = isSameProcess ? before.filter((each) => isRecent(each.atMs, atMs)) : [];
