@@ -14,6 +14,7 @@ export type Tier = (typeof tiers)[number];
 /** Tests that need no other program, but too much time for `npm test`. */
 const slow = [
   "sim/*/*",
+  "counts/*",
   "fuzz/*",
   "backup/{buckets,files,histories}",
   "client/{combining/*,forgotten-connections}",

@@ -43,6 +43,8 @@ export class ScriptedCluster {
   readonly refusals: string[] = [];
   /** Number of snapshots that the nodes have received. */
   snapshots = 0;
+  /** Number of frames that the nodes have sent. */
+  frames = 0;
   /** Receives the description of each event of a machine. */
   onNote: (what: string) => void = () => {};
   /** The target of the nodes that have `backupTarget`. */
@@ -61,6 +63,7 @@ export class ScriptedCluster {
       time,
       random: random.fork(),
       arrive: (at, run) => this.machines.find(({ place }) => place === at)?.arrive(run),
+      onFrame: () => (this.frames += 1),
     });
     this.#random = random;
     this.#config = typeof config === "function" ? config : () => config;
