@@ -162,6 +162,7 @@ export class Node {
       isDiskExhausted: () => directory.space.isExhausted,
       addresses: () => ({ peer: this.#peerAddress(), http: this.#http.advertisedAddress }),
       stalenessMs: (replica) => this.#observation.stalenessMs(replica),
+      idleMs: () => performance.nodeTiming.idleTime,
       load: (withReport) => ({
         ...measureLoad(metrics.instruments, this.#observation.disk, config.processCount),
         diskId,
@@ -175,8 +176,7 @@ export class Node {
       ...(tracing === null ? {} : { tracer: tracing.tracer }),
     });
     this.#sharedEvents = this.#makeSharedEvents();
-    const work = () => measureWork(metrics.instruments);
-    this.#history = new LoadHistory({ ...this.#reach(), work });
+    this.#history = this.#makeHistory();
     this.#backups = backupMonitorOf(this.#cluster, parts.backupStore);
     this.#observation = this.#makeObservation();
     this.#examiner = this.#makeExaminer(parts);
@@ -391,6 +391,11 @@ export class Node {
     const { nodeId } = this.#config;
     const members = () => meta.newestMap?.nodes.map(({ id }) => id) ?? [nodeId];
     return { nodeId, peers, levelOf, members, clock };
+  }
+
+  #makeHistory(): LoadHistory {
+    const work = () => measureWork(this.#metrics.instruments);
+    return new LoadHistory({ ...this.#reach(), work });
   }
 
   #makeSharedEvents(): SharedEvents {

@@ -67,6 +67,7 @@ export function buildData(
   });
   const keyspace = new Keyspace({
     ...env,
+    idleMs: options.idleMs,
     router,
     coordinate: transactions.coordinate,
     known: meta.known,

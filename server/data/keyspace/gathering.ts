@@ -37,6 +37,7 @@ export class Gathering {
     idempotency: IdempotencyKey | null,
   ): Promise<Executed<Request["type"]>> {
     checkSizes(request, this.#limits);
+    this.#guard.bulk.small();
     const command = commandOf(request, this.#limits.valueBytesMax);
     const served = await new Promise<Served<CommandOutcome>>((resolve) => {
       this.#waiting.push({ command, idempotency, context: call.context(), resolve });

@@ -44,8 +44,8 @@ import type { LockRequests } from "../locks/lock-requests.ts";
 import type { TakeRequests } from "../queues/take-requests.ts";
 import { isKeyMoving } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
+import { BulkPace, type BulkPaceOptions } from "./bulk-pace.ts";
 import { type Dispatch, type IndependentWrite, JointCommand } from "./joint-command.ts";
 import { isRefusal } from "../../base/api/writes.ts";
 import type { OpenGrant, OpenGrants } from "./open-grants.ts";
@@ -60,7 +60,7 @@ export type Coordinated = (
 ) => Promise<Served<CommandOutcome>>;
 
 /** The dependencies of a `Guard`. */
-export interface GuardOptions {
+export interface GuardOptions extends BulkPaceOptions {
   readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
   /**
    * Returns the function that runs a command over several shards, or null if the command goes to
@@ -79,9 +79,6 @@ export interface GuardOptions {
   readonly mayLackGates?: () => boolean;
   readonly openGrants: OpenGrants;
   readonly audit: AuditLog;
-  /** Returns monotonic milliseconds. */
-  readonly clock: () => number;
-  readonly timers: Timers;
 }
 
 /** An operation of a client, with its rule. */
@@ -113,12 +110,14 @@ type Operation<T> = (present: RequestContext) => Promise<T>;
 export class Guard {
   /** Finds shards. Valid after `started`. */
   readonly map: ShardMap;
+  readonly bulk: BulkPace;
   readonly #options: GuardOptions;
   readonly #rightsWait: RefusalWait;
 
   constructor(options: GuardOptions) {
     this.#options = options;
     this.map = options.router;
+    this.bulk = new BulkPace(options);
     this.#rightsWait = new RefusalWait(options.access, "rights");
   }
 

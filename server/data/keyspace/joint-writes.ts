@@ -46,6 +46,7 @@ export async function executeAll<W extends IndependentWrite>(
       : await Promise.allSettled(guard.executeTogether(writes, call.context()));
     writes.forEach((write, at) => onAnswer(write, answers[at] ?? overdue()));
   };
+  await guard.bulk.begin(all.length, call.leftMs);
   const running = groupsOf(guard.map, all).map(({ writes }) =>
     call.batchWrites.run(() => run(writes), Math.max(1, sharedCost * writes.length)),
   );

@@ -61,6 +61,7 @@ export class KeyDeletions {
     let deleted = 0;
     let replayed = 0;
     const runs = groupsOf(this.#guard.map, writes).map(async (group) => {
+      await this.#guard.bulk.begin(group.writes.length, this.#call.leftMs);
       const sent = this.#guard.executeTogether(group.writes, this.#call.step(), dispatch);
       const answers = await Promise.allSettled(sent);
       answers.forEach((answer, at) => {

@@ -173,6 +173,7 @@ export class Keyspace {
     idempotency: IdempotencyKey | null = null,
   ): Promise<Executed<Request["type"]>> {
     checkSizes(request, this.limits);
+    this.#guard.bulk.small();
     if (request.type === "transaction") {
       call.countTransaction(request);
     }
@@ -203,6 +204,7 @@ export class Keyspace {
     consistency: Consistency,
     call: Call,
   ): Promise<Served<QueryResultOf<Type>>> {
+    this.#guard.bulk.small();
     const keys = namesOf(query);
     keys.forEach((key) => checkedKey(key, this.limits));
     const served = this.#guard.query<Type>(keys, query, consistency, call.context());

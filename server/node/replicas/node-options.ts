@@ -59,6 +59,8 @@ export interface ClusterNodeOptions extends Omit<
    * Returns the number of milliseconds since the replica last received a message from its leader.
    */
   readonly stalenessMs: (replica: Replica) => number;
+  /** Returns the total time for which the event loop was idle, if it is a real one. */
+  readonly idleMs?: () => number;
   /** Measures the load of this node. */
   readonly load: (withReport: boolean) => Omit<NodeLoad, "leaderships">;
   readonly events: ClusterNodeEvents;
