@@ -53,6 +53,13 @@ export function sealedPartOf(row: OverlayRow): Uint8Array | null {
   return row instanceof SplitRow ? row.rest : row.record;
 }
 
+/** A deleted row takes as much memory and time as a small one. */
+const deletedBytes = 128;
+
+function weightOf(row: OverlayRow): number {
+  return lengthOfRow(row) || deletedBytes;
+}
+
 /**
  * Applied changes of one state that are not in the database yet. They are in two layers: the
  * current layer collects new changes, while the rows of the in-flight layer are being written to
@@ -67,7 +74,7 @@ export class Overlay {
   #replaced: (OverlayRow | string)[] = [];
   #unsettled = 0;
 
-  /** Size of the records in the current layer, in bytes. */
+  /** Size of the records in the current layer, in bytes. Deleted rows count, too. */
   get changedBytes(): number {
     return this.#changedBytes;
   }
@@ -82,7 +89,7 @@ export class Overlay {
 
   set(row: OverlayRow): void {
     const replaced = this.#current.get(row.id);
-    this.#changedBytes += lengthOfRow(row) - (replaced === undefined ? 0 : lengthOfRow(replaced));
+    this.#changedBytes += weightOf(row) - (replaced === undefined ? 0 : weightOf(replaced));
     this.#current.set(row.id, row);
     this.#replaced[this.#unsettled++] = replaced ?? row.id;
   }
