@@ -41,6 +41,6 @@ export class LevelBatch implements DatabaseBatch {
   }
 
   write(sync: boolean): Promise<void> {
-    return this.#writes.run(() => this.#chained.write({ sync }), this.#bytes);
+    return this.#writes.write(this.#chained, sync, this.#bytes);
   }
 }

@@ -189,7 +189,6 @@ export class LevelDatabase implements Database {
   /** The binding's own `clear` makes many writes in one operation; see level-moment.ts. */
   async clear(range: KeyRange): Promise<void> {
     this.#health.checkUsable();
-    const level = this.#level;
     // LevelDB cannot measure recent writes, so assume that all of them are in the range.
     const recentBytes = Math.min(this.#writes.writtenBytes - this.#bytesAtClear, recentBytesMax);
     this.#bytesAtClear = this.#writes.writtenBytes;
@@ -198,8 +197,10 @@ export class LevelDatabase implements Database {
       const bytes = recentBytes + (await this.sizeOf(range));
       let pairs = await iterator.next(clearedKeysMax);
       for (; pairs.length > 0; pairs = await iterator.next(clearedKeysMax)) {
-        const deletions = pairs.map(([key]) => ({ type: "del" as const, key }));
-        await this.#writes.run(() => level.batch(deletions), 0);
+        await this.#writes.delete(
+          pairs.map(([key]) => key),
+          false,
+        );
       }
       this.garbage.add({ gte: range.gte, lt: range.lt, bytes });
     } finally {
@@ -227,10 +228,13 @@ export class LevelDatabase implements Database {
     }
   }
 
-  /** Returns 0 if the key cannot be read. Only a read that needs the value stops the database. */
+  /**
+   * Returns 0 if the key cannot be read. Only a read that needs the value stops the database. This
+   * read is not verified, so its blocks must stay out of LevelDB's cache.
+   */
   #lengthOf(key: Uint8Array): number {
     try {
-      return this.#level.getSync(key)?.length ?? 0;
+      return this.#level.getSync(key, { fillCache: false })?.length ?? 0;
     } catch {
       return 0;
     }

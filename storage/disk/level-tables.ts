@@ -1,7 +1,6 @@
-import { randomBytes } from "node:crypto";
 import type { KeyRange } from "./database.ts";
 import type { Level } from "./level.ts";
-import type { LevelWrites } from "./level-writes.ts";
+import { type LevelWrites, unusedKeyAfter } from "./level-writes.ts";
 
 /** A table of LevelDB: an immutable file with records. */
 export interface TableFile {
@@ -56,16 +55,9 @@ export class LevelTables {
    * @param innerKeys keys in the range, at least one within each table that must be rewritten
    */
   async rewrite(range: KeyRange, innerKeys: readonly Uint8Array[]): Promise<void> {
-    const { level, writes } = this.#host;
     // LevelDB rewrites a table of the deepest level only if a newer table overlaps it. Deleting
     // unused keys creates such a table.
-    const deletions = innerKeys.map((key) => ({ type: "del" as const, key: unusedKeyAfter(key) }));
-    await writes.run(() => level.batch(deletions, { sync: true }), 0);
+    await this.#host.writes.delete(innerKeys.map(unusedKeyAfter), true);
     await this.compact(range);
   }
-}
-
-/** Returns a key close above `key`. It has 128 random bits, so no record has it. */
-function unusedKeyAfter(key: Uint8Array): Uint8Array {
-  return Buffer.concat([key, Buffer.alloc(8), randomBytes(16)]);
 }

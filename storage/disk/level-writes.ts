@@ -1,4 +1,6 @@
+import { randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { ChainedBatch } from "classic-level";
 import type { KeyRange } from "./database.ts";
 import type { Level } from "./level.ts";
 import { LogSpace, newestLogIn } from "./log-space.ts";
@@ -26,6 +28,12 @@ export class LevelWrites {
   readonly #logSpace: LogSpace;
   readonly #waiting: (() => void)[] = [];
   #isBusy = false;
+  /**
+   * An unused key above the range of each running `compact`. Every write deletes these keys, so
+   * that no buffer fits between two inputs of a compaction. LevelDB would put its table into the
+   * level of the output, and abort the process when the two overlap.
+   */
+  readonly #anchors = new Set<Uint8Array>();
   #compactions = 0;
 
   constructor(level: Level, health: LevelHealth) {
@@ -35,11 +43,32 @@ export class LevelWrites {
   }
 
   /**
-   * Runs one write of LevelDB. Rejects if the database has failed before or meanwhile.
+   * Writes a batch. Rejects if the database has failed before or meanwhile.
    *
-   * @param bytes approximate size of the write in LevelDB's log, or 0 for upkeep
+   * @param bytes approximate size of the write in LevelDB's log
    */
-  async run(write: () => Promise<void>, bytes: number): Promise<void> {
+  write(
+    batch: ChainedBatch<Level, Uint8Array, Uint8Array>,
+    sync: boolean,
+    bytes: number,
+  ): Promise<void> {
+    return this.#run(() => {
+      for (const anchor of this.#anchors) {
+        batch.del(anchor);
+      }
+      return batch.write({ sync });
+    }, bytes);
+  }
+
+  /** Deletes keys in one write of upkeep. Rejects like `write`. */
+  delete(keys: readonly Uint8Array[], sync: boolean): Promise<void> {
+    return this.#run(() => {
+      const deletions = [...keys, ...this.#anchors].map((key) => ({ type: "del" as const, key }));
+      return this.#level.batch(deletions, { sync });
+    }, 0);
+  }
+
+  async #run(write: () => Promise<void>, bytes: number): Promise<void> {
     if (this.#isBusy) {
       await new Promise<void>((resolve) => this.#waiting.push(resolve));
     }
@@ -63,7 +92,7 @@ export class LevelWrites {
 
   /** Resolves when the writes that were called before have ended. Never rejects. */
   idle(): Promise<void> {
-    return this.run(() => Promise.resolve(), 0).catch(() => {});
+    return this.#run(() => Promise.resolve(), 0).catch(() => {});
   }
 
   /**
@@ -73,9 +102,14 @@ export class LevelWrites {
   async compact({ gte, lt }: KeyRange): Promise<void> {
     const { location } = this.#level;
     let compaction = Promise.resolve();
+    const anchor = unusedKeyAfter(lt);
     this.#compactions += 1;
     try {
-      await this.run(async () => {
+      await this.#run(async () => {
+        // An empty range has no inputs.
+        if (Buffer.compare(gte, lt) < 0) {
+          this.#anchors.add(anchor);
+        }
         // If the files cannot be listed, other writes wait for the whole compaction.
         const before = await newestLogIn(location).catch(() => null);
         compaction = this.#level.compactRange(gte, lt);
@@ -90,8 +124,14 @@ export class LevelWrites {
     } catch (error) {
       throw this.#health.poison("writing to", error);
     } finally {
+      this.#anchors.delete(anchor);
       this.#compactions -= 1;
     }
     this.#health.checkUsable();
   }
+}
+
+/** Returns a key close above `key`. It has 128 random bits, so no record has it. */
+export function unusedKeyAfter(key: Uint8Array): Uint8Array {
+  return Buffer.concat([key, Buffer.alloc(8), randomBytes(16)]);
 }

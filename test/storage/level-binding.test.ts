@@ -163,3 +163,31 @@ test("an iterator keeps its moment although a compaction drops the old versions"
   await Promise.all([iterator, ...later].map((each) => each.close()));
   await database.close();
 });
+
+test("a flush between the inputs of a compaction does not abort the process", async (context) => {
+  const path = await temporaryDirectory(context);
+  const first = await LevelDatabase.open(path, { createIfMissing: true });
+  const put = (database: LevelDatabase, keys: readonly string[], bytes: number): Promise<void> => {
+    const batch = database.batch();
+    keys.forEach((key) => batch.put(Buffer.from(key), randomBytes(bytes)));
+    return batch.write(false);
+  };
+  const many = (part: string) => Array.from({ length: 3000 }, (_, at) => `${part}${1000 + at}`);
+  for (const keys of [many("a"), many("b"), many("c"), ["z"], ["a1001", "c3999"], ["z"]]) {
+    await put(first, keys, 2000);
+    await first.tables.flush();
+  }
+  await first.close();
+  const options = { createIfMissing: false, writeBufferBytes: 256 * 1024 };
+  const database = await LevelDatabase.open(path, options);
+  const state = { isCompacting: true };
+  const compaction = database.tables
+    .compact({ gte: Buffer.from("a"), lt: Buffer.from("zz") })
+    .finally(() => (state.isCompacting = false));
+  for (let at = 1000; state.isCompacting; at++) {
+    await put(database, [`m${at}`], 64 * 1024);
+  }
+  await compaction;
+  assert.equal(database.getSync(Buffer.from("m1000"))?.length, 64 * 1024);
+  await database.close();
+});
