@@ -12,7 +12,7 @@ import {
 import { readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { KeyRange } from "../disk/database.ts";
-import { keyAfter } from "../disk/key-ranges.ts";
+import { allKeys, keyAfter } from "../disk/key-ranges.ts";
 import { LevelDatabase } from "../disk/level-database.ts";
 import { logBlockBytes, readLevelLog } from "./level-log.ts";
 import {
@@ -117,22 +117,36 @@ export class HeldTables {
     return this.#live.get(number) ?? null;
   }
 
-  /** Returns the tables that may have keys of the range, also those that are not released yet. */
-  overlapping({ gte, lt }: KeyRange): readonly HeldTable[] {
-    return this.#between(gte, lt, 0);
+  /**
+   * Returns the tables that an iterator over the range reads, also those that are not released yet.
+   * It looks at all of level 0, and in the other levels at the next table on each side.
+   */
+  around({ gte, lt }: KeyRange): readonly HeldTable[] {
+    const live = this.#levels.flatMap((level, depth) =>
+      depth === 0
+        ? level
+        : level.slice(Math.max(firstReaching(level, gte) - 1, 0), firstReaching(level, lt) + 2),
+    );
+    return this.#compacted.size === 0 ? live : [...live, ...this.#compacted];
   }
 
-  /** Like `overlapping`, for one key. */
+  /** Returns the keys of a table together with the nearest keys of its neighbours in its level. */
+  reachOf(table: HeldTable): KeyRange {
+    const level = (table.level > 0 ? this.#levels[table.level] : undefined) ?? [];
+    const before = level.findLast(({ largest }) => compare(largest, table.smallest) < 0);
+    const after = level.find(({ smallest }) => compare(smallest, table.largest) > 0);
+    return {
+      gte: before?.largest ?? allKeys.gte,
+      lt: after === undefined ? allKeys.lt : keyAfter(after.smallest),
+    };
+  }
+
+  /** Returns the tables that may have the key, also those that are not released yet. */
   holding(key: Uint8Array): readonly HeldTable[] {
-    return this.#between(key, key, 1);
-  }
-
-  /** @param isClosed 1 if `end` belongs to the range, else 0 */
-  #between(start: Uint8Array, end: Uint8Array, isClosed: 0 | 1): readonly HeldTable[] {
     const found: HeldTable[] = [];
     this.#levels.forEach((level, depth) => {
-      for (let at = firstReaching(level, start), table; (table = level[at]) !== undefined; at++) {
-        if (compare(table.smallest, end) < isClosed) {
+      for (let at = firstReaching(level, key), table; (table = level[at]) !== undefined; at++) {
+        if (compare(table.smallest, key) <= 0) {
           found.push(table);
         } else if (depth > 0 && compare(table.smallest, table.largest) < 0) {
           // A table with versions of only one key may stand before another that ends with that key.
@@ -141,7 +155,7 @@ export class HeldTables {
       }
     });
     for (const table of this.#compacted) {
-      if (compare(table.smallest, end) < isClosed && compare(table.largest, start) >= 0) {
+      if (compare(table.smallest, key) <= 0 && compare(table.largest, key) >= 0) {
         found.push(table);
       }
     }

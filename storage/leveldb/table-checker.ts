@@ -122,9 +122,14 @@ function checkBlock(
 /** Returns the verified content of a block. `bytes` are those of the file from offset `base` on. */
 export function readBlock(bytes: Buffer, handle: BlockHandle, path: string, base = 0): Uint8Array {
   checkBlock(bytes, handle, path, base);
-  const end = handle.offset - base + handle.size;
-  const content = bytes.subarray(handle.offset - base, end);
-  return bytes[end] === 1
+  const start = handle.offset - base;
+  return unpackBlock(bytes.subarray(start), handle.size, path);
+}
+
+/** Like `readBlock` for the block at the start of `stored`, but ignores its checksum. */
+export function unpackBlock(stored: Buffer, size: number, path: string): Uint8Array {
+  const content = stored.subarray(0, size);
+  return stored[size] === 1
     ? snappyUncompress(content, () => damagedFile(path, "a block cannot be uncompressed"))
     : content;
 }

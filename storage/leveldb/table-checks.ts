@@ -15,7 +15,13 @@ export interface CheckTime {
   readonly trustedSinceMs: number;
 }
 
-const noRanges: readonly KeyRange[] = [];
+/** The keys that a damaged block makes unreadable. Null stands for the next table of its level. */
+export interface DamagedKeys {
+  readonly gte: Uint8Array | null;
+  readonly lt: Uint8Array | null;
+}
+
+const noRanges: readonly DamagedKeys[] = [];
 
 /**
  * Verifies the parts of one table that a read needs, and remembers when it has done so. Its methods
@@ -42,7 +48,7 @@ export class TableChecks {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }
 
-  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly KeyRange[] {
+  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly DamagedKeys[] {
     const block = this.#map.blockFor(key);
     if (block === null) {
       return noRanges;
@@ -51,9 +57,12 @@ export class TableChecks {
     return this.#checkBlocks(table, block, block, time);
   }
 
-  ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly KeyRange[] {
+  /** An iterator also looks at the records before and after its range. */
+  ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly DamagedKeys[] {
     const map = this.#map;
-    return this.#checkBlocks(table, map.find(gte), Math.min(map.find(lt), map.blocks - 1), time);
+    const first = Math.max(map.find(gte) - 1, 0);
+    const last = Math.min(map.find(lt) + 1, map.blocks - 1);
+    return this.#checkBlocks(table, first, last, time);
   }
 
   #checkBlocks(
@@ -61,15 +70,30 @@ export class TableChecks {
     first: number,
     last: number,
     time: CheckTime,
-  ): readonly KeyRange[] {
+  ): readonly DamagedKeys[] {
     this.#checkPart(table, indexSlot, time);
     let damaged = noRanges;
     for (let block = first; block <= last; block++) {
       if (!this.#isIntact(table, firstBlockSlot + block, time)) {
-        damaged = [...damaged, this.#map.keysOf(block)];
+        damaged = [...damaged, this.#keysOfDamaged(table, block)];
       }
     }
     return damaged;
+  }
+
+  /**
+   * A key that is out of order misleads an iterator as soon as it is the next one of its level. It
+   * can end the range early, or undo a deletion. So the blocks on both sides are lost, too.
+   */
+  #keysOfDamaged(table: HeldTable, block: number): DamagedKeys {
+    const map = this.#map;
+    if (!map.hasStrayKeys(this.#files.open(table), block)) {
+      return map.keysOf(block);
+    }
+    return {
+      gte: block > 0 ? map.keysOf(block - 1).gte : null,
+      lt: block + 1 < map.blocks ? map.keysOf(block + 1).lt : null,
+    };
   }
 
   #checkPart(table: HeldTable, slot: number, time: CheckTime): void {

@@ -118,7 +118,7 @@ export class TableGuard implements ReadVerifier {
 
   #verifyRange(range: KeyRange, time: CheckTime): void {
     const retired = this.#retired.filter((table) => mayHaveKeys(table, range));
-    for (const table of [...this.#tables.overlapping(range), ...retired]) {
+    for (const table of [...this.#tables.around(range), ...retired]) {
       this.#verify(table, range, time);
     }
     this.lost.refuse(range);
@@ -164,7 +164,9 @@ export class TableGuard implements ReadVerifier {
         read instanceof Uint8Array
           ? checks.ofKey(table, read, time)
           : checks.ofRange(table, read, time);
-      for (const keys of damaged) {
+      for (const { gte, lt } of damaged) {
+        const reach = this.#tables.reachOf(table);
+        const keys = { gte: gte ?? reach.gte, lt: lt ?? reach.lt };
         this.#lose(table, keys, this.#sentence(table, "wrong checksum in a block"));
       }
     } catch (error) {

@@ -2,6 +2,7 @@ import { readSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
+import { covers } from "../disk/lost-ranges.ts";
 import { type BlockRecord, recordsOfBlock } from "./level-block.ts";
 import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
@@ -13,6 +14,7 @@ import {
   footerBytes,
   readBlock,
   rootsOf,
+  unpackBlock,
 } from "./table-checker.ts";
 
 /** Receives the blocks of all tables, unless they are larger. */
@@ -124,6 +126,24 @@ export class TableMap {
     const stored = Buffer.from(read(file, handle.offset, handle.size + blockTrailerBytes));
     const content = readBlock(stored, handle, this.#path, handle.offset);
     return [...recordsOfBlock(content, this.#malformed)];
+  }
+
+  /** Returns whether LevelDB may read a key from a damaged block that does not belong there. */
+  hasStrayKeys(file: number, block: number): boolean {
+    const { offset, size } = this.#handleOf(block);
+    const stored = Buffer.from(read(file, offset, size + blockTrailerBytes));
+    const own = this.keysOf(block);
+    let content: Uint8Array | null = null;
+    try {
+      content = unpackBlock(stored, size, this.#path);
+      return Array.from(recordsOfBlock(content, this.#malformed)).some((record) => {
+        const key = record.key.subarray(0, -sequenceBytes);
+        return !covers(own, { gte: key, lt: keyAfter(key) });
+      });
+    } catch {
+      // LevelDB skips a block that it cannot uncompress.
+      return content !== null;
+    }
   }
 
   /** Returns whether the file still has the index of this copy. */

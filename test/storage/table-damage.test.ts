@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { cp, open, readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { NodeId } from "../../cluster/types.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { tablePath } from "../../storage/leveldb/table-checker.ts";
@@ -172,6 +173,8 @@ test("a table is verified although the next one has only versions of its last ke
   const level = directory.levels.state;
   const files = level.tables.list().map((table) => tablePath(level.path, table));
   const file = files.find((each) => readFileSync(each).includes(valueOf("first", false))) ?? "";
+  // The start has verified this block, and the guard trusts it for a second.
+  await sleep(1100);
   // The type of the newest record changes from a value to a deletion.
   await flip(file, (await readFile(file)).indexOf(valueOf("first", false)) - 8);
   assert.throws(() => level.getSync(keyOf(1)), DamagedRead);
@@ -257,4 +260,58 @@ test("damage that a compaction has copied just before a crash is found", async (
   level.verifier = directory.guard;
   await directory.close();
   await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
+});
+
+/** The rows of one table. A row that begins with a minus is a deletion. */
+type Table = readonly string[];
+
+/** Opens a store with these tables. `file` is the path of the last one. */
+async function withTables(context: TestContext, tables: readonly Table[]) {
+  const path = join(await temporaryDirectory(context), "data");
+  const directory = await DataDirectory.open({ path, nodeId: NodeId("n1"), clusterId: null });
+  const level = directory.levels.state;
+  await level.tables.flush();
+  for (const table of tables) {
+    const batch = level.batch();
+    for (const row of table) {
+      const key = Buffer.from(` ${row.replace("-", "")}`);
+      if (row.startsWith("-")) {
+        batch.del(key);
+      } else {
+        batch.put(key, Buffer.alloc(500, "v"));
+      }
+    }
+    await batch.write(false);
+    await level.tables.flush();
+  }
+  const [newest] = level.tables.list().toSorted((a, b) => b.number - a.number);
+  const file = tablePath(level.path, newest);
+  return { directory, level, file };
+}
+
+for (const [what, tables, damaged, bit, options] of [
+  ["undoes no deletion", [["m/1", "m/2", "m/3", "p/x"], ["-m/2"], ["-p/x"]], "p/x", 4, {}],
+  ["ends no list early", [["a/x", "m/1", "m/3"], ["a/x"]], "a/x", 4, { reverse: true }],
+  ["adds no key to a count", [["m/1", "m/3", "o/x"], ["o/x"]], "o/x", 1, { keysOnly: true }],
+] satisfies [string, Table[], string, number, object][]) {
+  test(`a damaged key next to a range ${what}`, async (context) => {
+    const { directory, level, file } = await withTables(context, tables);
+    await flip(file, readFileSync(file).indexOf(damaged), bit);
+    const iterator = level.iterate({ gte: Buffer.from(" m/"), lt: Buffer.from(" m0") }, options);
+    await assert.rejects(iterator.next(10), DamagedRead);
+    await iterator.close();
+    await directory.close();
+  });
+}
+
+test("a block that a write has read without verifying is not served later", async (context) => {
+  const { directory, level, file } = await withTables(context, [["m/key"], ["-m/key", "m/a"]]);
+  const at = readFileSync(file).indexOf("key");
+  await flip(file, at, 4);
+  for (let round = 0; round < 300; round++) {
+    level.garbage.deleting(Buffer.from(" m/a"));
+  }
+  await flip(file, at, 4);
+  assert.equal(level.getSync(Buffer.from(" m/key")), undefined);
+  await directory.close();
 });
