@@ -19,6 +19,21 @@ tests:
               summary: "A recovery has split the cluster"
               description: "Two sides run with different data. `flotilla status` names them."
               runbook: docs/runbook.md#flotillaclustersplit
+  - name: wrong_rows fires after 2m
+    interval: 1m
+    input_series:
+      - series: flotilla_health_findings{job="flotilla",instance="n1",code="wrong_rows"}
+        values: 0 1x70
+    alert_rule_test:
+      - { eval_time: 2m, alertname: FlotillaWrongRows }
+      - eval_time: 5m
+        alertname: FlotillaWrongRows
+        exp_alerts:
+          - exp_labels: { job: flotilla, severity: critical }
+            exp_annotations:
+              summary: "The rows of a replica are not what was written"
+              description: "Deleted keys or old values may be back, and no right replica has replaced them yet. Backups of the shard fail if it has none."
+              runbook: docs/runbook.md#flotillawrongrows
   - name: process_missing fires after 5m
     interval: 1m
     input_series:
