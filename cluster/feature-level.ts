@@ -148,6 +148,8 @@ export const featureLevels = {
   user_terms: 6,
   /** The writes of a batch share one kept answer in each shard. */
   batch_answers: 7,
+  /** A leader replaces a replica that reports rows which do not match its digest. */
+  wrong_replicas: 7,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

@@ -4,7 +4,13 @@ import { LogIndex, type NodeId, type ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
 import type { Replica } from "./replica.ts";
-import { hasWrongRows, isReport, reportOf } from "./state/wrong-rows.ts";
+import {
+  followingVoters,
+  hasWrongRows,
+  isAcceptedDifference,
+  isReport,
+  reportOf,
+} from "./state/wrong-rows.ts";
 import type { Conclusion, StateClaim } from "./state-comparison.ts";
 import { bestSuccessor } from "./supervisor.ts";
 import type { ShardDigest } from "./transport.ts";
@@ -21,6 +27,9 @@ export interface DigestCheckHost {
   quarantine(replica: Replica): void;
 }
 
+/** Number of election timeouts for which a wrong replica leaves its shard to the others in vain. */
+const reliefTimeouts = 3;
+
 /**
  * Compares the states of replicas. If a replica on this node differs from the majority, it stops
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
@@ -34,6 +43,8 @@ export class DigestCheck {
    * Replicas that are being taken out of service, with the number of ticks since this has begun.
    */
   readonly #leaving = new Map<Replica, number>();
+  /** For each wrong replica, the number of ticks since another one could last serve instead. */
+  readonly #unrelieved = new WeakMap<Replica, number>();
   #compareIn: number;
 
   constructor(host: DigestCheckHost) {
@@ -51,7 +62,11 @@ export class DigestCheck {
       const isWrong = hasWrongRows(replica);
       if (isWrong && replica.raft.configuration.learners.includes(replica.raft.id)) {
         this.#replace(replica);
-      } else if (replica.isDamaged ? replica.hasOtherVoters : isWrong && this.#hasRelief(replica)) {
+      } else if (
+        replica.isDamaged
+          ? replica.hasOtherVoters
+          : isWrong && this.#expectsRelief(replica, elapsedTicks)
+      ) {
         this.#standBack(replica);
       } else if (replica.standsBack) {
         // No other voter is better, as after a recovery.
@@ -74,11 +89,22 @@ export class DigestCheck {
     }
   }
 
-  /** Returns whether another voter runs that is not known to have wrong rows. */
-  #hasRelief({ raft, wrongMembers }: Replica): boolean {
-    return raft.configuration.voters.some(
-      (id) => id !== raft.id && !wrongMembers.has(id) && this.#host.peers.isConnected(id),
-    );
+  /**
+   * Returns whether a voter that is not known to be wrong leads, or may soon. One that is empty or
+   * needs a snapshot never will, so the wait for it ends.
+   */
+  #expectsRelief(replica: Replica, elapsedTicks: number): boolean {
+    const { raft, wrongMembers } = replica;
+    const { peers, options } = this.#host;
+    const mayBeRight = (id: NodeId | null): boolean =>
+      id !== null && id !== raft.id && !wrongMembers.has(id) && peers.isConnected(id);
+    const isRelieved = raft.isLeader
+      ? followingVoters(raft.status()).some((id) => mayBeRight(id) && peers.mayLead(id))
+      : mayBeRight(raft.leader);
+    const ticks = isRelieved ? 0 : (this.#unrelieved.get(replica) ?? 0) + elapsedTicks;
+    this.#unrelieved.set(replica, ticks);
+    const isPatient = ticks <= reliefTimeouts * options.raft.electionTicks;
+    return isPatient && raft.configuration.voters.some(mayBeRight);
   }
 
   #replace(replica: Replica): void {
@@ -176,7 +202,7 @@ export class DigestCheck {
     this.#tell(replica, conclusion, isQuestion);
     const { findings } = conclusion;
     for (const finding of findings) {
-      if (finding.odd.includes(nodeId)) {
+      if (finding.odd.includes(nodeId) && !isAcceptedDifference(replica, finding)) {
         this.#replace(replica);
       }
       events.onStatesDiffer(replica.shard, finding);

@@ -85,6 +85,8 @@ export interface RowVerdict {
   readonly isVerified: boolean;
   /** Their difference as 16 hex digits, which later writes do not change. Null if none is known. */
   readonly mismatch: string | null;
+  /** Returns whether `other` would be the digest `own`, had this replica not accepted its rows. */
+  explains(own: string, other: string): boolean;
 }
 
 /** Reads rows in the background, so that applying entries does not wait for a cold disk. */

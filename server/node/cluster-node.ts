@@ -89,6 +89,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
   const rowScrub = new RowScrub({
     ...options,
     replicas: () => core.replicas.multiRaft.replicas(),
+    router,
     onAccepted: (shard) => core.replicas.multiRaft.wake(shard),
     onWrong: (shard) => options.events.onWrongRows?.(shard),
   });

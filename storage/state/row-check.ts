@@ -14,8 +14,8 @@ export interface CheckedState {
   readonly overlay: Overlay;
   /** Returns the digest that the state has kept up to date. */
   readonly digest: () => StateDigest;
-  /** Replaces that digest, and this check. */
-  readonly adopt: (digest: StateDigest) => void;
+  /** Replaces that digest, and this check. Returns the new check. */
+  readonly adopt: (digest: StateDigest) => RowCheck;
 }
 
 /** The work of one step of a pass. */
@@ -54,6 +54,8 @@ export class RowCheck implements RowVerdict {
   #readings: readonly Reading[] = [];
   /** The digest of the rows minus that of the state, or null if it is unknown. */
   #difference: StateDigest | null;
+  /** The difference that an operator has accepted. */
+  #accepted: StateDigest | null = null;
 
   constructor(state: CheckedState, isVerified: boolean) {
     this.#state = state;
@@ -77,7 +79,12 @@ export class RowCheck implements RowVerdict {
   accept(): void {
     const { digest, adopt } = this.#state;
     assert(this.#difference !== null, "only a known difference is accepted");
-    adopt(digest().minus(new StateDigest().minus(this.#difference)));
+    const next = adopt(digest().minus(new StateDigest().minus(this.#difference)));
+    next.#accepted = this.#difference;
+  }
+
+  explains(own: string, other: string): boolean {
+    return this.#accepted !== null && digestOf(own).minus(this.#accepted).toString() === other;
   }
 
   /** Must be called for each change, with the seals of the row. A missing row has null. */
@@ -136,4 +143,8 @@ export class RowCheck implements RowVerdict {
   #end(reading: Reading): void {
     this.#readings = this.#readings.filter((each) => each !== reading);
   }
+}
+
+function digestOf(text: string): StateDigest {
+  return new StateDigest(Buffer.from(text, "hex"));
 }

@@ -123,6 +123,7 @@ export class StateStore {
         this.#digest = digest;
         this.#adoption = "unstaged";
         this.#rows = this.#newCheck(true);
+        return this.#rows;
       },
     };
     return new RowCheck(state, isVerified);

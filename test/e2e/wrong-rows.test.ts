@@ -46,12 +46,14 @@ test("A replica with wrong rows is found after its start, reported, and replaced
   const isNews = (line: string) => /^n3 .*do not match its digest/.test(line);
   await eventually("n3 reports its rows", limits.settleMs, async () => lines.find(isNews) ?? null);
   assert.match(await (await fetch(`${urls[2]}/metrics`)).text(), /storage_wrong_replicas_total 1/);
+  // While it is wrong, n3 forwards reads.
+  const isWhole = async () =>
+    !(await (await fetch(`${urls[2]}/v1/health`)).text()).includes("wrong_rows");
   await eventually("n3 has its own right rows again", limits.settleMs, async () => {
     const views = await Promise.all(urls.map(clusterSeenBy));
     const held = views.map(({ shards }) => shards.find((each) => each.shard === 1)?.local);
     const states = new Set(held.map((local) => `${local?.applied_index} ${local?.digest}`));
-    const isReplaced = (await (await fetch(`${urls[2]}/v1/events`)).text()).includes("whole state");
-    return (isReplaced && states.size === 1) || null;
+    return (states.size === 1 && (await atLast(kept)) === "right" && (await isWhole())) || null;
   });
   assert.equal(run("status", "--wait", "healthy", "--timeout", "30s").status, 0);
   assert.deepEqual([await atLast(kept), await atLast(lost)], ["right", "1"]);

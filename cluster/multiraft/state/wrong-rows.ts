@@ -1,7 +1,9 @@
+import type { Status } from "../../raft/status.ts";
 import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../options.ts";
+import type { Peers } from "../peers.ts";
 import type { Replica } from "../replica.ts";
-import type { StateClaim } from "../state-comparison.ts";
+import type { StateClaim, StateDifference } from "../state-comparison.ts";
 
 /*
  * A replica whose rows do not match its digest must be replaced. But several replicas of a shard
@@ -29,15 +31,42 @@ export function isReport({ digest }: StateClaim): boolean {
   return digest.startsWith(reportPrefix);
 }
 
+/**
+ * Returns whether a majority differs from this replica only by rows that an operator has accepted.
+ * Its members have not compared their own rows yet, so their digest says nothing about them.
+ */
+export function isAcceptedDifference({ machine, raft }: Replica, found: StateDifference): boolean {
+  const own = found.digests.get(raft.id);
+  const [, theirs] = [...found.digests].find(([id]) => !found.odd.includes(id)) ?? [];
+  return own !== undefined && theirs !== undefined && machine.rows?.explains(own, theirs) === true;
+}
+
+/** Returns the other voters that answer a leader, and that its log alone keeps up to date. */
+export function followingVoters(status: Status): readonly NodeId[] {
+  return status.configuration.voters.filter((id) => {
+    const progress = status.progress.get(id);
+    return progress?.state === "replicate" && progress.isRecentlyActive && !progress.isQuarantined;
+  });
+}
+
 /** Returns the members that a leader should aim at, with wrong replicas as learners. */
-export function withWrongAsLearners(replica: Replica, desired: DesiredReplicas): DesiredReplicas {
+export function withWrongAsLearners(
+  replica: Replica,
+  desired: DesiredReplicas,
+  peers: Pick<Peers, "isConnected">,
+): DesiredReplicas {
   const { wrongMembers, raft, machine } = replica;
   if (wrongMembers.isEmpty || !raft.isLeader) {
     return desired;
   }
   const isVoter = (id: NodeId): boolean => raft.configuration.voters.includes(id);
   const wrong = desired.voters.filter((id) => wrongMembers.has(id));
+  const others = followingVoters(raft.status()).filter(
+    (id) => id !== wrong[0] && peers.isConnected(id),
+  );
+  const keepsMajority = 2 * (others.length + 1) > desired.voters.length - 1;
   const mayDemote =
+    keepsMajority &&
     machine.rows?.isVerified === true &&
     desired.voters.includes(raft.id) &&
     desired.voters.every(isVoter);

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { decodeRecordBatches } from "../../../storage/backup/records.ts";
@@ -10,10 +11,10 @@ import { isSettled, ScriptedCluster } from "./scripted-cluster.ts";
 
 const shard = ShardId(1);
 
-function execute(cluster: ScriptedCluster, command: Command & { key: Uint8Array }) {
+function execute(cluster: ScriptedCluster, command: Command & { key: Uint8Array }, node = "n1") {
   const run = ({ router }: ClusterNode) =>
-    router.execute(command.key, command, cluster.context("n1"), null);
-  return cluster.run("n1", run, 60_000);
+    router.execute(command.key, command, cluster.context(node), null);
+  return cluster.run(node, run, 60_000);
 }
 
 /** Starts a cluster with the keys a and b, deletes b, and brings its row back on some nodes. */
@@ -21,9 +22,10 @@ async function withReturnedKey(
   nodes: number,
   choose: (leader: string, followers: readonly string[]) => readonly string[],
   scrubInterval = 10_000,
+  featureLevel = newestFeatureLevel,
 ) {
   const config = { shards: 1, replicationFactor: nodes, rowCacheBytes: 0, scrubInterval };
-  const cluster = await ScriptedCluster.start(nodes, config);
+  const cluster = await ScriptedCluster.start(nodes, { ...config, featureLevel });
   await execute(cluster, make.put("a", "kept"));
   await execute(cluster, make.put("b", "deleted", { ttlMs: 3_600_000 }));
   await cluster.pass(3000);
@@ -141,3 +143,66 @@ for (const nodes of [1, 3]) {
     assert.equal(await backUp(cluster), "a,c");
   });
 }
+
+const nameOfLeader = (cluster: ScriptedCluster): string =>
+  cluster.node("n1").multiRaft.replica(shard)?.raft.leader ?? assert.fail();
+
+test("a wrong replica keeps its vote while the shard needs it", async () => {
+  const cluster = await withReturnedKey(3, (_leader, [first = ""]) => [first], 30_000);
+  const leader = nameOfLeader(cluster);
+  const [wrong, dead] = ["n1", "n2", "n3"].filter((name) => name !== leader);
+  cluster.machine(dead).end("killed");
+  await cluster.until(() => cluster.node(wrong).rowScrub.wrongReplicas().length > 0, 40_000);
+  await cluster.pass(20_000);
+  await execute(cluster, make.put("c", "later"), leader);
+  await cluster.machine(dead).start();
+  await cluster.until(() => nodesWithB(cluster) === 0 && isWhole(cluster), 60_000);
+});
+
+test("wrong replicas do not wait for a voter that is empty", async () => {
+  const cluster = await withReturnedKey(3, () => ["n1", "n2", "n3"]);
+  await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 30_000);
+  await cluster.run("n3", async () => cluster.node("n3").multiRaft.quarantine(shard), 1000);
+  for (const key of ["c", "d", "e"]) {
+    await cluster.pass(20_000);
+    await execute(cluster, make.put(key, "later"));
+  }
+});
+
+test("replicas that have not compared their rows do not outvote accepted ones", async () => {
+  const cluster = await withReturnedKey(3, () => ["n1", "n2", "n3"]);
+  await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 30_000);
+  const acceptWrongRows = cluster.node("n1").rowScrub.wrongReplicas()[0]?.difference ?? "";
+  for (const name of ["n3", "n2", "n1"]) {
+    cluster.machine(name).end("killed");
+    cluster
+      .machine(name)
+      .configure(name === "n1" ? { acceptWrongRows } : { scrubBytesPerSecond: 2000 });
+    await cluster.machine(name).start();
+    await cluster.until(() => cluster.machines.every(isSettled), 30_000);
+  }
+  await execute(cluster, make.put("c", "later"));
+  const isRepaired = (): boolean => {
+    assert.equal(cluster.node("n1").multiRaft.replica(shard)?.raft.isQuarantined, false);
+    const digests = cluster.nodes.map((it) => it.multiRaft.replica(shard)?.machine.digest);
+    const isVerified = cluster.nodes.every(
+      (it) => it.multiRaft.replica(shard)?.machine.rows?.isVerified,
+    );
+    return isVerified && new Set(digests).size === 1 && isWhole(cluster);
+  };
+  await cluster.until(isRepaired, 600_000);
+  assert.equal(await backUp(cluster), "a,b,c");
+});
+
+test("a cluster that may have nodes of earlier releases reports no wrong rows", async () => {
+  const cluster = await withReturnedKey(3, () => ["n3"], 10_000, 6);
+  await cluster.pass(30_000);
+  assert.ok(isWhole(cluster));
+  for (const machine of cluster.machines) {
+    machine.end("killed");
+    machine.featureLevel = newestFeatureLevel;
+    await machine.start();
+    await cluster.until(() => cluster.machines.every(isSettled), 30_000);
+  }
+  await cluster.until(() => nodesWithB(cluster) === 0 && isWhole(cluster), 60_000);
+});
