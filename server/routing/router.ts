@@ -213,7 +213,8 @@ export class Router {
         }
         if (outcome.result.type !== "key_locked" && outcome.result.type !== "moved") {
           result = outcome.result.type;
-          return this.#marked({ value: outcome, shard: routed.shard, servedBy, stalenessMs: 0 });
+          const served = { value: outcome, shard: routed.shard, servedBy, stalenessMs: 0 };
+          return this.#marked(routed.isUncertain ? { ...served, isResent: true } : served);
         }
         // The shard keeps this answer for all copies of the request, so a new request must follow.
         write.close();

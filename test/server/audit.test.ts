@@ -98,6 +98,30 @@ describe("the audit log", () => {
     );
   });
 
+  test("leaves out only the keys that an earlier request has deleted", async (context) => {
+    const { entries, request, server, access } = await start(context, false);
+    const { service } = server;
+    const execute = service.executeShard.bind(service);
+    const remove = async (prefix: string, headers: Record<string, string>) => {
+      const authorization = `Bearer ${access.tokenOf("ann")}`;
+      const url = `/v1/kv?prefix=${prefix}`;
+      await server.request({ method: "DELETE", url, headers: { authorization, ...headers } });
+      return entries().map((each) => each["deleted_keys"]);
+    };
+    for (const key of ["a1", "a2", "b1", "b2"]) {
+      await request("ann", "PUT", `/v1/kv/app/${key}`, "x");
+    }
+    // The node loses each answer, and gets it from the retry window of the shard.
+    const resending = context.mock.method(service, "executeShard", async (...all) => {
+      const served = await execute(...all);
+      return { ...served, value: { ...served.value, replayed: true }, isResent: true };
+    });
+    assert.deepEqual(await remove("app/a", {}), [2]);
+    assert.deepEqual(await remove("app/b", { "idempotency-key": "k" }), [2, 2]);
+    resending.mock.restore();
+    assert.deepEqual(await remove("app/b", { "idempotency-key": "k" }), [2, 2]);
+  });
+
   test("has denials and changes of the cluster, but no data", async (context) => {
     const { entries, request, denied } = await start(context, false);
     await request("ann", "PUT", "/v1/kv/app/a", "x");

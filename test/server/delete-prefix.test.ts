@@ -141,6 +141,28 @@ describe("DELETE /v1/kv?prefix=", () => {
     assert.deepEqual(last.json(), { deleted_keys: 70, more: false });
   });
 
+  test("begins no command after its client has gone", async () => {
+    await fill("gone/", 120);
+    const leaving = new AbortController();
+    const { url } = await server.listen();
+    let commands = 0;
+    server.service.intercept = async (_, { type }) => {
+      if (type === "batch") {
+        throw new ServiceError("overloaded", "too heavy");
+      }
+      commands += Number(type === "delete");
+      if (type === "delete") {
+        leaving.abort();
+        await setTimeout(300);
+      }
+    };
+    const { signal } = leaving;
+    await assert.rejects(fetch(`${url}/v1/kv?prefix=gone/`, { method: "DELETE", signal }));
+    await setTimeout(800);
+    server.service.intercept = () => {};
+    assert.ok(commands <= 50, `${commands} commands`);
+  });
+
   test("refuses an empty prefix, conditions, and cursors of other prefixes", async () => {
     await put("stays");
     for (const query of ["", "prefix="]) {

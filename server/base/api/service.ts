@@ -199,6 +199,8 @@ export interface Served<T> {
    * answer is current, Infinity when the replica has received no such message since its start.
    */
   readonly stalenessMs: number;
+  /** Set if this node has sent the command again, so that a replay may be of its own attempt. */
+  readonly isResent?: boolean | undefined;
 }
 
 /** Selects one key, or all keys with a prefix. */

@@ -92,7 +92,8 @@ export class JointCommand {
     }
   }
 
-  #deliver(writes: readonly Gathered[], { value: whole, shard, servedBy, lastMove }: Answer): void {
+  #deliver(writes: readonly Gathered[], answer: Answer): void {
+    const { value: whole, shard, servedBy, lastMove, isResent } = answer;
     const { result, replayed } = whole;
     writes.forEach(({ resolve }, at) => {
       // Any other result, such as `stale_request`, applies to all writes.
@@ -104,6 +105,7 @@ export class JointCommand {
         servedBy,
         lastMove,
         stalenessMs: 0,
+        isResent,
       });
     });
   }

@@ -59,16 +59,20 @@ export class KeyDeletions {
     const errors: ServiceError[] = [];
     let firstFailed: Uint8Array | null = null;
     let deleted = 0;
-    let replayed = 0;
+    /** The keys that an earlier request has deleted. */
+    let earlier = 0;
     const runs = groupsOf(this.#guard.map, writes).map(async (group) => {
       await this.#guard.bulk.begin(group.writes.length, this.#call.leftMs);
       const sent = this.#guard.executeTogether(group.writes, this.#call.step(), dispatch);
       const answers = await Promise.allSettled(sent);
       answers.forEach((answer, at) => {
         try {
-          const { value } = successOf("delete", this.#call.saw(servedOf(answer)));
-          deleted += Number(value.result.deleted);
-          replayed += Number(value.result.deleted && value.replayed);
+          const served = this.#call.saw(servedOf(answer));
+          const { result, replayed } = successOf("delete", served).value;
+          deleted += Number(result.deleted);
+          // In doubt a key counts twice, because the audit log must not miss it.
+          const isEarlier = replayed && idempotency !== null && served.isResent !== true;
+          earlier += Number(result.deleted && isEarlier);
         } catch (error) {
           errors.push(errorForClient(error));
           firstFailed = lowerOf(firstFailed, group.writes[at]?.command.key ?? null);
@@ -76,15 +80,21 @@ export class KeyDeletions {
       });
     });
     await Promise.all(runs);
-    this.#onDeleted(deleted - replayed, !errors.some(isUnknown));
+    this.#onDeleted(deleted - earlier, !errors.some(isUnknown));
     return { deleted, errors, firstFailed };
   }
 
-  /** Gives each command a deadline of its own, and counts its memory only while it runs. */
+  /**
+   * Gives each command a deadline of its own, and counts its memory only while it runs. None begins
+   * after the client has gone, because it may have finished elsewhere and written new keys.
+   */
   #dispatcher(mayEndEarly: boolean): Dispatch {
     const call = this.#call;
     return (send, context) =>
       this.#slots.run(async () => {
+        if (!call.isOpen) {
+          throw new ServiceError("overloaded", "the client of the deletion has gone");
+        }
         if (mayEndEarly && this.#hasAnswer && call.leftMs < call.timeoutMs / 2) {
           throw new ServiceError("overloaded", "the deletion has used up its time");
         }
