@@ -62,6 +62,8 @@ function settingsOf(at: number, nodes: number, basePort: number, folder: string)
     },
     disable_update_check: true,
     log_level: "err",
+    // All connections of a load come from one address, and a batch is as large as for the others.
+    limits: { http_max_conns_per_client: 100_000, txn_max_req_len: 1536 * 1024 },
     // The timing of Raft for production. The default is five times as slow.
     performance: { raft_multiplier: 1 },
   };

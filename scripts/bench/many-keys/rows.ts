@@ -29,7 +29,11 @@ export const rows = {
   keys: onAllKeys("list keys", "keys"),
   values: onAllKeys("list keys and values", "values"),
   count: onAllKeys("count", "count"),
-  pages: { label: `pages of ${pageKeys}, ${pageReaders} clients`, run: readPages },
+  // Flotilla's client cannot ask for a page of a given size, so this row does not use it.
+  pages: {
+    label: `pages of ${pageKeys}, ${pageReaders} clients (Flotilla by node:http, etcd by etcd3)`,
+    run: readPages,
+  },
   watch: onAllKeys("first state of a watch", "watch"),
   export: onAllKeys("flotilla export", "export"),
   backup: onAllKeys("flotilla backup", "backup"),
