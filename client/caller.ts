@@ -100,8 +100,11 @@ export interface ApiRequest {
    * or a time to live. A request with a `waitMs` above 0 always does.
    */
   readonly isUrgent?: boolean;
-  /** Whether `upgrade_pending` ends the call at once, because there is an older way. */
-  readonly hasFallback?: boolean;
+  /**
+   * Whether the program does not wait for the answer yet. It may be too busy to receive it, or
+   * never want it. So the request has one attempt, whose failure says nothing about the node.
+   */
+  readonly isAhead?: boolean;
 }
 
 /** A successful answer. */
@@ -272,8 +275,8 @@ export class Caller {
       const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
-      const isTooNew = request.hasFallback === true && outcome.failure.code === "upgrade_pending";
-      const mayRetry = outcome.isRetryable && !isTooNew && (!isWrite || hasKey || !isUnknown);
+      const mayRetry =
+        outcome.isRetryable && !request.isAhead && (!isWrite || hasKey || !isUnknown);
       if (!mayRetry || now() + pauseMs >= lastStartMs(0)) {
         throw errorOf(failure);
       }
@@ -407,7 +410,7 @@ export class Caller {
       if (error instanceof NotDoneError && error !== how.closing.reason) {
         return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
       }
-      if (!how.closing.aborted) {
+      if (!how.closing.aborted && !request.isAhead) {
         this.endpoints.failed(endpoint, error instanceof AttemptTimeout);
       }
       return unanswered(url, error);

@@ -245,8 +245,7 @@ export class FlotillaClient implements AsyncDisposable {
       const message = "the prefix must not be empty, because that would delete all keys";
       throw new NotDoneError({ code: "bad_request", message, status: 400 });
     }
-    const list = () => this.list({ ...callOptionsOf(options), prefix, keysOnly: true });
-    return deletePrefix(this.#caller, prefix, options, list);
+    return deletePrefix(this.#caller, prefix, options);
   }
 
   /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */

@@ -130,7 +130,8 @@ export class NodeTransport implements Transport {
         }
       });
       sending.on("error", (error) => {
-        if (sending.reusedSocket && answer === null) {
+        const isUnwanted = signal.aborted && Object(signal.reason).name !== "TimeoutError";
+        if (sending.reusedSocket && answer === null && !isUnwanted) {
           this.#closeIdle(answersBefore);
         }
         // Node.js sends nothing before the connection is complete.

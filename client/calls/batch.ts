@@ -10,13 +10,14 @@ import { isWorthRepeating } from "./miss.ts";
 import type { KeyOptions, LoadOptions } from "./options.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
-export const batchAttemptsMax = 5;
+const batchAttemptsMax = 5;
 
 /** Runs a batch, and repeats the operations that may succeed later. Returns results and errors. */
 export async function runBatch(
   caller: Caller,
   given: readonly Operation[],
   options: KeyOptions & LoadOptions,
+  headers: Readonly<Record<string, string>> = {},
 ): Promise<readonly unknown[]> {
   const body = { operations: given.map(wire.operationJson) };
   // The program may change its operations before the answer arrives.
@@ -33,7 +34,10 @@ export async function runBatch(
     const how = { ...options, idempotencyKey, timeout: Math.max(0, deadlineMs - startMs) };
     let answer: ApiAnswer;
     try {
-      answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key);
+      answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key, {
+        kind: "write",
+        headers,
+      });
     } catch (error) {
       if (attempt === 0 || !(error instanceof FlotillaError)) {
         throw error;
@@ -83,7 +87,7 @@ export function postJson(
   document: object,
   options: KeyOptions,
   key: Key | undefined,
-  how: Pick<ApiRequest, "kind" | "isUrgent"> = { kind: "write" },
+  how: Pick<ApiRequest, "kind" | "isUrgent" | "headers"> = { kind: "write" },
 ): Promise<ApiAnswer> {
   const { body, headers } = wire.jsonBody(document);
   return caller.call(
@@ -92,7 +96,7 @@ export function postJson(
       path,
       ...how,
       body,
-      headers: { ...headers, ...wire.fenceHeaders(options.fence) },
+      headers: { ...headers, ...how.headers, ...wire.fenceHeaders(options.fence) },
       ...(key === undefined ? {} : { key: keyBytes(key) }),
     },
     options,

@@ -1,179 +1,223 @@
-import type { ApiAnswer, Caller } from "../caller.ts";
-import { NotDoneError, OutcomeUnknownError } from "../errors.ts";
-import { keyBytes } from "../values.ts";
+import type { Caller } from "../caller.ts";
+import { FlotillaError, NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { limit, now } from "../time.ts";
+import type { Entry } from "../values.ts";
 import * as wire from "../wire.ts";
-import { batchAttemptsMax } from "./batch.ts";
-import { countKeys } from "./list.ts";
-import type { DeletePrefixOptions } from "./options.ts";
+import { postJson, runBatch } from "./batch.ts";
+import { listEntries } from "./list.ts";
+import { isWorthRepeating } from "./miss.ts";
+import type { DeletePrefixOptions, KeyOptions } from "./options.ts";
+import { afterLimit } from "./rounds.ts";
 
 /** Keys in one request. The number is halved if a node has a lower limit. */
-const keysPerBatch = 100;
+const keysPerBatch = 128;
+/** Maximum number of batches at the same time. */
+const batchesMax = 8;
+/** A round of batches that takes longer has met a slow link, a busy cluster or the user's limit. */
+const slowRoundMs = 500;
 
-type Listing = AsyncIterable<{ readonly keyBytes: Uint8Array }>;
-
-/** Deletes the keys with a prefix, and returns their number. `list` lists these keys. */
-export async function deletePrefix(
+/**
+ * Deletes the keys with a prefix, and returns their number. Unlike the signal of `options`, `stop`
+ * lets the batches that are on their way end, so that `onDeleted` gets the exact number.
+ */
+export function deletePrefix(
   caller: Caller,
   prefix: string,
   options: DeletePrefixOptions,
-  list: () => Listing,
+  stop?: AbortSignal,
 ): Promise<number> {
-  if (options.idempotencyKey) {
-    return deletePages(caller, prefix, options, 0);
-  }
-  try {
-    // The count of a page is lost with its answer. Idempotency keys would keep it, but a large
-    // deletion would use up the client's share of them.
-    const found = await countKeys(caller, { ...options, prefix }, true);
-    if (found === 0) {
-      return 0;
-    }
-    return await deletePages(caller, prefix, options, found);
-  } catch (error) {
-    if (error instanceof NotDoneError && needsNames.has(error.code)) {
-      return new NamedDeletion(caller, prefix, options).run(list());
-    }
-    throw error;
-  }
+  return options.idempotencyKey
+    ? deleteOnce(caller, prefix, options)
+    : new NamedDeletion(caller, prefix, options, stop).run();
 }
 
-/** Release 0.4.0 cannot count, and a fenced page needs the lock's tag in the prefix itself. */
-const needsNames: ReadonlySet<string> = new Set(["bad_request", "upgrade_pending", "cross_shard"]);
-
-/** Lets the nodes delete page by page. If a count gets lost, the result is at least `found`. */
-async function deletePages(
+/** Lets the nodes choose the keys. They keep their choice under the program's idempotency key. */
+async function deleteOnce(
   caller: Caller,
   prefix: string,
   options: DeletePrefixOptions,
-  found: number,
 ): Promise<number> {
-  const request = {
-    method: "DELETE",
-    kind: options.idempotencyKey ? "write" : "repeatable",
-    headers: wire.fenceHeaders(options.fence),
-    key: keyBytes(prefix),
-  } as const;
+  const headers = wire.fenceHeaders(options.fence);
+  const signals = [caller.closing, ...(options.signal ? [options.signal] : [])];
   let count = 0;
-  let isExact = true;
   let cursor: string | undefined;
   try {
     do {
       const path = wire.pathWith(wire.paths.range, { prefix, cursor });
-      const { body, followsLostAnswer } = await caller.call({ ...request, path }, options);
+      const send = () => caller.call({ method: "DELETE", path, kind: "write", headers }, options);
+      const { body } = await (cursor === undefined ? send() : afterLimit(signals, send));
       const page = wire.parseDocument(body);
-      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
-      isExact &&= followsLostAnswer !== true && page["at_least"] !== true;
       count += Number(page["deleted_keys"]);
-      if (cursor === undefined && !isExact) {
-        count = Math.max(count, found);
-      }
       options.onDeleted?.(count);
+      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
     } while (cursor !== undefined);
     return count;
   } catch (error) {
-    // Earlier pages are deleted, so the call has changed something.
-    throw (count > 0 || !isExact) && error instanceof NotDoneError
-      ? new OutcomeUnknownError(error, options.idempotencyKey ?? null)
-      : error;
+    throw count > 0 ? partlyDone(error, options.idempotencyKey) : error;
   }
 }
 
 /**
- * Deletes listed keys in batches, and counts them. A header names the prefix, so that the cluster
- * can record the deletion.
+ * Lists keys, and deletes each at its listed revision. So an attempt that arrives late or twice
+ * deletes nothing that was written since. Idempotency keys could do the same, but a large deletion
+ * would use up the client's share of them. A header names the prefix, so that the cluster can
+ * record the deletion.
  */
 class NamedDeletion {
   readonly #caller: Caller;
   readonly #options: DeletePrefixOptions;
   readonly #prefix: string;
+  /** They end the list and all pauses, and no batch begins after them. */
+  readonly #signals: readonly AbortSignal[];
   #batchSize = keysPerBatch;
+  /** The number of batches in the next round. It grows while the rounds are quick. */
+  #batches = 1;
   #count = 0;
 
-  constructor(caller: Caller, prefix: string, options: DeletePrefixOptions) {
+  constructor(caller: Caller, prefix: string, options: DeletePrefixOptions, stop?: AbortSignal) {
     this.#prefix = prefix;
     this.#caller = caller;
     this.#options = options;
+    this.#signals = [options.signal, stop].filter((each) => each !== undefined && each !== null);
   }
 
-  /** Deletes the keys of a listing, and returns their number. */
-  async run(entries: Listing): Promise<number> {
+  /** An empty idempotency key must not become the name of a batch. */
+  get #requestOptions(): KeyOptions {
+    const { idempotencyKey: _empty, ...options } = this.#options;
+    return options;
+  }
+
+  async run(): Promise<number> {
+    const { timeout = this.#caller.timeoutMs } = this.#options;
+    const listing = limit(Infinity, this.#signals);
+    const range = { prefix: this.#prefix, keysOnly: true, timeout, signal: listing.signal };
+    const listed: Entry[] = [];
     try {
-      const keys: Uint8Array[] = [];
-      for await (const { keyBytes } of entries) {
+      for await (const entries of listEntries(this.#caller, range)) {
+        listed.push(...entries);
         // A full batch waits for the next key, so that the last batch is known as such.
-        if (keys.length >= this.#batchSize) {
-          await this.#delete(keys.splice(0), true);
+        while (listed.length > this.#batches * this.#batchSize) {
+          await this.#round(listed.splice(0, this.#batches * this.#batchSize), true);
         }
-        keys.push(keyBytes);
       }
-      await this.#delete(keys, false);
+      // The last batch ends the record of the deletion, so it follows all others.
+      const last = listed.splice(-this.#batchSize);
+      await this.#round(listed, true);
+      await this.#round(last, false);
       return this.#count;
     } catch (error) {
-      // Earlier pages are deleted, so the call has changed something.
-      throw this.#count > 0 && error instanceof NotDoneError
-        ? new OutcomeUnknownError(error, null)
-        : error;
+      throw this.#count > 0 ? partlyDone(error) : error;
+    } finally {
+      listing.end();
     }
   }
 
-  async #delete(keys: readonly Uint8Array[], hasMore: boolean): Promise<void> {
-    /** Listed keys that an attempt may have deleted. They count if they turn out to be gone. */
-    const uncertain = new Set<Uint8Array>();
-    for (let left = keys, attempt = 1; left.length > 0; attempt++) {
-      const { body, followsLostAnswer } = await this.#send(left, uncertain.size > 0, hasMore);
-      if (body === null) {
-        await this.#delete(left.slice(0, this.#batchSize), true);
-        return this.#delete(left.slice(this.#batchSize), hasMore);
-      }
-      const results = wire.listOf(wire.parseDocument(body)["results"]);
-      const failed: wire.Document[] = [];
-      left = left.filter((key, at) => {
-        const result = results[at] ?? {};
-        if (followsLostAnswer || result["applied"] === "unknown") {
-          uncertain.add(key);
-        }
-        if (result["code"] !== undefined) {
-          failed.push(uncertain.has(key) ? { ...result, applied: "unknown" } : result);
-          return true;
-        }
-        this.#count += uncertain.delete(key) || result["deleted"] === true ? 1 : 0;
-        return false;
-      });
-      this.#options.onDeleted?.(this.#count);
-      const worst = failed.find((each) => each["applied"] === "unknown") ?? failed[0];
-      const mayRetry = attempt < batchAttemptsMax && failed.every((each) => each["retryable"]);
-      if (worst !== undefined && !mayRetry) {
-        throw wire.errorOf(worst);
-      }
+  /** Sends some batches at the same time, and waits for all of them. */
+  async #round(entries: Entry[], hasMore: boolean): Promise<void> {
+    const startMs = now();
+    const running: Promise<void>[] = [];
+    while (entries.length > 0) {
+      running.push(this.#delete(entries.splice(0, this.#batchSize), hasMore));
     }
+    if (running.length === 0) {
+      return;
+    }
+    const settled = await Promise.allSettled(running);
+    this.#batches = now() - startMs > slowRoundMs ? 1 : Math.min(batchesMax, this.#batches + 1);
+    this.#options.onDeleted?.(this.#count);
+    throwWorst(settled.flatMap((each) => (each.status === "rejected" ? [each.reason] : [])));
   }
 
-  /** Sends one batch. The body of the answer is null if the batch must be smaller. */
-  async #send(
-    keys: readonly Uint8Array[],
-    isUncertain: boolean,
-    hasMore: boolean,
-  ): Promise<Pick<ApiAnswer, "followsLostAnswer"> & { readonly body: Uint8Array | null }> {
-    const operations = keys.map((key) => wire.operationJson({ op: "delete", key }));
-    const { body, headers } = wire.jsonBody({ operations });
+  async #delete(entries: readonly Entry[], hasMore: boolean): Promise<void> {
     const deletion = `prefix=${encodeURIComponent(this.#prefix)}&more=${hasMore}`;
-    const all = {
-      ...headers,
-      ...wire.fenceHeaders(this.#options.fence),
-      [wire.headerNames.deletion]: deletion,
+    const headers = { [wire.headerNames.deletion]: deletion };
+    const answer = await this.#send(entries, headers);
+    if (answer === null) {
+      const half = Math.ceil(entries.length / 2);
+      this.#batchSize = Math.min(this.#batchSize, half);
+      await this.#delete(entries.slice(0, half), true);
+      return this.#delete(entries.slice(half), hasMore);
+    }
+    const results = wire.listOf(wire.parseDocument(answer.body)["results"]);
+    const left: LeftKey[] = [];
+    const errors: unknown[] = [];
+    entries.forEach(({ keyBytes: key }, at) => {
+      const result = results[at] ?? {};
+      const isUncertain = answer.followsLostAnswer === true || result["applied"] === "unknown";
+      const hasChanged = result["code"] === "precondition_failed";
+      if (result["code"] === undefined || (hasChanged && result["current"] === null)) {
+        this.#count += Number(isUncertain || result["deleted"] === true);
+      } else if (hasChanged || isWorthRepeating(result)) {
+        left.push({ key, isUncertain });
+      } else {
+        errors.push(wire.errorOf(isUncertain ? { ...result, applied: "unknown" } : result));
+      }
+    });
+    throwWorst([...errors, ...(left.length > 0 ? await this.#deleteLeft(left, headers) : [])]);
+  }
+
+  /** Sends one batch. Resolves to null if it must be smaller. */
+  async #send(entries: readonly Entry[], headers: Readonly<Record<string, string>>) {
+    const operations = entries.map(({ keyBytes: key, revision }) =>
+      wire.operationJson({ op: "delete", key, ifRevision: revision }),
+    );
+    const options = this.#requestOptions;
+    const how = { kind: "repeatable", headers } as const;
+    const send = () => {
+      this.#signals.forEach((signal) => signal.throwIfAborted());
+      return postJson(this.#caller, wire.paths.batch, { operations }, options, undefined, how);
     };
-    const request = { method: "POST", path: wire.paths.batch, kind: "repeatable" } as const;
     try {
-      return await this.#caller.call({ ...request, body, headers: all }, this.#options);
+      return await afterLimit([...this.#signals, this.#caller.closing], send);
     } catch (error) {
-      if (!(error instanceof NotDoneError)) {
-        throw error;
+      const isRefused = error instanceof NotDoneError && [400, 413].includes(error.status ?? 0);
+      if (isRefused && entries.length > 1) {
+        return null;
       }
-      if (!isUncertain && keys.length > 1 && (error.status === 400 || error.status === 413)) {
-        this.#batchSize = Math.ceil(keys.length / 2);
-        return { body: null };
-      }
-      throw isUncertain ? new OutcomeUnknownError(error, null) : error;
+      throw error;
     }
   }
+
+  /**
+   * Deletes keys at any revision, because a busy key would never keep one for long enough. The
+   * idempotency key of the batch makes late attempts harmless. Returns the errors.
+   */
+  async #deleteLeft(left: readonly LeftKey[], headers: Readonly<Record<string, string>>) {
+    const operations = left.map(({ key }) => ({ op: "delete", key }) as const);
+    const send = () => runBatch(this.#caller, operations, this.#requestOptions, headers);
+    const results = await afterLimit([...this.#signals, this.#caller.closing], send).catch(
+      (error: unknown) => {
+        if (!(error instanceof FlotillaError)) {
+          throw error;
+        }
+        return left.map(() => error);
+      },
+    );
+    return left.flatMap(({ isUncertain }, at) => {
+      const result = results[at];
+      if (result instanceof FlotillaError) {
+        return [isUncertain ? partlyDone(result) : result];
+      }
+      this.#count += Number(isUncertain || Object(result).deleted === true);
+      return [];
+    });
+  }
+}
+
+/** A key that its batch has not deleted, unless an attempt without an answer has. */
+interface LeftKey {
+  readonly key: Uint8Array;
+  readonly isUncertain: boolean;
+}
+
+/** Throws an unknown outcome before any other error, which would say that the count is exact. */
+function throwWorst(errors: readonly unknown[]): void {
+  if (errors.length > 0) {
+    throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
+  }
+}
+
+/** Returns the error for a call that may have deleted keys before it failed. */
+function partlyDone(error: unknown, idempotencyKey: string | null = null): unknown {
+  return error instanceof NotDoneError ? new OutcomeUnknownError(error, idempotencyKey) : error;
 }

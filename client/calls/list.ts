@@ -15,12 +15,13 @@ import { consistencyQuery, isLocalRead, sessionHeaders } from "./read.ts";
 export async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry[]> {
   const { keysOnly, reverse, consistency } = given;
   const { options, read } = readerOf(caller, given);
-  const size = new PageSize();
-  const pages = pagesOf(async (cursor, ended) => {
+  const size = new PageSize(caller.closing);
+  const pages = pagesOf(async (cursor, { signal: ended, isAhead }) => {
     const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
+    const terms = { signal: time.signal, isAhead };
     const query = { keys_only: keysOnly, reverse, cursor };
-    const send = (items?: number) => read({ ...query, limit: items }, time.signal);
-    return size.read(cursor, send).finally(() => time.end());
+    const send = (items?: number) => read({ ...query, limit: items }, terms.signal, isAhead);
+    return size.read(cursor, terms, send).finally(() => time.end());
   });
   for await (const page of pages) {
     const run: Entry[] = [];
@@ -43,12 +44,8 @@ export async function* listEntries(caller: Caller, given: ListOptions): AsyncGen
 }
 
 /** Counts keys, with as many requests as that needs. */
-export async function countKeys(
-  caller: Caller,
-  given: RangeOptions,
-  hasFallback = false,
-): Promise<number> {
-  const { read } = readerOf(caller, given, hasFallback);
+export async function countKeys(caller: Caller, given: RangeOptions): Promise<number> {
+  const { read } = readerOf(caller, given);
   let count = 0;
   let cursor: string | undefined;
   do {
@@ -60,19 +57,18 @@ export async function countKeys(
 }
 
 /** Returns a function that reads the body of a page, and the options for reads of its keys. */
-function readerOf(caller: Caller, given: RangeOptions, hasFallback = false) {
+function readerOf(caller: Caller, given: RangeOptions) {
   const { prefix, start, end, consistency } = given;
   const isSnapshot = consistency === "snapshot";
   const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
   const how = {
     headers: sessionHeaders(caller, options),
     isLocal: isLocalRead(options),
-    hasFallback,
   };
   const range = { prefix, start, end, ...consistencyQuery(options), consistency };
-  const read = async (query: wire.Query, signal = options.signal) => {
+  const read = async (query: wire.Query, signal = options.signal, isAhead = false) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });
-    const request = { method: "GET", kind: "repeatable", path, ...how } as const;
+    const request = { method: "GET", kind: "repeatable", path, isAhead, ...how } as const;
     return (await caller.call(request, signal ? { ...options, signal } : options)).body;
   };
   return { options, read };

@@ -1,17 +1,22 @@
-import { now, soon } from "../time.ts";
+import { soon } from "../time.ts";
 import { textOf } from "../values.ts";
 import * as wire from "../wire.ts";
 
-/** Reads the page of a list at `cursor`. Resolves to its body. */
-export type PageReader = (cursor: string | undefined, signal: AbortSignal) => Promise<Uint8Array>;
+/** The terms of the request for a page. */
+export interface PageTerms {
+  readonly signal: AbortSignal;
+  /** See `ApiRequest.isAhead`. */
+  readonly isAhead: boolean;
+}
 
-/** A reader of the pages that takes longer has held up the request for the next one. */
-const stallMs = 1000;
+/** Reads the page of a list at `cursor`. Resolves to its body. */
+export type PageReader = (cursor: string | undefined, terms: PageTerms) => Promise<Uint8Array>;
 
 /**
  * Yields the pages of a list. Many callers want only the first one. From the second one on, the
  * next page is requested while the caller handles this one. Only the body of that one page waits in
- * memory. A failure is thrown when its page is due, and leaving the loop cancels the request.
+ * memory. If that request fails, the page is requested again when it is due. Leaving the loop
+ * cancels it.
  *
  * @param onPage sees a page before the next one is requested
  */
@@ -20,15 +25,15 @@ export async function* pagesOf(
   onPage?: (page: wire.Document) => void,
 ): AsyncGenerator<wire.Document> {
   const stop = new AbortController();
+  const due = { signal: stop.signal, isAhead: false };
   const begin = async (cursor: string) => {
-    const request = { startedMs: now(), body: read(cursor, stop.signal) };
-    request.body.catch(() => {});
+    const request = { body: read(cursor, { ...due, isAhead: true }).catch(() => null) };
     // Writing to a file never returns to the event loop, so the request must leave first.
     await new Promise<void>((resolve) => soon(resolve));
     return request;
   };
   try {
-    let body = await read(undefined, stop.signal);
+    let body = await read(undefined, due);
     for (let isFirst = true; ; isFirst = false) {
       const text = textOf(body);
       // The node can work on the next page while this one is parsed.
@@ -43,13 +48,7 @@ export async function* pagesOf(
       const cursor = wire.text(page["next_cursor"]);
       next ??= isFirst ? null : await begin(cursor);
       yield page;
-      const again = (): Promise<Uint8Array> => read(cursor, stop.signal);
-      if (next === null) {
-        body = await again();
-      } else {
-        // A full pipe can block the whole process, until the time of the request is up.
-        body = await (now() - next.startedMs > stallMs ? next.body.catch(again) : next.body);
-      }
+      body = (await next?.body) ?? (await read(cursor, due));
     }
   } finally {
     stop.abort();

@@ -1,6 +1,8 @@
 import type { Endpoint, Endpoints } from "../endpoints.ts";
+import { hasCode, NotDoneError } from "../errors.ts";
 import { now } from "../time.ts";
 import { TlsError } from "../transport.ts";
+import { pause } from "./ending.ts";
 import type { Miss } from "./miss.ts";
 
 const pauseMsMin = 10;
@@ -17,6 +19,25 @@ const acceptedMsMin = 1000;
 export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
   const growingMs = Math.min(pauseMsMax, pauseMsMin * 2 ** earlier) * (0.5 + Math.random() / 2);
   return Math.max(growingMs, (Number(retryAfterMs) || 0) * (1 + Math.random() / 5));
+}
+
+/**
+ * Makes a request that continues a long call. The earlier ones may have used up the user's limit
+ * for longer than a request may take, so it waits once for the time that a node names.
+ */
+export async function afterLimit<T>(
+  signals: readonly AbortSignal[],
+  send: () => Promise<T>,
+): Promise<T> {
+  try {
+    return await send();
+  } catch (error) {
+    if (!(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
+      throw error;
+    }
+    await pause(limitedPauseMs(error.problem["retry_after_ms"], 0), signals);
+    return send();
+  }
 }
 
 /** The failed attempts of one call. Decides when the next one begins, and whether it can help. */

@@ -1,5 +1,6 @@
 import { constants } from "node:os";
 import { counted } from "../../cluster/plural.ts";
+import { deletePrefix } from "../calls/delete-prefix.ts";
 import { listEntries } from "../calls/list.ts";
 import { OutcomeUnknownError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
@@ -20,9 +21,9 @@ import {
   valueText,
   write,
 } from "./output.ts";
+import type { Connection } from "./settings.ts";
 
 const lineFeed = Buffer.from("\n");
-import type { Connection } from "./settings.ts";
 
 /** Maximum number of requests at the same time that delete single keys. */
 const deletionsMax = 64;
@@ -97,7 +98,8 @@ export async function del(input: Input, { client, caller }: Connection): Promise
   const undo =
     prefix && (await (await import("./backup/undo.ts")).undoOfDeletion(input, caller, prefix));
   let count = 0;
-  // Let the running request end, so that the count is exact. A second signal ends the process.
+  let isUnknown = false;
+  // Let the running requests end, so that the count is exact. A second signal ends the process.
   const stop = new AbortController();
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     process.once(signal, () =>
@@ -106,21 +108,21 @@ export async function del(input: Input, { client, caller }: Connection): Promise
   }
   const onDeleted = (total: number): void => {
     count = total;
-    stop.signal.throwIfAborted();
   };
   try {
     await (prefix === undefined
-      ? deleteKeys(client, keys, onDeleted)
-      : client.deletePrefix(prefix, { onDeleted }));
+      ? deleteKeys(client, keys, onDeleted, stop.signal)
+      : deletePrefix(caller, prefix, { onDeleted }, stop.signal));
     const isSilent = prefix === undefined && !process.stderr.isTTY;
     report(input, { deleted: count }, isSilent ? null : `${counted(count, "key")} deleted`);
   } catch (error) {
-    const least = error instanceof OutcomeUnknownError ? "at least " : "";
+    isUnknown = error instanceof OutcomeUnknownError;
+    const least = isUnknown ? "at least " : "";
     const sentence = `${least}${counted(count, "key")} deleted; repeat the command to delete the rest`;
     report(input, { deleted: count, complete: false }, sentence);
     throw error;
   } finally {
-    if (undo && count > 0) {
+    if (undo && (count > 0 || isUnknown)) {
       note(undo);
     }
   }
@@ -130,10 +132,12 @@ async function deleteKeys(
   client: FlotillaClient,
   keys: readonly Key[],
   onDeleted: (count: number) => void,
+  stop: AbortSignal,
 ): Promise<void> {
   let count = 0;
   const errors: unknown[] = [];
   for (let at = 0; at < keys.length && errors.length === 0; at += deletionsMax) {
+    stop.throwIfAborted();
     const some = keys.slice(at, at + deletionsMax);
     for (const each of await Promise.allSettled(some.map((key) => client.delete(key)))) {
       if (each.status === "rejected") {

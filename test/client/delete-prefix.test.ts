@@ -1,47 +1,129 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { once } from "node:events";
+import { buffer } from "node:stream/consumers";
+import { test, type TestContext } from "node:test";
 import { Flotilla, OutcomeUnknownError } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
-import { limits } from "../support/limits.ts";
+import { contextsIn, launchFlotilla } from "../support/command.ts";
+import { startProxy } from "../support/proxy.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
 import { answers, breaksOff, refuses, startScriptedNode } from "./scripted-node.ts";
 
-const found = answers(200, { items: [], count: 10, more: false });
-const page = (count: number, rest = {}) =>
-  answers(200, { deleted_keys: count, more: true, next_cursor: "c", ...rest });
-const last = (count: number) => answers(200, { deleted_keys: count, more: false });
+/** Decides on a request. `pass` sends it to the node. Null breaks the connection. */
+type Relay = (method: string, pass: () => Promise<Response>) => Promise<Response | null>;
 
-test("deletePrefix adds up pages, and uses its first count only if one is lost", async (context) => {
-  for (const [script, expected] of [
-    [[page(4), last(3)], 7],
-    [[page(4), breaksOff, last(3)], 10],
-    [[page(4, { at_least: true }), last(3)], 10],
-    [[breaksOff, page(4), last(8)], 12],
-  ] as const) {
-    const node = await startScriptedNode(context, found, ...script);
-    await using client = new Flotilla({ endpoints: node.url });
-    assert.equal(await client.deletePrefix("p/"), expected);
-    assert.deepEqual(new Set(node.keys), new Set([null]));
+/** Starts a node with keys under `p/`, and a proxy in front of it. */
+async function start(context: TestContext, keys: number, relay: Relay, config = {}) {
+  const server = await startServer(config);
+  context.after(() => server.close());
+  const { url: target } = await server.listen();
+  const direct = new Flotilla({ endpoints: target, timeout: "1h" });
+  const fill = (count: number) =>
+    Promise.all(Array.from({ length: count }, (_, at) => direct.put(`p/{t}${at}`, "")));
+  await fill(keys);
+  const url = await startProxy(context, async (incoming, response) => {
+    const { method = "", headers } = incoming;
+    const body = method === "POST" ? await buffer(incoming) : null;
+    const sent = { method, headers: headers as Record<string, string>, body };
+    const answer = await relay(method, () => fetch(`${target}${incoming.url}`, sent));
+    if (answer === null) {
+      response.destroy();
+    } else {
+      response.writeHead(answer.status, { "content-type": "application/json" });
+      response.end(await answer.text());
+    }
+  });
+  const client = new Flotilla({ endpoints: url, timeout: "1h" });
+  context.after(() => Promise.all([client.close(), direct.close()]));
+  return { server, direct, client, url, fill, left: () => direct.count({ prefix: "p/" }) };
+}
+
+test("no repetition of a request deletes keys that are written after the call", async (context) => {
+  for (const level of [5, 6, 7]) {
+    const sent: (() => Promise<Response>)[] = [];
+    const { server, direct, client, fill } = await start(context, 300, async (method, pass) => {
+      if (method === "GET") {
+        return pass();
+      }
+      sent.push(pass);
+      // The first attempt is held up, the second loses its answer, and the third finds a new value.
+      if (sent.length <= 2) {
+        return sent.length === 1 ? null : pass().then(() => null);
+      }
+      await (sent.length === 3 && direct.put("p/{t}0", "changed"));
+      return pass();
+    });
+    server.service.featureLevel = level;
+    const keys = async () => (await Array.fromAsync(direct.list({ prefix: "p/" }))).length;
+    assert.equal(await client.deletePrefix("p/"), 300);
+    assert.equal(await keys(), 0);
+    await fill(310);
+    await Promise.all(sent.map((pass) => pass()));
+    assert.equal(await keys(), 310);
   }
 });
 
-test("deletePrefix never says that nothing was done after a page or a lost answer", async (context) => {
-  for (const script of [[page(4)], [breaksOff], [breaksOff, page(0)]]) {
-    const node = await startScriptedNode(context, found, ...script, refuses(409, "lock_lost"));
+test("deletePrefix fits its batches to the node, and takes a fence", async (context) => {
+  const { client, left } = await start(context, 50, (_, pass) => pass(), { batchOperationsMax: 9 });
+  await using lock = await client.lock("{t}lock");
+  assert.equal(await client.deletePrefix("p/", { fence: lock }), 50);
+  assert.equal(await left(), 0);
+});
+
+test("an interruption of del --prefix begins no batch, and counts all others", async (context) => {
+  const env = contextsIn(await temporaryDirectory(context));
+  for (const [atMethod, deleted] of [
+    ["GET", 0],
+    ["POST", 128],
+  ] as const) {
+    let requests = 0;
+    const { url, left } = await start(context, 300, async (method, pass) => {
+      // The first request asks for the state of the backups.
+      if (++requests > 1 && method === atMethod) {
+        child.kill("SIGINT");
+        await new Promise((resolve) => setTimeout(resolve, 300));
+      }
+      return pass();
+    });
+    const words = ["del", "--prefix", "p/", "-e", url, "-o", "json", "--timeout", "1h"];
+    const { child } = launchFlotilla(context, words, { env });
+    const [output, [code]] = await Promise.all([buffer(child.stdout), once(child, "exit")]);
+    assert.deepEqual([code, JSON.parse(`${output}`).deleted], [130, deleted]);
+    assert.equal(await left(), 300 - deleted);
+  }
+});
+
+const listed = answers(200, { items: [{ key: "p/1" }, { key: "p/2" }], more: false });
+const results = (...each: object[]) => answers(200, { results: each });
+const done = { deleted: true };
+
+test("deletePrefix never says that nothing was done after a key or a lost answer", async (context) => {
+  const lost = { code: "lock_lost", applied: "no" };
+  const changed = { code: "precondition_failed", applied: "no", current: {} };
+  for (const script of [
+    [results(done, lost)],
+    [breaksOff, results(lost, lost)],
+    [breaksOff, results(changed, changed), refuses(403, "forbidden")],
+  ]) {
+    const node = await startScriptedNode(context, listed, ...script);
     await using client = new Flotilla({ endpoints: node.url });
     await assert.rejects(client.deletePrefix("p/"), OutcomeUnknownError);
   }
 });
 
-test("deletePrefix names the keys if a cluster cannot count, or a fenced prefix has no tag", async (context) => {
-  const server = await startServer();
-  context.after(() => server.close());
-  await using client = new Flotilla({ endpoints: (await server.listen()).url, timeout: "1h" });
-  await using lock = await client.lock("{t}lock");
-  const fill = () => Promise.all(["p/{t}1", "p/{t}2"].map((key) => client.put(key, "")));
-  await fill();
-  assert.equal(await client.deletePrefix("p/", { fence: lock }), 2);
-  await fill();
-  server.service.featureLevel = 5;
-  // It must not wait for the upgrade.
-  assert.equal(await client.deletePrefix("p/", { signal: AbortSignal.timeout(limits.stepMs) }), 2);
+test("deletions and lists wait for the user's limit beyond their timeout", async (context) => {
+  const problem = { code: "rate_limited", applied: "no", retryable: true, retry_after_ms: 1000 };
+  const limited = answers(429, problem);
+  const more = answers(200, { items: [], deleted_keys: 1, more: true, next_cursor: "c" });
+  const cases = [
+    [[listed, limited, results(done, done)], {}],
+    [[more, limited, listed, results(done, done)], {}],
+    [[more, limited, answers(200, { deleted_keys: 1, more: false })], { idempotencyKey: "k" }],
+  ] as const;
+  const runs = cases.map(async ([script, options]) => {
+    const node = await startScriptedNode(context, ...script);
+    await using client = new Flotilla({ endpoints: node.url, timeout: "1400ms" });
+    assert.equal(await client.deletePrefix("p/", options), 2);
+  });
+  await Promise.all(runs);
 });

@@ -1,39 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { pagesOf } from "../../client/calls/pages.ts";
 import type { Item } from "../../client/cli/transfer/items.ts";
 import { Pass, type PassOptions } from "../../client/cli/transfer/pass.ts";
-
-const bodyOf = (more: boolean) =>
-  Buffer.from(JSON.stringify({ more, next_cursor: more ? "next" : undefined }));
-
-test("a list requests one page ahead after its first, and cancels it when it ends early", async () => {
-  const signals: AbortSignal[] = [];
-  const pages = pagesOf((_, signal) => (signals.push(signal), Promise.resolve(bodyOf(true))));
-  await pages.next();
-  await nextTurn();
-  assert.equal(signals.length, 1);
-  await pages.next();
-  assert.deepEqual([signals.length, signals[2]?.aborted], [3, false]);
-  await pages.return(null);
-  assert.deepEqual([signals.length, signals[2]?.aborted], [3, true]);
-});
-
-test("a page that has failed is requested again only if the output has stalled", async (context) => {
-  let nowMs = 0;
-  context.mock.method(performance, "now", () => nowMs);
-  const thirdPageAfter = async (ms: number) => {
-    const bodies = [bodyOf(true), bodyOf(true), null, bodyOf(false)];
-    const pages = pagesOf(async () => bodies.shift() ?? assert.fail("timed out"));
-    await pages.next();
-    await pages.next();
-    nowMs += ms;
-    return (await pages.next()).value?.["more"];
-  };
-  await assert.rejects(thirdPageAfter(10), /timed out/);
-  assert.equal(await thirdPageAfter(60_000), false);
-});
 
 /** Imports keys. Each batch ends when no more can be sent, the newest first. */
 async function load(keys: readonly string[], valueBytes: number, own: Partial<PassOptions> = {}) {

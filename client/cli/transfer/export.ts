@@ -1,7 +1,7 @@
 import { counted } from "../../../cluster/plural.ts";
 import type { Caller } from "../../caller.ts";
 import { PageSize } from "../../calls/page-size.ts";
-import { pagesOf } from "../../calls/pages.ts";
+import { pagesOf, type PageTerms } from "../../calls/pages.ts";
 import { FlotillaError, hasCode } from "../../errors.ts";
 import { download } from "../../large/download.ts";
 import { Entry } from "../../values.ts";
@@ -109,10 +109,10 @@ async function* keysOf(
     const { keysOfBackup } = await import("./backup-entries.ts");
     return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
   }
-  const size = new PageSize();
+  const size = new PageSize(caller.closing);
   const query = { prefix, consistency: "linearizable" };
   for await (const page of salvage?.pages() ??
-    pagesOf((cursor, signal) => readPage(caller, size, query, cursor, signal))) {
+    pagesOf((cursor, terms) => readPage(caller, size, query, cursor, terms))) {
     const items = wire.listOf(page["items"]);
     yield items.map((item) =>
       item["large"] === undefined
@@ -127,13 +127,14 @@ async function readPage(
   size: PageSize,
   query: wire.Query,
   cursor: string | undefined,
-  signal: AbortSignal,
+  terms: PageTerms,
 ): Promise<Uint8Array> {
-  const { body } = await size.read(cursor, (limit) => {
+  const { signal, isAhead } = terms;
+  return size.read(cursor, terms, async (limit) => {
     const path = wire.pathWith(wire.paths.range, { ...query, cursor, limit });
-    return caller.call({ method: "GET", kind: "repeatable", path }, { signal });
+    const request = { method: "GET", kind: "repeatable", path, isAhead } as const;
+    return (await caller.call(request, { signal })).body;
   });
-  return body;
 }
 
 /** Says what no export has. The export is whole even if the cluster names no namespaces. */
@@ -307,11 +308,12 @@ class Salvage {
   readonly lostRanges = new Set<string>();
   readonly #caller: Caller;
   readonly #prefix: string;
-  readonly #size = new PageSize();
+  readonly #size: PageSize;
 
   constructor(caller: Caller, prefix: string) {
     this.#caller = caller;
     this.#prefix = prefix;
+    this.#size = new PageSize(caller.closing);
   }
 
   pages(): AsyncGenerator<wire.Document> {
@@ -323,34 +325,31 @@ class Salvage {
   }
 
   /** Gives up the first shard only after the usual retries, because its node may be restarting. */
-  async #page(cursor: string | undefined, signal: AbortSignal): Promise<Uint8Array> {
+  async #page(cursor: string | undefined, terms: PageTerms): Promise<Uint8Array> {
     if (this.missing.length + this.lostRanges.size > 0) {
-      return this.#read(cursor, true, signal);
+      return this.#read(cursor, true, terms);
     }
     try {
-      return await this.#read(cursor, false, signal);
+      return await this.#read(cursor, false, terms);
     } catch (error) {
-      if (
-        !hasCode(error, "no_leader") &&
-        !hasCode(error, "timeout") &&
-        !hasCode(error, "damaged")
-      ) {
+      const mayBeLost = ["no_leader", "timeout", "damaged"].some((code) => hasCode(error, code));
+      if (terms.isAhead || !mayBeLost) {
         throw error;
       }
-      return this.#read(cursor, true, signal).catch((second: unknown) => {
+      return this.#read(cursor, true, terms).catch((second: unknown) => {
         // Nodes of older releases refuse the parameter.
         throw second instanceof FlotillaError && second.status === 400 ? error : second;
       });
     }
   }
 
-  #read(cursor: string | undefined, partial: boolean, signal: AbortSignal): Promise<Uint8Array> {
+  #read(cursor: string | undefined, partial: boolean, terms: PageTerms): Promise<Uint8Array> {
     const query = {
       prefix: this.#prefix,
       consistency: "stale",
       partial,
       skip_shard: this.missing,
     };
-    return readPage(this.#caller, this.#size, query, cursor, signal);
+    return readPage(this.#caller, this.#size, query, cursor, terms);
   }
 }

@@ -9,7 +9,7 @@ import pytest
 
 import flotilla
 from flotilla import Append, Compare, Delete, Get, Increment, Put
-from flotilla._core import calls, claims, keys, large, several, watch
+from flotilla._core import calls, claims, keys, large, prefixes, several, watch
 from flotilla._core.errors import Miss
 from flotilla._core.steps import Answer, Send
 
@@ -108,10 +108,10 @@ def run(plan, *answers):
             {},
         ),
         (
-            keys.delete_prefix(CLUSTER, "p", page_size=3, fence=FENCE, timeout=2),
+            prefixes.delete_prefix(CLUSTER, "p", page_size=3, **WRITE),
             "DELETE kv",
             {"prefix": "p", "limit": "3"},
-            FENCED,
+            ONCE,
         ),
         (several.batch(CLUSTER, [Get("k"), Delete("k")], **WRITE), "POST batch", {}, ONCE | JSON),
         (several.batch(CLUSTER, [Get("k")], **WRITE), "POST batch", {}, FENCED | JSON),
@@ -183,12 +183,50 @@ def test_later_pages_keep_the_options_and_a_partial_deletion_is_unknown():
     expected = {"prefix": "p", "end": "q", "consistency": "stale", "cursor": "c"}
     assert query_of(second).items() >= expected.items()
     [_, second], error = run(
-        keys.delete_prefix(CLUSTER, "p", fence=FENCE), page, refusal("lock_lost")
+        prefixes.delete_prefix(CLUSTER, "p", **WRITE), page, refusal("lock_lost")
     )
-    assert (query_of(second)["cursor"], second.headers) == ("c", FENCED)
-    assert isinstance(error, flotilla.OutcomeUnknownError)
-    _, error = run(keys.delete_prefix(CLUSTER, "p"), refusal("lock_lost"))
+    assert (query_of(second)["cursor"], second.headers) == ("c", ONCE)
+    assert (type(error), error.idempotency_key) == (flotilla.OutcomeUnknownError, "once")
+    _, error = run(prefixes.delete_prefix(CLUSTER, "p", **WRITE), refusal("lock_lost"))
     assert isinstance(error, flotilla.LockLostError)
+
+
+def limited():
+    problem = {"code": "rate_limited", "applied": "no", "retryable": True, "retry_after_ms": 99_000}
+    return answer(problem, 429)
+
+
+def test_a_deletion_names_revisions_or_has_an_idempotency_key():
+    listed = answer({"items": [{"key": key, "revision": "3"} for key in "abc"], "more": False})
+    done = {"status": 200, "deleted": True}
+    changed = {"code": "precondition_failed", "applied": "no", "current": RECORD}
+    gone = {**changed, "current": None}
+    lost = {"code": "lock_lost", "applied": "no"}
+
+    def deletion(*answers):
+        return run(prefixes.delete_prefix(CLUSTER, "p/", fence=FENCE), listed, *answers)
+
+    def results(*each):
+        return answer({"results": each})
+
+    [_, _, first, second], error = deletion(limited(), results(done, changed, gone), results(done))
+    assert error is None
+    assert [each["if_match"] for each in json.loads(first.body)["operations"]] == ["3"] * 3
+    assert first.headers == {**FENCED, **JSON, "flotilla-deletion": "prefix=p%2F&more=false"}
+    assert json.loads(second.body)["operations"] == [{"op": "delete", "key64": "Yg"}]
+    assert second.headers.keys() == {*first.headers, "idempotency-key"}
+    sent, _ = deletion(refusal("bad_request"), results(done, done))
+    assert [len(json.loads(each.body)["operations"]) for each in sent[1:]] == [3, 2, 1]
+    assert type(deletion(results(lost, lost, lost))[1]) is flotilla.LockLostError
+    assert type(deletion(results(done, lost, lost))[1]) is flotilla.OutcomeUnknownError
+    sent, error = run(prefixes.delete_prefix(CLUSTER, ""))
+    assert (sent, error.code) == ([], "bad_request")
+
+
+def test_later_pages_fit_a_slow_link_and_wait_for_the_limit():
+    heavy = answer({"items": [], "more": True, "next_cursor": "c", "other": "x" * 400_000})
+    sent, _ = run(keys.scan(CLUSTER), heavy, limited())
+    assert [query_of(each).get("limit") for each in sent] == [None, "131", "131"]
 
 
 def test_later_pages_are_long_unless_the_node_refuses_that():

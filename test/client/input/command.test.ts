@@ -109,9 +109,8 @@ test("In a script, the command", async (context) => {
     const failing = await startScriptedNode(
       context,
       answers(200, { schedule: null }),
-      answers(200, { items: [], count: 2, more: false }),
-      answers(200, { deleted_keys: 1, more: true, next_cursor: "b" }),
-      answers(403, { code: "forbidden", applied: "no" }),
+      answers(200, { items: [{ key: "x1" }, { key: "x2" }], more: false }),
+      answers(200, { results: [{ deleted: true }, { code: "forbidden", applied: "no" }] }),
     );
     await expect(`flotilla del --prefix x -e ${failing.url}`, 1, /1 key deleted; repeat/);
   });

@@ -15,7 +15,7 @@ from contextlib import (
 from dataclasses import dataclass
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, queues, several
+from ._core import claims, keys, large, prefixes, queues, several
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
@@ -322,7 +322,7 @@ class Client:
     delete_group = _call(keys.delete_group)
     list = _iterator(keys.scan)
     count = _call(keys.count)
-    delete_prefix = _call(keys.delete_prefix)
+    delete_prefix = _call(prefixes.delete_prefix)
     batch = _call(several.batch)
     txn = _call(several.txn)
     update = _call(several.update)

@@ -4,7 +4,8 @@ import hashlib
 import os
 
 from .calls import TEST_SCOPE, Cluster, Request, call
-from .errors import FlotillaError, NotDoneError, NotFoundError, OutcomeUnknownError
+from .errors import NotDoneError, NotFoundError
+from .pages import Pages
 from .steps import Emit, Flow, Plan
 from .values import (
     Consistency,
@@ -27,9 +28,6 @@ from .values import (
     write_headers,
     written_of,
 )
-
-#: The largest page that nodes allow by default. The first page is shorter, so that it comes soon.
-_LONG_PAGE = 1000
 
 #: The TTL groups that tests have renewed, in base64. No route lists groups that have no keys.
 groups_of_tests: set[str] = set()
@@ -176,31 +174,19 @@ def scan(
     timeout: Duration | None = None,
 ) -> Flow[Entry]:
     """Yields entries in byte order, from `start` to before `end`. `timeout` is for each page."""
-    query: dict[str, str | int | None] = {
+    query = {
         "prefix": prefix or None,
         "start": start,
         "end": end,
         "keys_only": "true" if keys_only else None,
         "reverse": "true" if reverse else None,
-        "limit": page_size,
         "consistency": consistency_text(consistency),
     }
-    later_size: int | None = page_size or _LONG_PAGE
-    while True:
-        try:
-            page = (yield from call(cluster, Request("GET", "/v1/kv", query), timeout)).json()
-        except FlotillaError as error:
-            if query["limit"] == page_size or error.code != "bad_request":
-                raise
-            # The node allows no long pages.
-            query["limit"] = later_size = page_size
-            continue
-        if entries := [entry_of(key_of(item), item) for item in page["items"]]:
+    pages = Pages(cluster, query, page_size, timeout)
+    while pages.has_more:
+        items = yield from pages.read()
+        if entries := [entry_of(key_of(item), item) for item in items]:
             yield Emit(entries[0], entries[1:])
-        if not page["more"]:
-            return
-        query["cursor"] = page["next_cursor"]
-        query["limit"] = later_size
 
 
 def count(
@@ -227,40 +213,3 @@ def count(
         if not page["more"]:
             return total
         query["cursor"] = page["next_cursor"]
-
-
-def delete_prefix(
-    cluster: Cluster,
-    prefix: str,
-    *,
-    page_size: int | None = None,
-    fence: Fence | None = None,
-    idempotency_key: str | None = None,
-    timeout: Duration | None = None,
-) -> Plan[None]:
-    """Deletes all keys with a prefix, page by page. `timeout` is for each page.
-
-    A repetition with the same `idempotency_key` spares the keys that were written in between.
-    """
-    cursor, has_begun = None, False
-    while True:
-        query: dict[str, str | int | None] = {
-            "prefix": prefix,
-            "limit": page_size,
-            "cursor": cursor,
-        }
-        request = Request("DELETE", "/v1/kv", query, write_headers(None, fence), changes=True)
-        if idempotency_key:
-            request = request.once(idempotency_key)
-        try:
-            page = (yield from call(cluster, request, timeout)).json()
-        except FlotillaError as error:
-            if not has_begun:
-                raise
-            message = f"only some keys are deleted: {error}"
-            unknown = OutcomeUnknownError(message, error.code, error.problem)
-            unknown.idempotency_key = request.idempotency_key
-            raise unknown from error
-        if not page["more"]:
-            return
-        cursor, has_begun = page.get("next_cursor"), True

@@ -1,6 +1,6 @@
 """Calls for several keys: batches and transactions."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from .calls import FINAL, Cluster, Request, call
 from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
@@ -33,9 +33,20 @@ def batch(
     given = list(operations)
     if not given:
         return []
-    request = _post("/v1/batch", {"operations": [operation_json(each) for each in given]}, fence)
+    request = batch_request(given, fence)
     if not all(isinstance(each, Get) for each in given):
         request = request.once(idempotency_key)
+    return (yield from run_batch(cluster, given, request, timeout))
+
+
+def batch_request(operations: Sequence[Operation], fence: Fence | None) -> Request:
+    return _post("/v1/batch", {"operations": [operation_json(each) for each in operations]}, fence)
+
+
+def run_batch(
+    cluster: Cluster, given: Sequence[Operation], request: Request, timeout: Duration | None
+) -> Plan[list[Result | FlotillaError]]:
+    """Sends the request of a batch, and repeats it while some operations may succeed later."""
     left = cluster.timeout(timeout)
     deadline = monotonic() + left
     results: list[Document] = []

@@ -1,0 +1,78 @@
+"""Reads lists page by page."""
+
+from collections.abc import Callable, Mapping
+
+from .calls import Cluster, Request, call
+from .errors import FlotillaError, NotDoneError
+from .steps import Plan, Sleep, T
+from .surroundings import chance
+from .values import Document, Duration
+
+#: The usual page, and the largest one that nodes allow by default.
+_USUAL_PAGE = 100
+_LONG_PAGE = 1000
+#: Size of a long page. A slow link must carry it in time, and a user's limit must pay for it.
+_LONG_PAGE_BYTES = 512 * 1024
+
+
+def after_limit(send: Callable[[], Plan[T]]) -> Plan[T]:
+    """Makes a request that continues a long call.
+
+    The earlier ones may have used up the user's limit for longer than a request may take, so it
+    waits once for the time that a node names.
+    """
+    try:
+        return (yield from send())
+    except NotDoneError as error:
+        if error.code != "rate_limited":
+            raise
+        pause = error.problem.get("retry_after_ms", 0) / 1000
+    yield Sleep(pause * chance.uniform(1, 1.2))
+    return (yield from send())
+
+
+class Pages:
+    """The pages of one list.
+
+    Without a `size`, the first page has the node's default size, so that it arrives soon. Later
+    pages of small entries are long, because each costs a query to every shard.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        query: Mapping[str, str | None],
+        size: int | None,
+        timeout: Duration | None,
+    ):
+        self._cluster = cluster
+        self._query = query
+        self._timeout = timeout
+        self._size = size
+        self._may_be_long = size is None
+        self._cursor: str | None = None
+        self.has_more = True
+
+    def read(self) -> Plan[list[Document]]:
+        """Returns the next items. After a long page that is refused or too slow, none is long."""
+        query = {**self._query, "limit": self._size, "cursor": self._cursor}
+        request = Request("GET", "/v1/kv", query)
+        try:
+            if self._cursor is None:
+                answer = yield from call(self._cluster, request, self._timeout)
+            else:
+                answer = yield from after_limit(lambda: call(self._cluster, request, self._timeout))
+        except FlotillaError as error:
+            is_long = self._may_be_long and self._size is not None
+            if not is_long or error.code not in ("bad_request", "timeout"):
+                raise
+            self._may_be_long = False
+            self._size = None
+            return (yield from self.read())
+        page = answer.json()
+        if self._may_be_long:
+            fitting = (self._size or _USUAL_PAGE) * _LONG_PAGE_BYTES // len(answer.body)
+            self._size = min(fitting, _LONG_PAGE) if fitting > _USUAL_PAGE else None
+        self.has_more = page["more"]
+        self._cursor = page.get("next_cursor")
+        return list(page["items"])
