@@ -90,8 +90,8 @@ export class DigestCheck {
   }
 
   /**
-   * Returns whether a voter that is not known to be wrong leads, or may soon. One that is empty or
-   * needs a snapshot never will, so the wait for it ends.
+   * Returns whether a voter that is not known to be wrong leads, or may soon. One that needs a
+   * snapshot never will, so the wait for it ends.
    */
   #expectsRelief(replica: Replica, elapsedTicks: number): boolean {
     const { raft, wrongMembers } = replica;
@@ -202,7 +202,10 @@ export class DigestCheck {
     this.#tell(replica, conclusion, isQuestion);
     const { findings } = conclusion;
     for (const finding of findings) {
-      if (finding.odd.includes(nodeId) && !isAcceptedDifference(replica, finding)) {
+      if (finding.odd.includes(nodeId)) {
+        if (isAcceptedDifference(replica, finding)) {
+          continue;
+        }
         this.#replace(replica);
       }
       events.onStatesDiffer(replica.shard, finding);

@@ -75,7 +75,7 @@ export class MultiRaft {
       replicas: () => this.#replicas.values(),
       desired: (replica) => {
         const desired = this.#desired.get(replica.shard);
-        return desired === undefined ? null : withWrongAsLearners(replica, desired, this.#peers);
+        return desired === undefined ? null : withWrongAsLearners(replica, desired);
       },
       mark: (replica) => this.#turn.mark(replica),
       remove: (replica) => this.discard(replica.shard),

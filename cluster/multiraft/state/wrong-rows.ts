@@ -1,7 +1,6 @@
 import type { Status } from "../../raft/status.ts";
 import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../options.ts";
-import type { Peers } from "../peers.ts";
 import type { Replica } from "../replica.ts";
 import type { StateClaim, StateDifference } from "../state-comparison.ts";
 
@@ -50,23 +49,14 @@ export function followingVoters(status: Status): readonly NodeId[] {
 }
 
 /** Returns the members that a leader should aim at, with wrong replicas as learners. */
-export function withWrongAsLearners(
-  replica: Replica,
-  desired: DesiredReplicas,
-  peers: Pick<Peers, "isConnected">,
-): DesiredReplicas {
+export function withWrongAsLearners(replica: Replica, desired: DesiredReplicas): DesiredReplicas {
   const { wrongMembers, raft, machine } = replica;
   if (wrongMembers.isEmpty || !raft.isLeader) {
     return desired;
   }
   const isVoter = (id: NodeId): boolean => raft.configuration.voters.includes(id);
   const wrong = desired.voters.filter((id) => wrongMembers.has(id));
-  const others = followingVoters(raft.status()).filter(
-    (id) => id !== wrong[0] && peers.isConnected(id),
-  );
-  const keepsMajority = 2 * (others.length + 1) > desired.voters.length - 1;
   const mayDemote =
-    keepsMajority &&
     machine.rows?.isVerified === true &&
     desired.voters.includes(raft.id) &&
     desired.voters.every(isVoter);

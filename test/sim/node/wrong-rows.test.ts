@@ -22,10 +22,10 @@ async function withReturnedKey(
   nodes: number,
   choose: (leader: string, followers: readonly string[]) => readonly string[],
   scrubInterval = 10_000,
-  featureLevel = newestFeatureLevel,
+  settings = {},
 ) {
   const config = { shards: 1, replicationFactor: nodes, rowCacheBytes: 0, scrubInterval };
-  const cluster = await ScriptedCluster.start(nodes, { ...config, featureLevel });
+  const cluster = await ScriptedCluster.start(nodes, { ...config, ...settings });
   await execute(cluster, make.put("a", "kept"));
   await execute(cluster, make.put("b", "deleted", { ttlMs: 3_600_000 }));
   await cluster.pass(3000);
@@ -159,14 +159,21 @@ test("a wrong replica keeps its vote while the shard needs it", async () => {
   await cluster.until(() => nodesWithB(cluster) === 0 && isWhole(cluster), 60_000);
 });
 
-test("wrong replicas do not wait for a voter that is empty", async () => {
-  const cluster = await withReturnedKey(3, () => ["n1", "n2", "n3"]);
+test("wrong replicas do not wait for a voter that needs a snapshot", async () => {
+  const shortLog = { logRetainedEntries: 10, logDiskBytes: 0 };
+  const cluster = await withReturnedKey(3, () => ["n1", "n2"], 10_000, shortLog);
+  cluster.machine("n3").end("killed");
   await cluster.until(() => cluster.nodes.every((it) => it.rowScrub.wrongReplicas()[0]), 30_000);
-  await cluster.run("n3", async () => cluster.node("n3").multiRaft.quarantine(shard), 1000);
-  for (const key of ["c", "d", "e"]) {
+  for (let at = 0; at < 300; at++) {
+    await execute(cluster, make.put("c", "x".repeat(1000)));
+  }
+  await cluster.pass(30_000);
+  await cluster.machine("n3").start();
+  for (const key of ["d", "e"]) {
     await cluster.pass(20_000);
     await execute(cluster, make.put(key, "later"));
   }
+  assert.equal(nodesWithB(cluster), 2);
 });
 
 test("replicas that have not compared their rows do not outvote accepted ones", async () => {
@@ -195,9 +202,10 @@ test("replicas that have not compared their rows do not outvote accepted ones", 
 });
 
 test("a cluster that may have nodes of earlier releases reports no wrong rows", async () => {
-  const cluster = await withReturnedKey(3, () => ["n3"], 10_000, 6);
+  const cluster = await withReturnedKey(3, () => ["n3"], 10_000, { featureLevel: 6 });
   await cluster.pass(30_000);
   assert.ok(isWhole(cluster));
+  assert.equal(nodesWithB(cluster), 1);
   for (const machine of cluster.machines) {
     machine.end("killed");
     machine.featureLevel = newestFeatureLevel;
