@@ -10,6 +10,7 @@ let growth = growthMax;
 /**
  * Lets the fast compiler Maglev optimize early, and TurboFan only what stays hot. TurboFan would
  * take half of the processor time in a node's first seconds. Gain: 1.6 times the writes in those.
+ * The price is that the next 100,000 or so writes take about a tenth more processor time.
  *
  * Maglev is on by default. Do not add `--maglev`: after `--jitless`, it crashes the process.
  */
