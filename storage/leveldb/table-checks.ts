@@ -16,12 +16,12 @@ export interface CheckTime {
 }
 
 /** The keys that a damaged block makes unreadable. Null stands for the next table of its level. */
-export interface DamagedKeys {
+export interface BlockLoss {
   readonly gte: Uint8Array | null;
   readonly lt: Uint8Array | null;
 }
 
-const noRanges: readonly DamagedKeys[] = [];
+const noRanges: readonly BlockLoss[] = [];
 
 /**
  * Verifies the parts of one table that a read needs, and remembers when it has done so. Its methods
@@ -48,7 +48,7 @@ export class TableChecks {
     return this.#map.bytes + this.#verifiedMs.byteLength;
   }
 
-  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly DamagedKeys[] {
+  ofKey(table: HeldTable, key: Uint8Array, time: CheckTime): readonly BlockLoss[] {
     const block = this.#map.blockFor(key);
     if (block === null) {
       return noRanges;
@@ -58,7 +58,7 @@ export class TableChecks {
   }
 
   /** An iterator also looks at the records before and after its range. */
-  ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly DamagedKeys[] {
+  ofRange(table: HeldTable, { gte, lt }: KeyRange, time: CheckTime): readonly BlockLoss[] {
     const map = this.#map;
     const first = Math.max(map.find(gte) - 1, 0);
     const last = Math.min(map.find(lt) + 1, map.blocks - 1);
@@ -70,7 +70,7 @@ export class TableChecks {
     first: number,
     last: number,
     time: CheckTime,
-  ): readonly DamagedKeys[] {
+  ): readonly BlockLoss[] {
     this.#checkPart(table, indexSlot, time);
     let damaged = noRanges;
     for (let block = first; block <= last; block++) {
@@ -85,7 +85,7 @@ export class TableChecks {
    * A key that is out of order misleads an iterator as soon as it is the next one of its level. It
    * can end the range early, or undo a deletion. So the blocks on both sides are lost, too.
    */
-  #keysOfDamaged(table: HeldTable, block: number): DamagedKeys {
+  #keysOfDamaged(table: HeldTable, block: number): BlockLoss {
     const map = this.#map;
     if (!map.hasStrayKeys(this.#files.open(table), block)) {
       return map.keysOf(block);
