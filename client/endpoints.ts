@@ -119,6 +119,11 @@ export class Endpoints {
     );
   }
 
+  /** Returns the shard that probably has a key. Null until the client has learned the ring. */
+  shardOf(key: Uint8Array): number | null {
+    return this.#ring?.shardOf(key) ?? null;
+  }
+
   /** Records an answer. `shard` and `servedBy` are null if the answer does not contain them. */
   answered(
     endpoint: Endpoint,

@@ -14,7 +14,7 @@ const keysPerBatch = 128;
 /** Maximum number of batches at the same time. */
 const batchesMax = 8;
 /** A round of batches that takes longer has met a slow link, a busy cluster or the user's limit. */
-const slowRoundMs = 500;
+const slowRoundMs = 1000;
 
 /**
  * Deletes the keys with a prefix, and returns their number. Unlike the signal of `options`, `stop`
@@ -113,7 +113,12 @@ class NamedDeletion {
   }
 
   /** Sends some batches at the same time, and waits for all of them. */
-  async #round(entries: Entry[], hasMore: boolean): Promise<void> {
+  async #round(listed: readonly Entry[], hasMore: boolean): Promise<void> {
+    // A batch becomes one command for each of its shards.
+    const entries = listed
+      .map((entry) => ({ entry, shard: this.#caller.endpoints.shardOf(entry.keyBytes) ?? 0 }))
+      .sort((one, other) => one.shard - other.shard)
+      .map(({ entry }) => entry);
     const startMs = now();
     const running: Promise<void>[] = [];
     while (entries.length > 0) {
