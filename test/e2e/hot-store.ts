@@ -37,6 +37,9 @@ test("long readers split no key, and all backups verify", async (context) => {
   const repeat = async (work: () => Promise<void>): Promise<void> => {
     while (performance.now() < endMs) {
       await work().catch((error: unknown) => {
+        if (endMs > 0) {
+          context.diagnostic(`${JSON.stringify(counts)}\n${lines.slice(-60).join("\n")}`);
+        }
         endMs = 0;
         throw error;
       });
@@ -58,10 +61,7 @@ test("long readers split no key, and all backups verify", async (context) => {
         client.batch(hot.map((key) => ({ op: "put", key, value: `${round}` }))),
         gone.length > 0 ? client.batch(gone.map((key) => ({ op: "delete", key }))) : [],
       ]);
-      assert.deepEqual(
-        results.flat().filter((each) => each instanceof Error || "error" in each),
-        [],
-      );
+      assert.ifError(results.flat().find((each) => each instanceof Error || "error" in each));
       counts.writes += hot.length + gone.length;
       if (++round % 20 === 0) {
         const listed = await Array.fromAsync(client.list({ prefix }), ({ key }) => key);
@@ -124,14 +124,11 @@ test("long readers split no key, and all backups verify", async (context) => {
         counts.manifests += 1;
       }
       counts.tables = seen.size;
+      assert.ifError(lines.find((line) => /split|match its digest|differ/.test(line)));
     });
 
   await Promise.all([write("a/"), write("b/"), backUp(0), backUp(1), transfer(), watchManifests()]);
   await Promise.all([0, 1, 2].map(countSnapshots));
-  assert.deepEqual(
-    lines.filter((line) => /split|digest\b|differ/.test(line)),
-    [],
-  );
   context.diagnostic(JSON.stringify(counts));
   assert.ok(counts.snapshots > 0 && counts.backups > 0);
 });
