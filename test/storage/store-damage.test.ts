@@ -110,7 +110,9 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
 test("a node that nobody can restore refuses a store without its first block, and does not change it", async (context) => {
   const options = await writtenDirectory(context, ["n1", "n2"].map(NodeId));
   const store = join(options.path, "store");
-  const [table] = (await readManifest(store)).tables;
+  // The order of the tables depends on how far LevelDB's compactions have come.
+  const { tables } = await readManifest(store);
+  const table = tables.find(({ smallest }) => smallest[0] === recordKind.instance);
   assert.ok(table !== undefined);
   await flipBit(tablePath(store, table), 0);
   const before = await contents(store);
