@@ -21,7 +21,7 @@ const minutes = Number(process.env["MINUTES"] ?? 20);
 
 test("long readers split no key, and all backups verify", async (context) => {
   // Without a long log, a node that was away needs snapshots.
-  const flags = ["--log-disk-bytes", "0"];
+  const flags = ["--log-disk-bytes", "0", "--log-retained-entries", "100"];
   const { cluster, urls, directory, lines } = await startCluster(context, { shards: 2, flags });
   await using client = new Flotilla({ endpoints: urls, timeout: limits.settleMs });
   const counts = {
