@@ -49,6 +49,15 @@ test("long readers split no key, and all backups verify", async (context) => {
     await client.put(`file/${number}`, randomBytes(1_000_000));
   }
 
+  // The client's batches have idempotency keys, whose answers would soon fill their space.
+  let stoppedNode = 2;
+  const batch = async (operations: readonly object[]): Promise<void> => {
+    const url = `${urls[(stoppedNode + 1) % 3]}/v1/batch`;
+    const answer = await fetch(url, { method: "POST", body: JSON.stringify({ operations }) });
+    const { results } = (await answer.json()) as { results: { code?: string }[] };
+    assert.equal(answer.status, 200);
+    assert.ifError(results.find((result) => result.code !== undefined));
+  };
   const write = (prefix: string): Promise<void> => {
     const live: string[][] = [];
     let round = 0;
@@ -57,11 +66,10 @@ test("long readers split no key, and all backups verify", async (context) => {
       live.push(Array.from({ length: 50 }, () => prefix + randomBytes(700).toString("base64url")));
       const gone = live.length > 20 ? (live.shift() ?? []) : [];
       const hot = [...(live.at(-1) ?? []), ...(live.at(-7) ?? [])];
-      const results = await Promise.all([
-        client.batch(hot.map((key) => ({ op: "put", key, value: `${round}` }))),
-        gone.length > 0 ? client.batch(gone.map((key) => ({ op: "delete", key }))) : [],
+      await Promise.all([
+        batch(hot.map((key) => ({ op: "put", key, value: `${round}` }))),
+        gone.length > 0 && batch(gone.map((key) => ({ op: "delete", key }))),
       ]);
-      assert.ifError(results.flat().find((each) => each instanceof Error || "error" in each));
       counts.writes += hot.length + gone.length;
       if (++round % 20 === 0) {
         const listed = await Array.fromAsync(client.list({ prefix }), ({ key }) => key);
@@ -102,7 +110,9 @@ test("long readers split no key, and all backups verify", async (context) => {
       const node = counts.restarts++ % 3;
       const id = `n${1 + node}`;
       restarting = Promise.all(backups).then(async () => {
+        stoppedNode = node;
         await countSnapshots(node);
+        console.log(JSON.stringify(counts));
         await cluster.stop(id);
         await sleep(8000);
         await cluster.restart(id);
