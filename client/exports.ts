@@ -40,7 +40,9 @@ export type {
 } from "./calls/terraform.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
-export type { FailResult, Job, TakeOptions, WorkOptions } from "./queue.ts";
+export type { FailResult, Job } from "./queues/job.ts";
+export type { TakeOptions } from "./queues/take.ts";
+export type { WorkOptions } from "./queues/worker.ts";
 export type { JobInfo, QueueCounts } from "./calls/queues.ts";
 export type { Progress, TransferOptions } from "./large/attempts.ts";
 export type { Download, DownloadOptions } from "./large/download.ts";

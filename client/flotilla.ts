@@ -55,7 +55,9 @@ import {
   type Announcement,
   type GroupTtl,
 } from "./announce.ts";
-import { take, work, type Job, type TakeOptions, type WorkOptions } from "./queue.ts";
+import type { Job } from "./queues/job.ts";
+import { take, type TakeOptions } from "./queues/take.ts";
+import { work, type WorkOptions } from "./queues/worker.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import type {
   DeleteResult,

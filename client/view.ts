@@ -28,7 +28,9 @@ import type {
   TransactionResult,
   Ttl,
 } from "./operations.ts";
-import type { Job, TakeOptions, WorkOptions } from "./queue.ts";
+import type { Job } from "./queues/job.ts";
+import type { TakeOptions } from "./queues/take.ts";
+import type { WorkOptions } from "./queues/worker.ts";
 import { Scope, wholeEntry } from "./scope.ts";
 import type { Duration } from "./time.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";

@@ -40,6 +40,22 @@ export async function afterLimit<T>(
   }
 }
 
+/** Repeats a call that the user's rate limit has refused, so that the limit costs no job. */
+export async function pastLimit(signals: readonly AbortSignal[], call: () => Promise<unknown>) {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      const isOver = signals.some(({ aborted }) => aborted);
+      if (isOver || !(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
+        throw error;
+      }
+      // An administrator may raise the limit long before the time that the node has named.
+      await pause(limitedPauseMs(0, Infinity), signals);
+    }
+  }
+}
+
 /** The failed attempts of one call. Decides when the next one begins, and whether it can help. */
 export class Rounds {
   /** The nodes that have failed in this round. */

@@ -10,7 +10,7 @@ import type {
   IncrementOperation,
   PutOperation,
 } from "../operations.ts";
-import { Job } from "../queue.ts";
+import { Job } from "../queues/job.ts";
 import type { Scope } from "../scope.ts";
 import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../values.ts";
 import type { Document } from "../wire.ts";

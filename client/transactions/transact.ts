@@ -3,7 +3,7 @@ import type { LoadOptions, TransactionOptions } from "../calls/options.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { getEntry } from "../large/load.ts";
-import { Job } from "../queue.ts";
+import { Job } from "../queues/job.ts";
 import type { Scope } from "../scope.ts";
 import { after, milliseconds, now, onAbort } from "../time.ts";
 import type { Entry, Key } from "../values.ts";

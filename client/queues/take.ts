@@ -1,0 +1,96 @@
+import type { Caller } from "../caller.ts";
+import type { LoadOptions } from "../calls/options.ts";
+import { pastLimit } from "../calls/rounds.ts";
+import { checkSeparator } from "../calls/warnings.ts";
+import {
+  answerMsMax,
+  leave,
+  leaveAll,
+  leaveMsMin,
+  renew,
+  ttlOf,
+  waitForClaim,
+  type ClaimOptions,
+} from "../claim.ts";
+import { randomName } from "../encoding.ts";
+import { afterChange, hasCode, NotDoneError } from "../errors.ts";
+import { load } from "../large/load.ts";
+import type { Duration } from "../time.ts";
+import { ttlText } from "../wire.ts";
+import { Job } from "./job.ts";
+import { sendTake } from "./requests.ts";
+
+/** Options of `take` and `work`. */
+export interface TakeOptions extends ClaimOptions, LoadOptions {
+  /** Number of attempts after which a job moves to `failed`. By default, there is no limit. */
+  readonly attempts?: number | undefined;
+  /** Time after the first failure until a job returns. It doubles with each further failure. */
+  readonly backoff?: Duration | undefined;
+  /** Prefix of the dead letters: the jobs whose last attempt has failed. */
+  readonly failed?: string | undefined;
+  /**
+   * Name of this take. Another take with this name gets the same job, or rejects with the code
+   * `lock_lost` if its claim has ended.
+   */
+  readonly idempotencyKey?: string | undefined;
+}
+
+/** Returns whether the options ask to retry failed jobs. */
+export function hasRetries({ attempts, backoff, failed }: TakeOptions): boolean {
+  return (attempts ?? backoff ?? failed) !== undefined;
+}
+
+/**
+ * Takes the first job that no other worker has taken. Rejects with the code `queue_empty` if no job
+ * is available before `wait` is over.
+ */
+export function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  return caller.beforeClose(takeOrLeave(caller, prefix, options));
+}
+
+async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  options.signal?.throwIfAborted();
+  caller.closing.throwIfAborted();
+  const { attempts, backoff, failed } = options;
+  const policy = {
+    attempts,
+    backoff: backoff === undefined ? undefined : ttlText(backoff),
+    failed,
+  };
+  if (!hasRetries(options)) {
+    checkSeparator(caller, prefix, "queue");
+  }
+  // A repetition must be the same request, so it needs the same owner.
+  const once = options.idempotencyKey;
+  const owner = `client-${once ? once.slice(0, 200) : randomName()}`;
+  const ttlMs = ttlOf(options);
+  const { entry, claim, isReplayed, ...granted } = await waitForClaim(
+    caller,
+    options,
+    (ask) => sendTake(caller, { prefix, owner, ttlMs, policy, idempotencyKey: once }, ask),
+    // A node may have granted a job whose answer has not arrived. It would stay taken.
+    async (_error, mayHold) => !mayHold || leaveAll(caller, prefix, owner),
+  );
+  // The claim may be much older than this call.
+  const validUntilMs = isReplayed
+    ? await renew(caller, claim, ttlMs, answerMsMax).catch((error: unknown) => {
+        throw hasCode(error, "lock_lost") ? error : afterChange(error);
+      })
+    : granted.validUntilMs;
+  // The job renews its claim while a large value is loaded.
+  const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
+  try {
+    const signals = [job.signal, options.signal ?? caller.closing];
+    await pastLimit(signals, () => load(caller, entry, options));
+    return job;
+  } catch (error) {
+    await job.release().catch(() => {});
+    if (hasCode(error, "value_gone")) {
+      return take(caller, prefix, options);
+    }
+    // `release` does not tell whether it has succeeded.
+    throw error instanceof NotDoneError && !(await leave(caller, claim, leaveMsMin))
+      ? afterChange(error)
+      : error;
+  }
+}
