@@ -447,6 +447,7 @@ export class Node {
       log: this.#log,
       version,
       keyspace: this.#cluster.keyspace,
+      queues: this.#cluster.queues,
       namespaces: this.#cluster.namespaces,
       service: clusterServiceOf(this.#cluster, () => this.#observation.cluster()),
       certificate: this.#certificates.forClients,

@@ -5,6 +5,7 @@ import { AuditLog } from "../../server/base/access/audit-log.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
 import { Keyspace } from "../../server/data/keyspace/keyspace.ts";
+import { Queues } from "../../server/data/queues/queues.ts";
 import type { Router } from "../../server/routing/router.ts";
 import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 
@@ -35,7 +36,6 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     known: Promise.resolve(),
     watches: { watch: unused },
     locks: { acquire: unused },
-    takes: { take: unused },
     clusterId: () => "c1a5".repeat(8),
     ids: { issuer: [0, 0, 0], isUndone: () => false },
     restore: () => null,
@@ -48,5 +48,6 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     clock: () => performance.now(),
     timers,
   });
-  return { keyspace, access, audit, budget, config };
+  const queues = new Queues({ keyspace, takes: { take: unused } });
+  return { keyspace, queues, access, audit, budget, config };
 }

@@ -7,6 +7,7 @@ import { checkUploadRoom } from "../data/large/room.ts";
 import { Transfers } from "../data/large/transfers.ts";
 import { UploadCleanup } from "../data/large/upload-cleanup.ts";
 import { LockRequests } from "../data/locks/lock-requests.ts";
+import { Queues } from "../data/queues/queues.ts";
 import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
 import { Finisher } from "../data/transactions/finisher.ts";
@@ -28,6 +29,7 @@ export interface DataParts {
   readonly collector: ChunkCollector;
   /** The entrance for clients. All protocols share it, so that they share its limits. */
   readonly keyspace: Keyspace;
+  readonly queues: Queues;
 }
 
 /** Interval at which idle watchers receive their current position. */
@@ -73,7 +75,6 @@ export function buildData(
     known: meta.known,
     watches,
     locks: new LockRequests({ ...env, node: { router, watches }, identity: env }),
-    takes: new TakeRequests({ ...env, node: { router, watches } }),
     access: core.access,
     budget: core.budget,
     usage: core.usage,
@@ -98,7 +99,9 @@ export function buildData(
     },
     onRefused: (code) => options.events.onRefused?.(code),
   });
-  return { watches, finisher, collector, keyspace };
+  const takes = new TakeRequests({ ...env, node: { router, watches } });
+  const queues = new Queues({ keyspace, takes, work: env.work });
+  return { watches, finisher, collector, keyspace, queues };
 }
 
 function watchesOf(core: WholeCore): WatchService {

@@ -53,7 +53,7 @@ describe("the keyspace applies its rules without HTTP", () => {
     await assert.rejects(execute({ type: "group_end", group: key }), tooLong);
     assert.throws(() => keyspace.query({ type: "get", key }, linearizable, call), tooLong);
     await assert.rejects(keyspace.acquireLock({ ...wanted, lock: key }, call), tooLong);
-    await assert.rejects(keyspace.takeKey({ ...wanted, prefix: key }, call), tooLong);
+    await assert.rejects(server.queues.take({ ...wanted, prefix: key }, call), tooLong);
     await assert.rejects(execute(large), { code: "value_too_large" });
     await assert.rejects(execute({ ...branches, failure: [large] }), /value of failure 0/);
     await assert.rejects(keyspace.batch({ ...batch, operations: [large] }, call), /operation 0/);

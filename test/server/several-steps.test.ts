@@ -58,9 +58,10 @@ test("the loss of a right does not hide an unknown outcome of a wait", async () 
     restore: () => null,
     audit: {},
     openGrants: { begin: () => ({ lost, end: () => {} }) },
-    takes: { take: inTurn("outcome_unknown", "no_leader") },
   } as never);
-  const take = () => guard.takeKey({ prefix: name, waitMs: 1, gone: never } as never, context);
+  const rule = { name: "take", targets: () => [], check: () => null };
+  const run = inTurn("outcome_unknown", "no_leader");
+  const take = () => guard.runWaiting(rule, context, { waitMs: 1, gone: never }, run);
   await assert.rejects(take(), unknown);
   await assert.rejects(take(), { code: "forbidden" });
 });

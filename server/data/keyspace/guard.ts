@@ -11,7 +11,6 @@ import type { AccessControl } from "../../base/access/access-control.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";
 import {
   authorize,
-  authorizeQueue,
   authorizeWatch,
   type Denial,
   forbidden,
@@ -35,13 +34,10 @@ import type {
   LockRequest,
   RequestContext,
   Served,
-  TakenKey,
-  TakeRequest,
   WatchRequest,
   WatchStream,
 } from "../../base/api/service.ts";
 import type { LockRequests } from "../locks/lock-requests.ts";
-import type { TakeRequests } from "../queues/take-requests.ts";
 import { isKeyMoving } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 import type { WatchService } from "../watch/service.ts";
@@ -71,7 +67,6 @@ export interface GuardOptions extends BulkPaceOptions {
   readonly known: Promise<unknown>;
   readonly watches: Pick<WatchService, "watch">;
   readonly locks: Pick<LockRequests, "acquire">;
-  readonly takes: Pick<TakeRequests, "take">;
   readonly access: Pick<AccessControl, "catchUp" | "isUnsure" | "renewed">;
   /** Returns the latest restore that this node knows, or null. */
   readonly restore: () => RestoreMark | null;
@@ -272,26 +267,21 @@ export class Guard {
   }
 
   acquireLock(request: LockRequest, context: RequestContext): Promise<Served<CommandOutcome>> {
-    const { lock, waitMs } = request;
-    const rule = { ...ruleOf({ type: "lock", lock }), name: "lock_acquire" };
-    return this.run(rule, context, (present) =>
-      this.#wait(rule, present, request, waitMs ?? 0, (gone) =>
-        this.#options.locks.acquire({ ...request, gone }, present),
-      ),
+    const rule = { ...ruleOf({ type: "lock", lock: request.lock }), name: "lock_acquire" };
+    return this.runWaiting(rule, context, request, (gone, present) =>
+      this.#options.locks.acquire({ ...request, gone }, present),
     );
   }
 
-  takeKey(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
-    const { prefix, waitMs, policy } = request;
-    const rule: Guarded = {
-      name: "take",
-      targets: () => [{ type: "prefix", name: prefix }],
-      check: (principal) => authorizeQueue(principal, prefix, policy?.limit?.failed),
-    };
+  /** Like `run`, for an operation that may wait. It ends when the client loses the right to it. */
+  runWaiting<T>(
+    rule: Guarded,
+    context: RequestContext,
+    { gone, waitMs }: { readonly gone: AbortSignal; readonly waitMs: number | null },
+    run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
+  ): Promise<T> {
     return this.run(rule, context, (present) =>
-      this.#wait(rule, present, request, waitMs, (gone) =>
-        this.#options.takes.take({ ...request, gone }, present),
-      ),
+      (waitMs ?? 0) === 0 ? run(gone, present) : this.#wait(rule, present, gone, run),
     );
   }
 
@@ -396,20 +386,15 @@ export class Guard {
     }
   }
 
-  /** Runs an operation that may wait. It ends when the client loses the right to it. */
   async #wait<T>(
     { check }: Guarded,
-    { principal }: RequestContext,
-    request: { readonly gone: AbortSignal },
-    waitMs: number,
-    run: (gone: AbortSignal) => Promise<T>,
+    present: RequestContext,
+    gone: AbortSignal,
+    run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
   ): Promise<T> {
-    if (waitMs === 0) {
-      return run(request.gone);
-    }
-    const grant = this.#options.openGrants.begin(principal, check);
+    const grant = this.#options.openGrants.begin(present.principal, check);
     try {
-      const result = await run(AbortSignal.any([request.gone, grant.lost]));
+      const result = await run(AbortSignal.any([gone, grant.lost]), present);
       // A client that has lost the right while it waited must not get the result either.
       grant.lost.throwIfAborted();
       return result;

@@ -9,8 +9,6 @@ import type {
   KeySelector,
   LockRequest,
   Served,
-  TakenKey,
-  TakeRequest,
   WaitSignals,
   WatchRequest,
   WatchStream,
@@ -24,7 +22,7 @@ import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, CallOptions } from "./call.ts";
-import { choicesOf } from "./choices.ts";
+import { choicesOf, type KeyedChoices } from "./choices.ts";
 import { type CountPage, countKeys, countListed } from "./count.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
@@ -40,18 +38,12 @@ import {
   type LockPage,
 } from "./locks.ts";
 import { waitForKey, type WaitRequest } from "./long-poll.ts";
-import { commandOf, type CommandRequest, judgement } from "./operations.ts";
+import { commandOf, type CommandRequest } from "./operations.ts";
 import { OpenGrants } from "./open-grants.ts";
 import { type Executed, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
-import { bury, type ExhaustedJob } from "./dead-letters.ts";
-import { checkPolicy } from "../queues/policy.ts";
-import { afterWrite } from "../../base/api/writes.ts";
-import { type FailCommand } from "../../../storage/commands/lock-commands.ts";
-import { type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
-import { type WorkObserver } from "../../base/api/work-observer.ts";
 
 /** The parts of a node that the keyspace uses. */
 export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
@@ -68,7 +60,6 @@ export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
   readonly ids: IdIssuer;
   /** Called for each request that is refused because the node has reached a limit. */
   readonly onRefused: (code: ErrorCode) => void;
-  readonly work?: Pick<WorkObserver, "onJob"> | null;
   readonly onEvent?: DeletionLogOptions["onEvent"];
 }
 
@@ -86,7 +77,7 @@ type SnapshotRequest = ScanRequest & { readonly tag?: string };
 const selectorsMax = 100;
 
 /**
- * The only entrance to keys, locks and queues, for every protocol. It checks sizes, features,
+ * The only entrance to keys and locks, for every protocol. It checks sizes, features,
  * shards and rights, and finds the shards itself. Its methods throw a `ServiceError`, which says
  * whether the operation may have been applied.
  */
@@ -100,14 +91,16 @@ export class Keyspace {
   readonly deletions: DeletionLog;
   /** Uploads and downloads values that are too large for one command. */
   readonly large: LargeValues;
-  /** Checks and records the operations of namespaces. */
-  readonly checks: Pick<Guard, "run" | "admit" | "confirm">;
+  /** Checks and records the operations of namespaces and queues. */
+  readonly checks: Pick<
+    Guard,
+    "map" | "started" | "run" | "runWaiting" | "admit" | "confirm" | "check"
+  >;
   /** Recognises the watch ids of states that an old copy has undone. */
   readonly ids: IdIssuer;
   readonly #usage: Usage | undefined;
   readonly #guard: Guard;
   readonly #moments: Moments;
-  readonly #work: KeyspaceOptions["work"];
   readonly #clock: () => number;
   readonly #timers: Timers;
   readonly #restore: KeyspaceOptions["restore"];
@@ -125,7 +118,6 @@ export class Keyspace {
     this.large = options.large(this.#guard);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#moments = new Moments(options.router);
-    this.#work = options.work;
     this.#clock = options.clock;
     this.#timers = options.timers;
     this.#restore = options.restore;
@@ -337,90 +329,9 @@ export class Keyspace {
     return listLocks(this.#guard, request, call);
   }
 
-  /** Returns the key for a job: `prefix` and `name`, or the first key of this Idempotency-Key. */
-  async keyOfNewJob(
-    prefix: Uint8Array,
-    name: Uint8Array,
-    call: Call,
-    idempotency: IdempotencyKey | null,
-  ): Promise<Uint8Array> {
-    const key = checkedKey(Buffer.concat([checkedKey(prefix, this.limits), name]), this.limits);
-    if (idempotency === null) {
-      return key;
-    }
-    const context = call.context();
-    await this.#guard.started(context);
-    requireFeature(this.#guard.map, "kept_choices", "adding a job with an Idempotency-Key");
-    // A client that may not write the key must not fill the kept answers.
-    await this.#guard.check({ ...judgement, key, fence: null }, context);
-    const kept = await choicesOf(this.#guard, prefix, idempotency)?.keep([key], context);
-    return kept?.choice[0] ?? key;
-  }
-
-  /** Takes the next key of a queue. Returns null if none has become free within `waitMs`. */
-  async takeKey(
-    request: Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">,
-    call: Call,
-    idempotency: IdempotencyKey | null = null,
-  ): Promise<TakenKey | null> {
-    checkedKey(request.prefix, this.limits);
-    await this.#guard.started(call.context());
-    requireFeature(this.#guard.map, "queues", "taking a key from a queue");
-    if (request.policy !== undefined) {
-      checkedKey(request.policy.limit?.failed ?? request.prefix, this.limits);
-      checkPolicy(request.prefix, request.policy);
-      requireFeature(this.#guard.map, "job_states", "a take with attempts or backoff");
-    }
-    const choices = choicesOf(this.#guard, request.prefix, idempotency);
-    const buryTaken = (taken: TakenKey): Promise<void> => this.#buryTaken(taken, call);
-    const waiting = { ...request, ...signalsOf(call), choices, bury: buryTaken };
-    const taken = await this.#guard.takeKey(waiting, call.context());
-    if (taken !== null) {
-      const { map } = this.#guard;
-      const revision =
-        taken.token > taken.record.modRevision ? taken.token : taken.record.modRevision;
-      call.saw({ shard: map.shardOf(taken.key), lastMove: map.lastMove, value: { revision } });
-      this.#work?.onJob("taken");
-    }
-    return taken;
-  }
-
-  /** Counts a failed attempt. After the last one, `job.deadLetter` is the new name of the job. */
-  async failJob(
-    command: FailCommand,
-    call: Call,
-    idempotency: IdempotencyKey | null = null,
-  ): Promise<{ readonly job: QueueJobState; readonly replayed: boolean }> {
-    const { result, replayed } = (await this.execute(command, call, idempotency)).value;
-    const { job, createRevision } = result;
-    if (!replayed) {
-      this.#work?.onJob("failed");
-    }
-    if (job.deadLetter === null) {
-      return { job, replayed };
-    }
-    const exhausted = { ...command, createRevision, deadLetter: job.deadLetter };
-    const deadLetter = await this.#bury(exhausted, call).catch((error: unknown) => {
-      throw afterWrite("the job has no attempt left, and a later take will move it", error);
-    });
-    return { job: deadLetter === null ? newJob : { ...job, deadLetter }, replayed };
-  }
-
-  async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {
-    const { createRevision, job } = record;
-    try {
-      await this.#bury({ key, token, createRevision, deadLetter: job?.deadLetter ?? key }, call);
-    } catch (error) {
-      // The job returns when its claim expires. Until then, takes get the other jobs.
-      if (!(error instanceof ServiceError)) {
-        throw error;
-      }
-    }
-  }
-
-  /** The take that has named the dead letter had the rights for it. This client may lack them. */
-  #bury(job: ExhaustedJob, call: Call): Promise<Uint8Array | null> {
-    return call.asNode((own) => bury(this, job, own, () => this.#work?.onJob("dead_letter")));
+  /** Returns the steps of a request on a prefix that is applied once; see `choicesOf`. */
+  choicesOf(prefix: Uint8Array, idempotency: IdempotencyKey | null): KeyedChoices | null {
+    return choicesOf(this.#guard, prefix, idempotency);
   }
 }
 
@@ -428,6 +339,7 @@ function namesOf(query: KeyQuery): readonly Uint8Array[] {
   return query.type === "get_many" ? query.keys : [query.type === "get" ? query.key : query.lock];
 }
 
-function signalsOf(call: Call): WaitSignals {
+/** Returns the signals with which a call waits. */
+export function signalsOf(call: Call): WaitSignals {
   return { beforeWait: () => call.becomeWatcher(), gone: call.gone, closing: call.closing };
 }

@@ -15,8 +15,6 @@ export type Limits = Pick<
   | "pageBytesMax"
 >;
 
-export { checkSeparator } from "../queues/policy.ts";
-
 /** Returns the name of a key, a lock, a queue or a TTL group. Throws if it is empty or too long. */
 export function checkedKey(key: Uint8Array, { keyBytesMax }: Limits): Uint8Array {
   if (key.length === 0) {

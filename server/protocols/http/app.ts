@@ -13,6 +13,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import type { Tracer } from "../../base/tracing/tracing.ts";
 import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
+import type { Queues } from "../../data/queues/queues.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
 import { charge, chargeFailure } from "./kit/charges.ts";
@@ -66,6 +67,7 @@ import { watchRoutes } from "./watch/routes.ts";
 /** The parts of a node that the HTTP server uses. */
 export interface AppOptions {
   readonly keyspace: Keyspace;
+  readonly queues: Queues;
   readonly namespaces: Namespaces;
   readonly service: ClusterService;
   /** Checks the tokens and the rights of clients. */
@@ -137,6 +139,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const gate = new Gate(access, keyspace.openGrants, options.audit, options.nodeToken);
   const kit: RouteKit = {
     keyspace,
+    queues: options.queues,
     service,
     config,
     log,

@@ -6,6 +6,7 @@ import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import type { Queues } from "../../../server/data/queues/queues.ts";
 import { surveyArchive } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
@@ -26,12 +27,13 @@ const names = Array.from({ length: 8 }, (_, at) => `q/${at}`);
 
 function use<T>(
   cluster: ScriptedCluster,
-  run: (keyspace: Keyspace, call: Call) => Promise<T>,
+  run: (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>,
   via = "n1",
 ) {
   return cluster.run(
     via,
-    (node) => withCall(node, cluster.context(via), signal, (call) => run(node.keyspace, call)),
+    (node) =>
+      withCall(node, cluster.context(via), signal, (call) => run(node.keyspace, call, node.queues)),
     120_000,
   );
 }
@@ -47,15 +49,15 @@ const add = (cluster: ScriptedCluster, name: string, delayMs = 0) =>
 const take = (cluster: ScriptedCluster, waitMs = 0, via = "n1", prefix = "q/") =>
   use(
     cluster,
-    (keyspace, call) =>
-      keyspace.takeKey({ prefix: bytes(prefix), owner: "w", ttlMs: 60_000, waitMs, policy }, call),
+    (_, call, queues) =>
+      queues.take({ prefix: bytes(prefix), owner: "w", ttlMs: 60_000, waitMs, policy }, call),
     via,
   );
 
 async function fail(cluster: ScriptedCluster, prefix: string) {
   const { key, token } = (await take(cluster, 0, "n1", prefix)) ?? assert.fail("no job");
-  return use(cluster, (keyspace, call) =>
-    keyspace.failJob({ type: "fail", key, token, error: "no" }, call),
+  return use(cluster, (_, call, queues) =>
+    queues.fail({ type: "fail", key, token, error: "no" }, call),
   );
 }
 
@@ -105,7 +107,7 @@ test("a large job becomes a dead letter on another shard, although its claim is 
   const isApart = (name: string) =>
     router.shardOf(bytes(name)) !== router.shardOf(bytes(name.replace("q", "failed")));
   const [name, value] = [names.find(isApart) ?? "", Buffer.alloc(3_000_000, "large")];
-  const copy = await use(cluster, async (keyspace, call) => {
+  const copy = await use(cluster, async (keyspace, call, queues) => {
     const body = (async function* () {
       yield value;
     })();
@@ -124,13 +126,13 @@ test("a large job becomes a dead letter on another shard, although its claim is 
       waitMs: 0,
       policy: { ...policy, limit },
     };
-    const { key, token } = (await keyspace.takeKey(request, call)) ?? assert.fail();
+    const { key, token } = (await queues.take(request, call)) ?? assert.fail();
     const stage = keyspace.large.stage.bind(keyspace.large);
     keyspace.large.stage = (copy, own, commit) =>
       stage(copy, own, (large) =>
         pause(cluster.process("n1").loop, 3000).then(() => commit(large)),
       );
-    return (await keyspace.failJob({ type: "fail", key, token, error: "" }, call)).job.deadLetter;
+    return (await queues.fail({ type: "fail", key, token, error: "" }, call)).job.deadLetter;
   });
   // The chunks of the old name are collected meanwhile.
   await cluster.pass(70_000);

@@ -2,6 +2,7 @@ import { Revision } from "../../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../../../server/base/api/errors.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import type { Queues } from "../../../server/data/queues/queues.ts";
 import type { CommandRequest } from "../../../server/data/keyspace/operations.ts";
 import type { SuccessOf } from "../../../server/data/keyspace/results.ts";
 import type {
@@ -36,9 +37,7 @@ export class SimulatedDoors implements Doors {
 
   ask<T>(writes: boolean, run: (door: Door) => Promise<T>): Promise<Ending<T>> {
     return this.#asking.ask(this.#asking.pickMachine(), writes, (node, context, gone) =>
-      withCall(node, context, gone, (call) =>
-        run(new SimulatedDoor(node.keyspace, call, this.#senders)),
-      ),
+      withCall(node, context, gone, (call) => run(new SimulatedDoor(node, call, this.#senders))),
     );
   }
 }
@@ -46,12 +45,18 @@ export class SimulatedDoors implements Doors {
 /** Sends one request to the keyspace of one simulated node. */
 class SimulatedDoor implements Door {
   readonly #keyspace: Keyspace;
+  readonly #queues: Queues;
   readonly #call: Call;
   readonly #senders: Senders;
 
-  constructor(keyspace: Keyspace, call: Call, senders: Senders) {
+  constructor(
+    { keyspace, queues }: { keyspace: Keyspace; queues: Queues },
+    call: Call,
+    senders: Senders,
+  ) {
     this.#senders = senders;
     this.#keyspace = keyspace;
+    this.#queues = queues;
     this.#call = call;
   }
 
@@ -176,7 +181,7 @@ class SimulatedDoor implements Door {
     waits: boolean,
   ): Promise<{ readonly job: string; readonly token: number } | null> {
     const request = { prefix: bytes(queue), owner, ttlMs, waitMs: waits ? lockWaitMs : 0 };
-    const taken = await this.#keyspace.takeKey(request, this.#call);
+    const taken = await this.#queues.take(request, this.#call);
     return taken === null ? null : { job: text(taken.key), token: taken.token };
   }
 

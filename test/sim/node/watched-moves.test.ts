@@ -178,7 +178,7 @@ test("requests that wait for locks and queues follow them at once, and keep thei
   const queues = names.map((name) => `{${name}}q/`);
   for (const queue of queues) {
     const take = { ...terms, prefix: bytes(queue), owner: "w" };
-    send("n2", queue, (call) => cluster.node("n2").keyspace.takeKey(take, call));
+    send("n2", queue, (call) => cluster.node("n2").queues.take(take, call));
   }
   const run = (commands: readonly { key: string; command: Command }[]) =>
     cluster.run(

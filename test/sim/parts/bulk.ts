@@ -2,6 +2,7 @@ import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import type { Queues } from "../../../server/data/queues/queues.ts";
 import type { Fence } from "../../../storage/commands/commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -162,10 +163,10 @@ export class Bulk implements Part {
         await keyspace.execute({ type: "group_keep", group, ttlMs }, call);
         await keyspace.execute(make.put(`${prefix}member`, "v", { ttlMs: { group } }), call);
       },
-      job: async (keyspace, call) => {
+      job: async (keyspace, call, queues) => {
         await keyspace.execute(make.put(`${prefix}job`, "v"), call);
         const take = { prefix: bytes(`${prefix}job`), owner: "worker", waitMs: 0, ttlMs };
-        await keyspace.takeKey(take, call);
+        await queues.take(take, call);
       },
     };
     for (const [name, add] of this.#random.sample(Object.entries(adders), 2)) {
@@ -222,9 +223,10 @@ export class Bulk implements Part {
   }
 
   #send<T>(run: Run<T>) {
-    const send = async ({ keyspace }: { keyspace: Keyspace }, call: Call) => run(keyspace, call);
+    const send = async (node: { keyspace: Keyspace; queues: Queues }, call: Call) =>
+      run(node.keyspace, call, node.queues);
     return this.#stage.request("bulk", true, send, this.#generation);
   }
 }
 
-type Run<T> = (keyspace: Keyspace, call: Call) => Promise<T>;
+type Run<T> = (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>;

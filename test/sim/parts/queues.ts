@@ -3,7 +3,8 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { TakenKey } from "../../../server/base/api/service.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import { requeue } from "../../../server/data/keyspace/requeue.ts";
+import type { Queues } from "../../../server/data/queues/queues.ts";
+import { requeue } from "../../../server/data/queues/requeue.ts";
 import type { ChangeEvent, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -32,7 +33,8 @@ interface Job {
 }
 
 type Change = "queued" | "finished" | "replaced" | "exhausted" | "buried" | "requeued";
-type Run<T> = (keyspace: Keyspace, call: Call, idempotency: IdempotencyKey) => Promise<T>;
+type Entrances = { readonly keyspace: Keyspace; readonly queues: Queues };
+type Run<T> = (node: Entrances, call: Call, idempotency: IdempotencyKey) => Promise<T>;
 
 /**
  * Jobs with delays, retries and dead letters, jobs that are written again, and requests on prefixes
@@ -134,9 +136,9 @@ export class Queues implements Part {
     };
     this.#jobs.set(value, job);
     const delay = delayMs > 0 && { job: { ...newJob, delayMs } };
-    const answer = await this.#repeat(async (keyspace, call, once) => {
+    const answer = await this.#repeat(async ({ keyspace, queues }, call, once) => {
       const [prefix, proposed] = [bytes(this.#queue), bytes(this.#name())];
-      const name = key ?? text(await keyspace.keyOfNewJob(prefix, proposed, call, once));
+      const name = key ?? text(await queues.keyOfNewJob(prefix, proposed, call, once));
       const served = await keyspace.execute({ ...make.put(name, value), ...delay }, call, once);
       return [name, served.value.result.revision];
     });
@@ -153,7 +155,7 @@ export class Queues implements Part {
       policy: { backoffMs, limit: { attempts, failed: bytes(this.#failed) } },
     };
     const taken = await this.#repeat(
-      async (keyspace, call, once) => this.#started(await keyspace.takeKey(request, call, once)),
+      async ({ queues }, call, once) => this.#started(await queues.take(request, call, once)),
       ({ key, token }) => [text(key), token],
     );
     const job = taken && this.#jobs.get(text(taken.record.value));
@@ -165,7 +167,7 @@ export class Queues implements Part {
     if (job.isBad || (!isEnding && random.chance(0.2))) {
       const [sentMs, command] = [time.now, { type: "fail", key, token, error: "bad" } as const];
       const state = await this.#repeat(
-        async (keyspace, call, once) => (await keyspace.failJob(command, call, once)).job,
+        async ({ queues }, call, once) => (await queues.fail(command, call, once)).job,
         (it) => it.attempts,
       );
       if (state?.attempts === 1 && state.delayMs > 0) {
@@ -179,7 +181,7 @@ export class Queues implements Part {
     const together = { type: "transaction", compares: [], success, failure: [], fence } as const;
     const command = random.chance(0.3) ? together : { ...deletion, fence };
     await this.#repeat(
-      async (keyspace, call, once) =>
+      async ({ keyspace }, call, once) =>
         (await keyspace.execute(command, call, once)).value.result.type,
     );
   }
@@ -200,7 +202,7 @@ export class Queues implements Part {
 
   async #requeue(): Promise<void> {
     const [from, to] = [bytes(this.#failed), bytes(this.#queue)];
-    await this.#send((keyspace, call) =>
+    await this.#send(({ keyspace }, call) =>
       requeue(keyspace, { from, to, start: from, limit: 3 }, call),
     );
   }
@@ -209,11 +211,11 @@ export class Queues implements Part {
   async #delete(): Promise<void> {
     const prefix = `trash-${this.#name()}/`;
     const put = (name: string, value: string) =>
-      this.#send((keyspace, call) => keyspace.execute(make.put(prefix + name, value), call));
+      this.#send(({ keyspace }, call) => keyspace.execute(make.put(prefix + name, value), call));
     const written = await Promise.all(["a", "b", "c"].map((name) => put(name, "earlier")));
     const request = { prefix: bytes(prefix), start: null, limit: 2, fence: null };
     await this.#repeat(
-      (keyspace, call, idempotency) => keyspace.deletePrefix({ ...request, idempotency }, call),
+      ({ keyspace }, call, idempotency) => keyspace.deletePrefix({ ...request, idempotency }, call),
       ({ count, next }) => [count, next && text(next)],
       async ({ count }) => {
         if (written.every(({ type }) => type === "done")) {
@@ -237,11 +239,11 @@ export class Queues implements Part {
     const answers: T[] = [];
     let user: string | null | undefined;
     const send = async (): Promise<boolean> => {
-      const ending = await this.#send((keyspace, call) => {
+      const ending = await this.#send((node, call) => {
         // Clients get their token in the middle of a run, and a key belongs to its user.
         user = user === undefined ? call.principal.user : user;
         return user === call.principal.user
-          ? run(keyspace, call, idempotency)
+          ? run(node, call, idempotency)
           : Promise.reject(new ServiceError("forbidden", "another user has sent this before"));
       });
       answers.push(...(ending.type === "done" && ending.value !== null ? [ending.value] : []));
@@ -262,13 +264,13 @@ export class Queues implements Part {
     return first;
   }
 
-  #send<T>(run: (keyspace: Keyspace, call: Call) => Promise<T>) {
+  #send<T>(run: (node: Entrances, call: Call) => Promise<T>) {
     return this.#stage.request(
       "queues",
       true,
-      ({ keyspace, meta }, call) =>
+      ({ keyspace, queues, meta }, call) =>
         meta.map !== null && hasFeature(meta.map.featureLevel, "kept_choices")
-          ? run(keyspace, call)
+          ? run({ keyspace, queues }, call)
           : Promise.reject(new ServiceError("upgrade_pending", "no retries yet")),
       this.#generation,
     );

@@ -1,6 +1,7 @@
 import type { Revision } from "../../../cluster/types.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
+import type { Queues } from "../../../server/data/queues/queues.ts";
 import type {
   CommandRequest,
   TransactionRequest,
@@ -230,7 +231,7 @@ export class Clients {
       ttlMs: random.pick([10, 300]),
       waitMs: 0,
     };
-    const ending = await this.#ask(true, (keyspace, call) => keyspace.takeKey(take, call));
+    const ending = await this.#ask(true, (_, call, queues) => queues.take(take, call));
     if (ending.type === "done" && ending.value !== null) {
       const job = text(ending.value.key);
       const result = this.append(this.#some(1, 1).join());
@@ -310,10 +311,13 @@ export class Clients {
     return ending.type === "done" ? ending.value.value.result : null;
   }
 
-  async #ask<T>(writes: boolean, run: (keyspace: Keyspace, call: Call) => Promise<T>) {
+  async #ask<T>(
+    writes: boolean,
+    run: (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>,
+  ) {
     const { asking } = this.#options;
     const ending = await asking.ask(asking.pickMachine(), writes, (node, context, gone) =>
-      withCall(node, context, gone, (call) => run(node.keyspace, call)),
+      withCall(node, context, gone, (call) => run(node.keyspace, call, node.queues)),
     );
     if (ending.type !== "done") {
       this.failures.push(ending.reason);

@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { FastifyReply, FastifyRequest } from "fastify";
-import { checkSeparator, takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { takesLargeValues } from "../../../data/keyspace/limits.ts";
+import { checkSeparator } from "../../../data/queues/policy.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { BodyStream } from "../forms/body-stream.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
@@ -47,7 +48,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
         throw new ServiceError("bad_request", "name_only needs a name for the job as its body");
       }
       // The clients' `enqueue` accepts a key in release 0.4.0, so it must work during an upgrade.
-      const first = await kit.keyspace
+      const first = await kit.queues
         .keyOfNewJob(prefix, name, call, idempotency)
         .catch((error: unknown) => {
           if (error instanceof ServiceError && error.code === "upgrade_pending") {
@@ -57,7 +58,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
         });
       return sendJson(reply, request.exchange, 200, jsonKey(first));
     }
-    const key = await kit.keyspace.keyOfNewJob(prefix, nextName(), call, idempotency);
+    const key = await kit.queues.keyOfNewJob(prefix, nextName(), call, idempotency);
     const form = { ...query, previous: false, redirect: false, job_state: null };
     const write = { request, reply: new SingleReply(reply), key, form, isKeyNew: true };
     const { body } = request;

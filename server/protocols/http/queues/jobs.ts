@@ -4,7 +4,7 @@ import { jobErrorBytesMax, type QueueJobState } from "../../../../storage/comman
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { checkedKey } from "../../../data/keyspace/limits.ts";
-import { listJobs } from "../../../data/keyspace/job-list.ts";
+import { listJobs } from "../../../data/queues/job-list.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
 import { revisionOf } from "../forms/json-input.ts";
@@ -129,7 +129,7 @@ async function onFail(
   const text = Buffer.from(request.body.error ?? "");
   // A stream holds back the bytes of a character that was cut.
   const error = new TextDecoder().decode(text.subarray(0, jobErrorBytesMax), { stream: true });
-  const { job, replayed } = await kit.keyspace.failJob(
+  const { job, replayed } = await kit.queues.fail(
     { type: "fail", key, token: revisionOf(query.token, "token"), error },
     callOf(request, query.timeout),
     idempotencyOf(request, text),

@@ -1,6 +1,6 @@
 import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
-import { requeue } from "../../../data/keyspace/requeue.ts";
+import { requeue } from "../../../data/queues/requeue.ts";
 import { readCursor, writeCursor } from "../forms/cursor.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { queryForm } from "../forms/query.ts";

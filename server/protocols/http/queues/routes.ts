@@ -115,7 +115,7 @@ async function onTake(
   const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   const waitMs = query.wait ?? 0;
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  const taken = await kit.keyspace.takeKey(
+  const taken = await kit.queues.take(
     { prefix, owner, ttlMs, waitMs, policy: policyOf(query) },
     call,
     idempotency,
@@ -174,11 +174,8 @@ async function onFinish(
     query.token === null
       ? await kit.keyspace.tokenOfHolder(key, owner, call)
       : revisionOf(query.token, "token");
-  const served = await kit.keyspace.execute(
-    { type: "delete", key, condition: null, fence: { lock: key, token }, wantPrevious: false },
-    call,
-    idempotencyOf(request, new Uint8Array(0)),
-  );
+  const idempotency = idempotencyOf(request, new Uint8Array(0));
+  const served = await kit.queues.finish(key, token, call, idempotency);
   const { deleted, rewritten, revision } = served.value.result;
   const body = { ...jsonKey(key), deleted, rewritten, revision: String(revision) };
   const headers = served.value.replayed ? ["Flotilla-Replayed", "true"] : [];

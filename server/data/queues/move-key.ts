@@ -3,12 +3,12 @@ import type { QueueJobState } from "../../../storage/commands/job-state.ts";
 import type { LargeValue } from "../../../storage/commands/manifest.ts";
 import type { QueryResultOf } from "../../../storage/commands/queries.ts";
 import type { Consistency, Served } from "../../base/api/service.ts";
-import type { Call } from "./call.ts";
-import type { LargeValues } from "./large-values.ts";
-import type { Limits } from "./limits.ts";
-import type { LockListRequest, LockPage } from "./locks.ts";
-import type { CommandRequest } from "./operations.ts";
-import type { Executed } from "./results.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { LargeValues } from "../keyspace/large-values.ts";
+import type { Limits } from "../keyspace/limits.ts";
+import type { LockListRequest, LockPage } from "../keyspace/locks.ts";
+import type { CommandRequest } from "../keyspace/operations.ts";
+import type { Executed } from "../keyspace/results.ts";
 
 /** The parts of the keyspace that move a key. */
 export interface KeyMover {

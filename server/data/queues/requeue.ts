@@ -4,10 +4,10 @@ import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { afterWrite, isRefusal } from "../../base/api/writes.ts";
-import { checkSeparator } from "../queues/policy.ts";
-import type { Call } from "./call.ts";
-import type { Keyspace } from "./keyspace.ts";
-import { checkedKey } from "./limits.ts";
+import { checkSeparator } from "./policy.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
+import { checkedKey } from "../keyspace/limits.ts";
 import { moveKey, moveMsOf, withSuffix } from "./move-key.ts";
 
 /** The keys to move: up to `limit` with the prefix `from`, beginning at `start`. */

@@ -1,6 +1,6 @@
 import type { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { Call } from "./call.ts";
+import type { Call } from "../keyspace/call.ts";
 import { moveKey, moveMsOf, withSuffix, type KeyMover } from "./move-key.ts";
 
 /** A claimed job that has no attempt left. */

@@ -1,7 +1,7 @@
 import { isDelayed, type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
-import type { Call } from "./call.ts";
-import type { Keyspace } from "./keyspace.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Keyspace } from "../keyspace/keyspace.ts";
 
 /** A key of a queue, without its value. */
 export interface ListedJob extends QueueJobState {

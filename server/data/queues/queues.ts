@@ -1,0 +1,160 @@
+import type { Revision } from "../../../cluster/types.ts";
+import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
+import { newJob, type QueueJobState } from "../../../storage/commands/job-state.ts";
+import type { FailCommand } from "../../../storage/commands/lock-commands.ts";
+import { authorizeQueue } from "../../base/access/authorize.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import type { TakenKey, TakeRequest, WaitSignals } from "../../base/api/service.ts";
+import type { WorkObserver } from "../../base/api/work-observer.ts";
+import { afterWrite } from "../../base/api/writes.ts";
+import type { Call } from "../keyspace/call.ts";
+import type { Guarded } from "../keyspace/guard.ts";
+import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
+import { checkedKey } from "../keyspace/limits.ts";
+import { judgement } from "../keyspace/operations.ts";
+import type { Executed } from "../keyspace/results.ts";
+import { requireFeature } from "../keyspace/shard-rules.ts";
+import { bury, type ExhaustedJob } from "./dead-letters.ts";
+import { checkPolicy } from "./policy.ts";
+import type { TakeRequests } from "./take-requests.ts";
+
+/** The parts of a node that `Queues` uses. */
+export interface QueuesOptions {
+  readonly keyspace: Keyspace;
+  readonly takes: Pick<TakeRequests, "take">;
+  readonly work?: Pick<WorkObserver, "onJob"> | null;
+}
+
+/**
+ * Adds, takes, finishes and fails jobs, for every protocol. The keyspace checks the rights for
+ * each step. Like its methods, these throw a `ServiceError`.
+ */
+export class Queues {
+  readonly #keyspace: Keyspace;
+  readonly #checks: Keyspace["checks"];
+  readonly #takes: QueuesOptions["takes"];
+  readonly #work: QueuesOptions["work"];
+
+  constructor({ keyspace, takes, work }: QueuesOptions) {
+    this.#keyspace = keyspace;
+    this.#checks = keyspace.checks;
+    this.#takes = takes;
+    this.#work = work;
+  }
+
+  /** Returns the key for a job: `prefix` and `name`, or the first key of this Idempotency-Key. */
+  async keyOfNewJob(
+    prefix: Uint8Array,
+    name: Uint8Array,
+    call: Call,
+    idempotency: IdempotencyKey | null,
+  ): Promise<Uint8Array> {
+    const key = checkedKey(
+      Buffer.concat([checkedKey(prefix, this.#keyspace.limits), name]),
+      this.#keyspace.limits,
+    );
+    if (idempotency === null) {
+      return key;
+    }
+    const context = call.context();
+    await this.#checks.started(context);
+    requireFeature(this.#checks.map, "kept_choices", "adding a job with an Idempotency-Key");
+    // A client that may not write the key must not fill the kept answers.
+    await this.#checks.check({ ...judgement, key, fence: null }, context);
+    const kept = await this.#keyspace.choicesOf(prefix, idempotency)?.keep([key], context);
+    return kept?.choice[0] ?? key;
+  }
+
+  /** Takes the next key of a queue. Returns null if none has become free within `waitMs`. */
+  async take(
+    request: Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">,
+    call: Call,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<TakenKey | null> {
+    checkedKey(request.prefix, this.#keyspace.limits);
+    await this.#checks.started(call.context());
+    requireFeature(this.#checks.map, "queues", "taking a key from a queue");
+    if (request.policy !== undefined) {
+      checkedKey(request.policy.limit?.failed ?? request.prefix, this.#keyspace.limits);
+      checkPolicy(request.prefix, request.policy);
+      requireFeature(this.#checks.map, "job_states", "a take with attempts or backoff");
+    }
+    const choices = this.#keyspace.choicesOf(request.prefix, idempotency);
+    const buryTaken = (taken: TakenKey): Promise<void> => this.#buryTaken(taken, call);
+    const waiting = { ...request, ...signalsOf(call), choices, bury: buryTaken };
+    const taken = await this.#checks.runWaiting(
+      ruleOfTake(request),
+      call.context(),
+      waiting,
+      (gone, present) => this.#takes.take({ ...waiting, gone }, present),
+    );
+    if (taken !== null) {
+      const { map } = this.#checks;
+      const revision =
+        taken.token > taken.record.modRevision ? taken.token : taken.record.modRevision;
+      call.saw({ shard: map.shardOf(taken.key), lastMove: map.lastMove, value: { revision } });
+      this.#work?.onJob("taken");
+    }
+    return taken;
+  }
+
+  /** Counts a failed attempt. After the last one, `job.deadLetter` is the new name of the job. */
+  async fail(
+    command: FailCommand,
+    call: Call,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<{ readonly job: QueueJobState; readonly replayed: boolean }> {
+    const { result, replayed } = (await this.#keyspace.execute(command, call, idempotency)).value;
+    const { job, createRevision } = result;
+    if (!replayed) {
+      this.#work?.onJob("failed");
+    }
+    if (job.deadLetter === null) {
+      return { job, replayed };
+    }
+    const exhausted = { ...command, createRevision, deadLetter: job.deadLetter };
+    const deadLetter = await this.#bury(exhausted, call).catch((error: unknown) => {
+      throw afterWrite("the job has no attempt left, and a later take will move it", error);
+    });
+    return { job: deadLetter === null ? newJob : { ...job, deadLetter }, replayed };
+  }
+
+  /** Deletes a job if its claim still has this token. */
+  finish(
+    key: Uint8Array,
+    token: Revision,
+    call: Call,
+    idempotency: IdempotencyKey | null = null,
+  ): Promise<Executed<"delete">> {
+    const fence = { lock: key, token };
+    const request = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
+    return this.#keyspace.execute(request, call, idempotency);
+  }
+
+  async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {
+    const { createRevision, job } = record;
+    try {
+      await this.#bury({ key, token, createRevision, deadLetter: job?.deadLetter ?? key }, call);
+    } catch (error) {
+      // The job returns when its claim expires. Until then, takes get the other jobs.
+      if (!(error instanceof ServiceError)) {
+        throw error;
+      }
+    }
+  }
+
+  /** The take that has named the dead letter had the rights for it. This client may lack them. */
+  #bury(job: ExhaustedJob, call: Call): Promise<Uint8Array | null> {
+    return call.asNode((own) =>
+      bury(this.#keyspace, job, own, () => this.#work?.onJob("dead_letter")),
+    );
+  }
+}
+
+function ruleOfTake({ prefix, policy }: Pick<TakeRequest, "prefix" | "policy">): Guarded {
+  return {
+    name: "take",
+    targets: () => [{ type: "prefix", name: prefix }],
+    check: (principal) => authorizeQueue(principal, prefix, policy?.limit?.failed),
+  };
+}
