@@ -15,8 +15,13 @@ const workMs = 8000;
 const harmlessBytes = 16 * 1024;
 
 /** Sends records in one request, which may be repeated. Returns the answer. */
-export async function post(caller: Caller, path: string, body: Uint8Array): Promise<Document> {
-  const headers = { "content-type": "application/octet-stream" };
+export async function post(
+  caller: Caller,
+  path: string,
+  body: Uint8Array,
+  moreHeaders: Readonly<Record<string, string>> = {},
+): Promise<Document> {
+  const headers = { "content-type": "application/octet-stream", ...moreHeaders };
   const request = { path, headers, body, waitMs: workMs };
   try {
     return parseDocument(

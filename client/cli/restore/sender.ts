@@ -91,7 +91,7 @@ export async function sendRecords(
       check();
     },
     drain: () => Promise.all(inFlight).then(check),
-    ask: (body) => post(caller, pass.path, body),
+    open: (body) => post(caller, pass.path, body, { "flotilla-upload": "new" }),
   };
   try {
     for await (const body of bodiesOf(records, pass.isWanted, new LargeSender(requests))) {
@@ -160,8 +160,8 @@ interface Requests {
   readonly start: (body: Uint8Array) => Promise<void>;
   /** Resolves when no request is in flight. Rejects if one has failed. */
   readonly drain: () => Promise<void>;
-  /** Sends a request whose keys do not count, and returns its answer. */
-  readonly ask: (body: Uint8Array) => Promise<Document>;
+  /** Opens the upload of a large value, and returns the answer. Its keys do not count. */
+  readonly open: (body: Uint8Array) => Promise<Document>;
 }
 
 /**
@@ -181,7 +181,9 @@ class LargeSender {
   async send(record: Extract<BackupRecord, { type: "upload" | "chunk" }>): Promise<void> {
     if (record.type === "upload") {
       this.#id = randomBytes(record.large.id.length / 2).toString("hex");
-      const answer = await this.#requests.ask(blockOf(this.#renamed(record)));
+      const answer = await this.#requests.open(blockOf(this.#renamed(record)));
+      // Nodes up to release 0.5.0 keep the id of the request.
+      this.#id = typeof answer["upload_id"] === "string" ? answer["upload_id"] : this.#id;
       this.#isNeeded = answer["written_keys"] === 1;
     } else if (this.#isNeeded) {
       await this.#requests.start(blockOf({ ...record, id: this.#id }));

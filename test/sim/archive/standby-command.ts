@@ -119,7 +119,7 @@ export async function answer(
   request: ApiRequest,
   context: RequestContext,
 ): Promise<unknown> {
-  const { method, path, body } = request;
+  const { method, path, body, headers = {} } = request;
   const [route = ""] = path.split("?");
   const place = placeOf(node.restorer.mark);
   // The routes read the clock of the machine that runs the simulation.
@@ -135,7 +135,7 @@ export async function answer(
   } else if (method === "DELETE") {
     return { deleted: await node.jobs.namespaces.delete(route.split("/").at(-1) ?? "") };
   }
-  const parts = { raw: { url: path }, headers: {}, exchange: { context: () => context } };
+  const parts = { raw: { url: path }, headers, exchange: { context: () => context } };
   const bytes = body instanceof Uint8Array ? Buffer.from(body) : undefined;
   const document = await routesOf(node).get(`${method} ${route}`)?.({ ...parts, body: bytes });
   return document?.["standby"] ? { standby: timed(document["standby"]) } : document;

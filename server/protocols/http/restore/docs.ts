@@ -160,8 +160,15 @@ const counts = json(
     ungrouped_keys: Type.Integer(
       "They cannot join their TTL group, and get its time to live as their own.",
     ),
+    upload_id: Type.Optional(
+      Type.String("With `Flotilla-Upload`: the id to use in the chunks and the key of the value."),
+    ),
   }),
 );
+const uploadHeader = {
+  "Flotilla-Upload":
+    "`new`, with a record `upload`: the node chooses the id. Then a late copy of the request cannot open an expired upload again.",
+};
 const outline =
   "The body has the records `begin`, `access`, `role`, `user`, `namespace` and `end` of the backup; see docs/backup-format.md.";
 const records =
@@ -343,6 +350,7 @@ export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
       summary: "Store TTL groups, keys and kept answers of the restore that has begun",
       description: records,
       query: forms.load,
+      headers: uploadHeader,
       responses: { ...refused, 200: counts },
     },
     finish: {
@@ -373,6 +381,7 @@ export function restoreDocs(forms: ReturnType<typeof restoreForms>) {
       summary: "Bring keys from a backup back while clients work",
       description: `The body has records of TTL groups and keys. ${records}`,
       query: forms.prefix,
+      headers: uploadHeader,
       required: ["backup_id", "prefix"],
       example: { backup_id: "b1", prefix: "users/" },
       responses: { ...commonProblems, 200: counts },

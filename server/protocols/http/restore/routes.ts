@@ -25,6 +25,7 @@ import {
   switchoverDocs,
   switchoverForm,
 } from "./docs.ts";
+import { withNewUpload } from "./uploads.ts";
 import type { Closure } from "../../../../storage/commands/closure.ts";
 
 /** Room in a body besides the largest value. All users and roles of a cluster fit into it. */
@@ -62,7 +63,8 @@ export const restoreRoutes: Routes = (app, kit) => {
   app.post("/v1/restores/records", admin(docs.load), async (request) => {
     const { run, timeout } = forms.load.parseUrl(request);
     const context = callOf(request, timeout).context();
-    return jsonCounts(await restores.load(given(run, "run"), recordsOf(request), context));
+    const { records, answer } = withNewUpload(recordsOf(request), request.headers);
+    return { ...jsonCounts(await restores.load(given(run, "run"), records, context)), ...answer };
   });
   app.post("/v1/restores/finish", admin(docs.finish), async (request) => {
     const query = forms.finish.parseUrl(request);
@@ -77,14 +79,16 @@ export const restoreRoutes: Routes = (app, kit) => {
   });
   app.post("/v1/restores/prefix", admin(docs.prefix), async (request) => {
     const query = forms.prefix.parseUrl(request);
+    const { records, answer } = withNewUpload(recordsOf(request), request.headers);
     const restore = {
       backupId: given(query.backup_id, "backup_id"),
       prefix: given(query.prefix, "prefix"),
-      records: recordsOf(request),
+      records,
       overwrites: query.on_conflict === "overwrite",
       isDryRun: query.dry_run,
     };
-    return jsonCounts(await restores.loadPrefix(restore, await contextOf(request, query.timeout)));
+    const counts = await restores.loadPrefix(restore, await contextOf(request, query.timeout));
+    return { ...jsonCounts(counts), ...answer };
   });
   app.post("/v1/restores/namespace", admin(namespaceDocs(forms)), async (request) => {
     const { timeout, step, run, shard, attempt } = forms.namespace.parseUrl(request);
