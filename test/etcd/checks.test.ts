@@ -149,7 +149,7 @@ test("the filters and options of a watch keep their meaning", async () => {
   const namespace = { watch: () => ({ room: null, has: () => false, add, close() {} }) };
   const rpc = {
     receive: () => requests.shift() ?? null,
-    call: { isOpen: false, pace: () => null, countOperations() {} },
+    call: { isOpen: false },
     input: {},
   };
   await new EtcdWatchStream({ namespace, rpc }).run();
@@ -213,7 +213,7 @@ test("each method passes its arguments on, and answers with the fields of etcd",
     ["maintenance/defragment", {}, ["swept"], {}],
     ["auth/status", {}, ["status", false], { enabled: true, authRevision: 7 }],
   ]) {
-    const call = { principal: { kind: "user", epoch: 6 }, countTransaction() {} };
+    const call = { principal: { kind: "user", epoch: 6 } };
     const calls: unknown[] = [];
     const namespace = { isFull: (bytes) => bytes === 700 };
     for (const name of [...Object.keys(results), "compact", "revoke", "swept"]) {
@@ -257,7 +257,7 @@ test("a watch has its range and its start, and each message has the fields of et
   const send = (_type, message) => sent.push(sentAs(responseType, message));
   const rpc = {
     receive: () => requests.shift() ?? null,
-    call: { isOpen: false, pace: () => null, countOperations() {} },
+    call: { isOpen: false },
     input: {},
     send,
   };

@@ -133,6 +133,38 @@ test("a user over its limit keeps and ends what it holds, and gets no more", asy
   assert.equal((await shop("GET", "kv/a")).statusCode, 404, "free requests leave no debt");
 });
 
+test("idle workers use nothing of a limit, but jobs and short waits do", async (context) => {
+  const { server, shop, other, pass, meter } = await scene(context, 10);
+  const operationsLeft = async () => {
+    const answers = await Promise.all(Array.from({ length: 11 }, () => shop("GET", "kv/a")));
+    return answers.filter(({ statusCode }) => statusCode !== 429).length;
+  };
+  // Each take lasts until `end`.
+  let end = Promise.withResolvers<null>();
+  const { mock } = context.mock.method(server.queues, "take", () => end.promise);
+  const wait = async (workers: number, ms: number) => {
+    end = Promise.withResolvers();
+    const calls = mock.callCount() + meter.counts.limited + workers;
+    const takes = Array.from({ length: workers }, () => shop("POST", "queues/jobs/?wait=10s"));
+    await eventually("the takes wait", limits.settleMs, async () =>
+      mock.callCount() + meter.counts.limited === calls ? true : null,
+    );
+    pass(ms);
+    end.resolve(null);
+    return [...new Set((await Promise.all(takes)).map(({ statusCode }) => statusCode))];
+  };
+  assert.deepEqual(await wait(200, 10_000), [404]);
+  assert.equal(await operationsLeft(), 10);
+  assert.deepEqual(await wait(1, 1000), [429]);
+  assert.deepEqual(await wait(4, 4999), [404]);
+  assert.equal(await operationsLeft(), 6);
+  mock.restore();
+  pass(1000);
+  await other("PUT", "kv/jobs/1", "job");
+  assert.equal((await shop("POST", "queues/jobs/?wait=10s")).statusCode, 200);
+  assert.equal(await operationsLeft(), 9);
+});
+
 test("a user over its limit renews its announced keys, but not without bound", async (context) => {
   const { shop, pass } = await scene(context, 1);
   await shop("PUT", "kv/a?ttl=1m", "here");

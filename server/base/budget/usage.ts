@@ -1,7 +1,7 @@
 import type { AccessState, UserLimit } from "../../../storage/access/access.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { UsageCounts, UserUsage } from "../api/node-load.ts";
-import type { Timers } from "../runtime/timers.ts";
+import { pause, type Timers } from "../runtime/timers.ts";
 import { Line } from "./line.ts";
 
 /** The dependencies of `Usage`. */
@@ -64,6 +64,16 @@ export class UserMeter {
   constructor(user: string, options: UsageOptions) {
     this.#user = user;
     this.#options = options;
+  }
+
+  /** The time on the clock of the limit. */
+  get nowMs(): number {
+    return this.#options.clock();
+  }
+
+  /** Waits on the clock of the limit. */
+  pause(ms: number): Promise<void> {
+    return pause(this.#options.timers, ms);
   }
 
   get hasLimit(): boolean {

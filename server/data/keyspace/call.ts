@@ -4,14 +4,12 @@ import { anyone, nodeItself, type Principal } from "../../base/api/principal.ts"
 import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts";
 import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
+import type { CallMeter } from "../../base/budget/call-meter.ts";
 import type { Line } from "../../base/budget/line.ts";
-import { lookAgainMs, type UserMeter, type Usage } from "../../base/budget/usage.ts";
+import type { UserMeter, Usage } from "../../base/budget/usage.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
-import { pause, systemTimers, type Timers } from "../../base/runtime/timers.ts";
+import { systemTimers, type Timers } from "../../base/runtime/timers.ts";
 import { type CallLimits, requestBytes } from "./call-limits.ts";
-
-/** Delay of a free call's error in a flood. Clients give a renewal at least 250 ms. */
-const failureDelayMs = 200;
 
 /** One error serves all waits that give up, because a flood causes thousands in a second. */
 const noRoomInTime = new ServiceError(
@@ -78,6 +76,8 @@ export class Call {
   principal: Principal = anyone;
   /** Time that the call may take. It counts from the call's first operation. */
   timeoutMs: number;
+  /** Charges the call's work to its user. Null until `chargeCall`, and without a user. */
+  meter: CallMeter | null = null;
   #seen: Map<ShardId, Revision> | null = null;
   /** The latest answer, if `#seen` lacks it. Plain reads and writes never need that map. */
   #latest: Seen | null = null;
@@ -91,9 +91,6 @@ export class Call {
   #waits: Set<() => void> | null = null;
   #deadlineMs: number | null = null;
   #phase: HeldPart | null = null;
-  /** Set when the call is charged to its user. */
-  #meter: UserMeter | null = null;
-  #isFree = false;
   #restingBytes = 0;
   #isAdmitted = false;
   #isWatching = false;
@@ -151,85 +148,6 @@ export class Call {
   get userMeter(): UserMeter | null {
     const { user } = this.principal;
     return user === null ? null : (this.#options.usage?.meterOf(user) ?? null);
-  }
-
-  /**
-   * Charges the first operation to `userMeter`, which then counts the rest of the call, too. Call
-   * it once. Returns false if the call exceeds the limit: it must fail, or wait in the meter's
-   * line. A free call is counted, but uses nothing of the limit.
-   */
-  charge(meter: UserMeter, isFree: boolean): boolean {
-    this.#meter = meter;
-    this.#isFree = isFree;
-    if (isFree) {
-      this.countOperations(1);
-    } else if (meter.line.length > 0 || !meter.take()) {
-      meter.countLimited();
-      return false;
-    }
-    return true;
-  }
-
-  /**
-   * Charges a free call that has failed by its client's fault, and so has renewed or ended nothing.
-   * In a flood, returns the pause that must precede the error.
-   */
-  chargeFailure(): Promise<void> | null {
-    const meter = this.#isFree ? this.#meter : null;
-    if (meter === null || meter.isWithinLimit) {
-      meter?.spend();
-      return null;
-    }
-    const { isFlooding } = meter;
-    meter.countLimited();
-    if (!isFlooding) {
-      return null;
-    }
-    this.stepAside();
-    return pause(this.#options.timers ?? systemTimers, failureDelayMs);
-  }
-
-  /** Charges further operations of the call. */
-  countOperations(count: number): void {
-    this.#meter?.add(count, 0, 0, this.#isFree);
-  }
-
-  /** Charges a transaction, which costs as many operations as its longest list has members. */
-  countTransaction(
-    lists: Readonly<Record<"compares" | "success" | "failure", readonly unknown[]>>,
-  ): void {
-    const { compares, success, failure } = lists;
-    this.countOperations(Math.max(1, compares.length, success.length, failure.length) - 1);
-  }
-
-  /** Charges bytes that the client has sent. */
-  countIn(bytes: number): void {
-    this.#meter?.add(0, bytes, 0, this.#isFree);
-  }
-
-  /** Charges bytes that the client gets. */
-  countOut(bytes: number): void {
-    this.#meter?.add(0, 0, bytes, this.#isFree);
-  }
-
-  /**
-   * Slows a stream down to its user's limit. Must be awaited before its next bytes, or before more
-   * `operations`. Returns null if they may follow at once. Ends early with the call, or `signal`.
-   */
-  pace(operations = 0, signal?: AbortSignal): Promise<void> | null {
-    const meter = this.#isFree ? null : this.#meter;
-    const pauseMs = meter?.pauseMs(operations) ?? 0;
-    const isOver = (): boolean => this.#isGone || this.closing.aborted || signal?.aborted === true;
-    if (meter === null || pauseMs === 0 || isOver()) {
-      return null;
-    }
-    meter.countPause();
-    const { timers = systemTimers } = this.#options;
-    return (async () => {
-      for (let ms = pauseMs; ms > 0 && !isOver(); ms = meter.pauseMs(operations)) {
-        await pause(timers, Math.min(lookAgainMs, Math.ceil(ms)));
-      }
-    })();
   }
 
   /**
@@ -508,6 +426,7 @@ export class Call {
   /** Releases the call's share of all limits. Must be called once, when all its work has ended. */
   end(): void {
     this.#hasEnded = true;
+    this.meter?.end();
     this.#endWaits();
     this.#leaveWork();
     this.#holding.release();

@@ -167,7 +167,7 @@ export class Keyspace {
     checkSizes(request, this.limits);
     this.#guard.bulk.small();
     if (request.type === "transaction") {
-      call.countTransaction(request);
+      call.meter?.countTransaction(request);
     }
     const command = commandOf(request, this.limits.valueBytesMax);
     const served = await this.#guard.execute(command, call.context(), idempotency);
@@ -256,7 +256,7 @@ export class Keyspace {
     if (deletion !== undefined) {
       checkDeletion(operations, deletion);
     }
-    call.countOperations(Math.max(0, operations.length - 1));
+    call.meter?.countOperations(Math.max(0, operations.length - 1));
     const answer = await new Batch(this.#guard, this.limits, request, call).run();
     if (deletion !== undefined) {
       this.deletions.addBatch(call, deletion, answer);
@@ -270,7 +270,7 @@ export class Keyspace {
     const { prefix } = request;
     // Count each step, because a later step may fail after keys are gone.
     const onDeleted = (count: number, isExact: boolean): void => {
-      call.countOperations(count);
+      call.meter?.countOperations(count);
       this.deletions.add(call, { prefix, hasMore: true }, count, isExact);
     };
     const deleted = await deletePrefix(

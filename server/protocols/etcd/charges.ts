@@ -45,7 +45,7 @@ async function chargedLate(
   const message = await rpc.receiveOnly(method.requestType);
   // The message was decoded with the type that the method declares.
   await rpc.charge(isRelease(message as never));
-  rpc.call.countIn(rpc.input.receivedBytes);
+  rpc.call.meter?.countIn(rpc.input.receivedBytes);
   return message;
 }
 
@@ -62,8 +62,8 @@ function isResignation({ compare, success, failure }: TxnMessage): boolean {
   return isSingle && !!deletion && isUnlock(deletion);
 }
 
-/** Charges a free call that has failed; see `Call.chargeFailure`. */
+/** Charges a free call that has failed; see `CallMeter.chargeFailure`. */
 export function chargeFailure(rpc: Rpc, thrown: unknown): Promise<void> | null {
   const isClientsFault = rpc.outcome === null && clientsFaults.has(etcdErrorOf(thrown)?.code);
-  return isClientsFault ? rpc.call.chargeFailure() : null;
+  return isClientsFault ? (rpc.call.meter?.chargeFailure() ?? null) : null;
 }

@@ -70,7 +70,7 @@ function onKeys<Message>(requestOf: (message: Message) => KeyRequest) {
   ): Promise<object | null> => {
     const request = requestOf(message);
     if (request.type === "txn") {
-      rpc.call.countTransaction(request);
+      rpc.call.meter?.countTransaction(request);
     }
     const answer = await namespace.run(request, rpc.call, rpc.lists);
     const reply = answerMessage(answer, header(answer.revision));

@@ -1,4 +1,5 @@
 import type protobuf from "protobufjs";
+import { chargeCall } from "../../base/budget/call-meter.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { ListForm } from "../../data/keyspace/namespace-service.ts";
 import { soon } from "../../base/runtime/timers.ts";
@@ -81,7 +82,7 @@ export class Rpc {
   charge(isFree: boolean): Promise<void> | null {
     const { call } = this;
     const meter = call.userMeter;
-    if (meter === null || call.charge(meter, isFree)) {
+    if (meter === null || chargeCall(call, meter, isFree ? "free" : "at_once")) {
       return null;
     }
     if (!meter.hasRoom) {
@@ -111,7 +112,7 @@ export class Rpc {
     this.#inbox.dueMs = performance.now() + this.#patienceMs;
     const bytes = await this.#inbox.next();
     if (bytes !== null) {
-      this.call.countIn(bytes.length);
+      this.call.meter?.countIn(bytes.length);
       return decodeRequest(type, bytes, this.#requestBytesMax);
     }
     if (this.outcome !== null || this.#wire.absentMessage === null) {
@@ -123,7 +124,7 @@ export class Rpc {
   /** Resolves to the next message, or to null when the client sends no more or the call is over. */
   async receive(type: protobuf.Type): Promise<object | null> {
     const bytes = await this.#inbox.next();
-    this.call.countIn(bytes?.length ?? 0);
+    this.call.meter?.countIn(bytes?.length ?? 0);
     return bytes && decodeRequest(type, bytes, this.#requestBytesMax);
   }
 
@@ -135,7 +136,7 @@ export class Rpc {
 
   /** Resolves when the client and its limit have room for more messages. Null if they have now. */
   get room(): Promise<void> | null {
-    return this.#drained?.promise ?? this.call.pace();
+    return this.#drained?.promise ?? this.call.meter?.pace() ?? null;
   }
 
   /** Sends a message of a stream. The caller counts a large one until the stream has room. */
@@ -144,7 +145,7 @@ export class Rpc {
       return;
     }
     const bytes = this.#wire.encode(type, message);
-    this.call.countOut(bytes.length);
+    this.call.meter?.countOut(bytes.length);
     const earlierBytes = this.#wire.output.writableLength === 0 ? 0 : this.#unsentBytes;
     this.#unsentBytes = earlierBytes + messageBytes + bytes.length;
     if (this.#drained === null) {
@@ -165,9 +166,9 @@ export class Rpc {
     const { output } = this.#wire;
     for await (const piece of encode(this.#wire)) {
       if (this.call.isLasting) {
-        await this.call.pace();
+        await this.call.meter?.pace();
       }
-      this.call.countOut(piece.length);
+      this.call.meter?.countOut(piece.length);
       if (this.outcome === null && piece.length > 0 && !this.#wire.write(piece)) {
         this.#drained = Promise.withResolvers();
         const waitMs = this.#patienceMs + output.writableLength / slowestBytesPerMs;
@@ -199,7 +200,7 @@ export class Rpc {
     if (refusal !== null) {
       throw refusal.code === "body_too_large" ? refusal : noRoomForAnswer;
     }
-    this.call.countOut(bytes.length);
+    this.call.meter?.countOut(bytes.length);
     this.#wire.end(bytes);
     this.#isAnswered = true;
     this.#finish("OK", this.#patienceMs + bytes.length / slowestBytesPerMs);

@@ -1,4 +1,5 @@
 import type { RequestContext } from "../../../server/base/api/service.ts";
+import { chargeCall } from "../../../server/base/budget/call-meter.ts";
 import { Call } from "../../../server/data/keyspace/call.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 
@@ -31,7 +32,7 @@ export async function withCall<T>(
       throw refusal;
     }
     const meter = call.userMeter;
-    if (meter !== null && !call.charge(meter, false)) {
+    if (meter !== null && !chargeCall(call, meter, "at_once")) {
       await call.waitIn(meter.line, meter.takeInLine, turnMs);
     }
     return await run(call);

@@ -59,7 +59,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
       this.#fail(refusal);
       return;
     }
-    this.exchange.countIn(bytes);
+    this.exchange.meter?.countIn(bytes);
     try {
       handle(this, this).catch((error: unknown) => this.#fail(error));
     } catch (error) {
@@ -79,7 +79,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
     if (refusal !== null) {
       throw discardedAnswer(this.method, refusal);
     }
-    this.exchange.countOut(body?.length ?? 0);
+    this.exchange.meter?.countOut(body?.length ?? 0);
     this.#answer(status, headers, body ?? "");
   }
 

@@ -83,7 +83,7 @@ async function decode(
     }
   }
   // The compressed bytes have been charged already.
-  exchange.countIn(Math.max(0, length - body.length));
+  exchange.meter?.countIn(Math.max(0, length - body.length));
   return Buffer.concat(parts, length);
 }
 
@@ -114,7 +114,7 @@ function receive(
   if ((isFree && raw.complete) || raw.readableEnded) {
     // The request can still be refused until the next tick; see `BrokenRequests`.
     const body: Buffer = raw.read() ?? Buffer.alloc(0);
-    exchange.countIn(body.length);
+    exchange.meter?.countIn(body.length);
     process.nextTick(done, null, body);
     return;
   }
@@ -138,7 +138,7 @@ function receive(
       return;
     }
     length += part.length;
-    exchange.countIn(part.length);
+    exchange.meter?.countIn(part.length);
     const error =
       length > bytesMax ? refusal() : isFree ? null : memory.hold(formsOfBody * part.length);
     if (error !== null) {

@@ -99,8 +99,8 @@ export class BodyStream {
         sliceEnd = length + aheadBytes;
         await this.#request.exchange.nextSlice();
       }
-      await this.#request.exchange.pace();
-      this.#request.exchange.countIn(part.length);
+      await this.#request.exchange.meter?.pace();
+      this.#request.exchange.meter?.countIn(part.length);
       this.#throwIfFailed();
       yield part;
     }

@@ -38,8 +38,8 @@ export async function sendStream(
       const step = request.exchange.userMeter?.hasLimit === true ? pacedBytes : piece.length;
       for (let at = 0; at < piece.length && request.exchange.isOpen; at += step) {
         const bytes = piece.subarray(at, at + step);
-        await request.exchange.pace();
-        request.exchange.countOut(bytes.length);
+        await request.exchange.meter?.pace();
+        request.exchange.meter?.countOut(bytes.length);
         await write(response, bytes);
       }
     }

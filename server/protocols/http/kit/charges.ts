@@ -1,5 +1,6 @@
 import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { chargeCall, type Payment } from "../../../base/budget/call-meter.ts";
 import { Line } from "../../../base/budget/line.ts";
 import type { UserMeter } from "../../../base/budget/usage.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
@@ -21,12 +22,17 @@ const free: Readonly<Record<string, RegExp>> = {
 
 type Head = Pick<IncomingMessage, "method" | "url">;
 
-function passesFreely(meter: UserMeter, { method = "", url = "" }: Head, route: string): boolean {
+function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: string): Payment {
   if (method !== "POST") {
-    return free[method]?.test(route) === true;
+    return free[method]?.test(route) === true ? "free" : "at_once";
   }
-  const operation = route.startsWith("/v1/kv") && parameterOf(splitTarget(url).query, "op");
-  return operation === "acknowledge" || (operation === "touch" && meter.takeTouch());
+  const { query } = splitTarget(url);
+  if (route.startsWith("/v1/queues")) {
+    return parameterOf(query, "wait") ? "unless_idle" : "at_once";
+  }
+  const operation = route.startsWith("/v1/kv") && parameterOf(query, "op");
+  const isFree = operation === "acknowledge" || (operation === "touch" && meter.takeTouch());
+  return isFree ? "free" : "at_once";
 }
 
 /**
@@ -65,7 +71,7 @@ export function charge(
     );
   }
   const mayWait = meter.isFlooding && meter.hasRoom;
-  if (call.charge(meter, passesFreely(meter, head, route))) {
+  if (chargeCall(call, meter, paymentOf(meter, head, route))) {
     return null;
   }
   return mayWait
@@ -76,15 +82,18 @@ export function charge(
 /** Like `charge`, for a part of a combined request. It never waits. */
 export function chargePart(call: Call, head: Head): ServiceError | null {
   const meter = call.userMeter;
-  return meter === null || call.charge(meter, passesFreely(meter, head, "/v1/kv"))
+  return meter === null || chargeCall(call, meter, paymentOf(meter, head, "/v1/kv"))
     ? null
     : meter.refusal();
 }
 
-/** Charges a free request that has failed; see `Call.chargeFailure`. */
+/** Charges a request that has failed; see `CallMeter.chargeFailure`. */
 export function chargeFailure(call: Call | null, error: unknown): Promise<void> | null {
+  if (error instanceof ServiceError && error.code === "queue_empty") {
+    call?.meter?.foundNothing();
+  }
   const isNodesFault = error instanceof ServiceError && error.status >= 500;
-  return isNodesFault ? null : (call?.chargeFailure() ?? null);
+  return isNodesFault ? null : (call?.meter?.chargeFailure() ?? null);
 }
 
 function disconnected(): ServiceError {

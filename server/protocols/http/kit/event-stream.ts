@@ -72,7 +72,7 @@ export class EventStream {
   /** Writes the text before the data of an event, that data, and the end of the event. */
   async #write(head: string, data: EventData): Promise<void> {
     this.#isIdle = false;
-    this.#exchange.countOut(head.length + data.length);
+    this.#exchange.meter?.countOut(head.length + data.length);
     if (this.#response.writableLength + head.length + data.length <= aheadBytesMax) {
       this.#response.write(`${head}${data.toString()}\n\n`);
       return;

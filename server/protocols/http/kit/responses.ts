@@ -45,7 +45,7 @@ export function sendRaw(
   body: Uint8Array | string | null,
 ): void {
   reply.request.exchange.holdAnswer(body?.length ?? 0);
-  reply.request.exchange.countOut(body?.length ?? 0);
+  reply.request.exchange.meter?.countOut(body?.length ?? 0);
   addOldHeaders(reply.request, headers);
   reply.hijack();
   reply.raw.writeHead(status, headers);
@@ -91,7 +91,7 @@ export const holdPayload: onSendHookHandler = (request, reply, payload, next) =>
     request.exchange.holdAnswer(bytes);
   }
   if (reply.statusCode < 400) {
-    request.exchange.countOut(bytes);
+    request.exchange.meter?.countOut(bytes);
   }
   next();
 };

@@ -296,8 +296,8 @@ async function* lines(
         results.map((it) => lineOf(it, withValues)).join(""),
       );
       exchange.holdAnswer(bufferedPieces * piece.length);
-      await exchange.pace();
-      exchange.countOut(piece.length);
+      await exchange.meter?.pace();
+      exchange.meter?.countOut(piece.length);
       yield piece;
     }
   } catch (error) {
