@@ -43,7 +43,7 @@ export type { ConnectionOptions, ConnectionState } from "./connection.ts";
 export type { FailResult, Job } from "./queues/job.ts";
 export type { TakeOptions } from "./queues/take.ts";
 export type { WorkOptions } from "./queues/worker.ts";
-export type { JobInfo, QueueCounts } from "./calls/queues.ts";
+export type { JobInfo, QueueCounts, RequeueOptions } from "./calls/queues.ts";
 export type { Progress, TransferOptions } from "./large/attempts.ts";
 export type { Download, DownloadOptions } from "./large/download.ts";
 export type { ByteStream, StreamedValue } from "./large/source.ts";

@@ -26,7 +26,14 @@ import type {
   UpdateJsonOptions,
 } from "./calls/options.ts";
 import { putValue } from "./calls/put.ts";
-import { countJobs, listJobs, requeue, type JobInfo, type QueueCounts } from "./calls/queues.ts";
+import {
+  countJobs,
+  listJobs,
+  requeue,
+  type JobInfo,
+  type QueueCounts,
+  type RequeueOptions,
+} from "./calls/queues.ts";
 import { orNull } from "./calls/read.ts";
 import {
   applyRecovery,
@@ -431,9 +438,14 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /** Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number. */
-  async requeue(from: string, to: string, options: CallOptions = {}): Promise<number> {
+  async requeue(from: string, to: string, options: RequeueOptions = {}): Promise<number> {
     [from, to].forEach((prefix) => checkName("the prefix of a queue", prefix));
-    return requeue(this.#caller, from, to, checkOptions("requeue", options));
+    const checked = checkOptions("requeue", options);
+    // A key that is undefined by mistake must not move all jobs.
+    if ("key" in checked) {
+      checkName("the key of the job", checked.key);
+    }
+    return requeue(this.#caller, from, to, checked);
   }
 
   /**

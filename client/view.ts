@@ -9,7 +9,7 @@ import {
 } from "./calls/checks.ts";
 import { changedKey } from "./calls/key-names.ts";
 import type * as calls from "./calls/options.ts";
-import type { JobInfo, QueueCounts } from "./calls/queues.ts";
+import type { JobInfo, QueueCounts, RequeueOptions } from "./calls/queues.ts";
 import { checkSeparator } from "./calls/warnings.ts";
 import { interruptible, stoppable } from "./calls/ending.ts";
 import type { FlotillaError } from "./errors.ts";
@@ -269,7 +269,11 @@ export class PrefixView {
     }
   }
 
-  async requeue(from: string, to: string, options: CallOptions = {}): Promise<number> {
+  async requeue(from: string, to: string, given: RequeueOptions = {}): Promise<number> {
+    const options = { ...checkOptions("requeue", given) };
+    if (options.key !== undefined) {
+      options.key = this.#filledName(options.key);
+    }
     return this.#client.requeue(this.#filledName(from), this.#filledName(to), options);
   }
 

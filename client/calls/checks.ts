@@ -117,7 +117,7 @@ const optionsByMethod = {
   take: { ...take, idempotencyKey: "string" },
   work: { ...take, concurrency: "count" },
   queue: call,
-  requeue: call,
+  requeue: { ...call, key: "string" },
   holder: call,
   backup: { signal: "any" },
   backupStatus: call,

@@ -25,6 +25,12 @@ export interface JobInfo {
   readonly delayMs: number | undefined;
 }
 
+/** Options of `requeue`. */
+export interface RequeueOptions extends CallOptions {
+  /** Moves only the job with this key, which begins with `from`. */
+  readonly key?: string;
+}
+
 /** Returns a member of an answer that is text, or is left out. */
 export function optionalText(member: unknown): string | undefined {
   return typeof member === "string" ? member : undefined;
@@ -77,19 +83,20 @@ export async function* listJobs(
   }
 }
 
-/** Moves all jobs of one prefix to another, and returns their number. */
+/** Moves the jobs of one prefix to another, and returns their number. */
 export async function requeue(
   caller: Caller,
   from: string,
   to: string,
-  options: CallOptions,
+  options: RequeueOptions,
 ): Promise<number> {
   const request = { method: "POST", path: "/v1/requeue", kind: "repeatable" } as const;
   let count = 0;
   let cursor: string | undefined;
   try {
     do {
-      const sent = wire.jsonBody({ from, to, cursor });
+      // A node that does not know `key` refuses the request, and so moves nothing.
+      const sent = wire.jsonBody({ from, to, key: options.key, cursor });
       const page = wire.parseDocument((await caller.call({ ...request, ...sent }, options)).body);
       count += Number(page["moved"]);
       cursor = optionalText(page["next_cursor"]);

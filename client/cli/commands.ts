@@ -307,7 +307,11 @@ const queueCommands: readonly CommandDescription[] = [
     usage: "requeue <from> <to>",
     summary: "move dead letters back to a queue, with fresh attempts",
     group: "Coordination",
-    examples: ["flotilla requeue mail-failed/ mail/"],
+    options: { "--job <key>": "move only the job with this key" },
+    examples: [
+      "flotilla requeue mail-failed/ mail/",
+      "flotilla requeue mail-failed/ mail/ --job mail-failed/17",
+    ],
     load: async () => (await import("./queues.ts")).requeue,
   },
 ];

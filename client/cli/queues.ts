@@ -1,4 +1,5 @@
 import { counted } from "../../cluster/plural.ts";
+import { Exit, exitCodes } from "./failure.ts";
 import type { Input } from "./input.ts";
 import {
   formatOf,
@@ -76,6 +77,11 @@ async function listJobs(input: Input, { client }: Connection): Promise<void> {
 
 /** Moves dead letters or other jobs to a queue. */
 export async function requeue(input: Input, { client }: Connection): Promise<void> {
-  const moved = await client.requeue(input.argument(0), input.argument(1));
+  const key = input.text("job");
+  const only = key === undefined ? {} : { key };
+  const moved = await client.requeue(input.argument(0), input.argument(1), only);
+  if (key !== undefined && moved === 0) {
+    throw new Exit(exitCodes.notFound, `there is no job ${key}, or a worker has it`);
+  }
   report(input, { moved }, `moved ${counted(moved, "job")} to ${input.argument(1)}`);
 }

@@ -36,7 +36,9 @@ test("Workers", async (context) => {
     ]);
     const [letter] = await Array.fromAsync(view.jobs("dead/"));
     assert.deepEqual([letter?.key, letter?.lastError], [deadKey, '{"status":500}']);
-    assert.equal(await view.requeue("dead/", "q/"), 1);
+    await assert.rejects(view.requeue("dead/", "q/", { key: undefined } as never), TypeError);
+    assert.equal(await view.requeue("dead/", "q/", { key: `${deadKey}0` }), 0);
+    assert.equal(await view.requeue("dead/", "q/", { key: deadKey }), 1);
     await using job = await view.take("q/", policy);
     assert.deepEqual([job.name, job.attempt], [key, 1]);
     assert.equal((await job.fail("again")).state, "delayed");
@@ -81,6 +83,7 @@ test("Workers", async (context) => {
       "flotilla enqueue c/ later --delay 2h >&2",
       `flotilla work c/ --attempts 2 --backoff 10ms --failed c-dead/ --count 2 -- sh -c '${script}'`,
       "flotilla queue c-dead/ --jobs -o json",
+      "{ flotilla requeue c-dead/ c/ --job c-dead/none; [ $? = 3 ]; }",
       "flotilla requeue c-dead/ c/ -o json",
       "flotilla queue c/ -o json",
     );

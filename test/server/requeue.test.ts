@@ -53,6 +53,25 @@ describe("POST /v1/requeue", () => {
     );
   });
 
+  test("keeps the rest of a time to live, and a TTL group, also under another name", async () => {
+    await server.request({ method: "PUT", url: "/v1/ttl-groups/{q}group?ttl=1m" });
+    await Promise.all([put("failed/1?ttl=1h"), put("failed/2?ttl=group:{q}group"), put("mail/2")]);
+    assert.equal((await requeue()).json().moved, 2);
+    const [timed, plain, member] = (await get("/v1/kv?prefix={q}mail/")).items;
+    assert.ok(timed.expires_in_ms > 3_000_000 && timed.expires_in_ms <= 3_600_000);
+    assert.deepEqual([plain.ttl_ms, member.ttl_group], [null, "{q}group"]);
+  });
+
+  test("moves one job, and none whose key only begins like it", async () => {
+    await Promise.all([put("failed/1"), put("failed/10"), put("failed/20")]);
+    assert.deepEqual((await requeue({ key: "{q}failed/1" })).json(), { moved: 1, more: false });
+    for (const key of ["{q}failed/1", "{q}failed/2", "{q}failed/"]) {
+      assert.deepEqual((await requeue({ key })).json(), { moved: 0, more: false });
+    }
+    const keys = (await get("/v1/kv?prefix={q}")).items.map((it) => it.key);
+    assert.deepEqual(keys, ["{q}failed/10", "{q}failed/20", "{q}mail/1"]);
+  });
+
   test("leaves a job to the worker that has it, and keeps no lock", async () => {
     await Promise.all([put("failed/1"), put("failed/2")]);
     await server.request({ method: "POST", url: "/v1/queues/{q}failed/?owner=worker" });
@@ -72,7 +91,14 @@ describe("POST /v1/requeue", () => {
   test("refuses prefixes that overlap or have no final separator", async () => {
     await put("failed/1");
     const mistakes = [{ to: "{q}failed/x/" }, { to: "{q}" }, { to: "mail" }, { from: "" }];
-    for (const mistake of [...mistakes, { limit: 0 }, { cursor: "x" }]) {
+    for (const mistake of [
+      ...mistakes,
+      { limit: 0 },
+      { cursor: "x" },
+      { key: "" },
+      { key: "1" },
+      { key: null },
+    ]) {
       assert.equal((await requeue(mistake)).statusCode, 400, JSON.stringify(mistake));
     }
     assert.equal((await get("/v1/kv?prefix={q}failed/")).items.length, 1);

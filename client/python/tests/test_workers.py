@@ -28,6 +28,7 @@ def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, 
         assert (job.attempt, job.last_error) == (2, "ValueError: no")
         assert job.fail("never\udc80") == "failed"
     assert failures(client, dead) == [(2, "never?")]
+    assert client.requeue(dead, queue, key=f"{dead}none") == 0
     assert client.requeue(dead, queue) == 1
     assert failures(client, queue) == [(0, None)] * 3
 

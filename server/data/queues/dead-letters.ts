@@ -42,7 +42,14 @@ export async function bury(
       return lastTaken ?? to;
     }
     if (other === null && record?.job) {
-      const move = { from: key, record, to, fence, job: { ...record.job, deadLetter: null } };
+      const move = {
+        from: key,
+        record,
+        to,
+        fence,
+        ttlMs: null,
+        job: { ...record.job, deadLetter: null },
+      };
       const hasMoved = await prolong(keyspace, job, record.large?.sizeBytes ?? 0, call)
         .then(() => moveKey(keyspace, move, call))
         .catch(unlessLost);

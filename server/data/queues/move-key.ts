@@ -1,4 +1,9 @@
-import type { Fence, KeyRecord, PutCommand } from "../../../storage/commands/commands.ts";
+import type {
+  Fence,
+  KeyRecord,
+  PutCommand,
+  TtlChange,
+} from "../../../storage/commands/commands.ts";
 import type { QueueJobState } from "../../../storage/commands/job-state.ts";
 import type { LargeValue } from "../../../storage/commands/manifest.ts";
 import type { QueryResultOf } from "../../../storage/commands/queries.ts";
@@ -32,7 +37,9 @@ export interface KeyMove {
   readonly record: KeyRecord;
   readonly to: Uint8Array;
   /** The state that the job has under its new name. */
-  readonly job?: QueueJobState;
+  readonly job?: QueueJobState | undefined;
+  /** The time to live under its new name. */
+  readonly ttlMs: TtlChange;
   readonly fence: Fence | null;
 }
 
@@ -52,14 +59,14 @@ export function withSuffix(name: Uint8Array, suffix: string, bytesMax: number): 
 }
 
 /**
- * Gives a key another name in one step, and no time to live. Resolves to false if the key has
- * changed or the name is taken. The chunks of a large value belong to its name, so they are copied.
+ * Gives a key another name in one step. Resolves to false if the key has changed or the name is
+ * taken. The chunks of a large value belong to its name, so they are copied.
  */
 export function moveKey(keyspace: KeyMover, move: KeyMove, call: Call): Promise<boolean> {
-  const { from, record, to, job, fence } = move;
+  const { from, record, to, job, ttlMs, fence } = move;
   const { value, contentType, large, modRevision } = record;
   const plain = { condition: null, fence: null, wantPrevious: false } as const;
-  const put: PutCommand = { ...plain, type: "put", key: to, value, contentType, ttlMs: null, job };
+  const put: PutCommand = { ...plain, type: "put", key: to, value, contentType, ttlMs, job };
   const commit = async (copy?: LargeValue): Promise<boolean> => {
     const compares = [
       { key: from, target: "mod_revision", operator: "equal", operand: modRevision },

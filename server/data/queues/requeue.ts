@@ -1,13 +1,15 @@
-import type { Fence, KeyRecord } from "../../../storage/commands/commands.ts";
-import { newJob } from "../../../storage/commands/job-state.ts";
+import type { Fence, KeyRecord, TtlChange } from "../../../storage/commands/commands.ts";
+import { isDelayed, type MaybeJob, newJob } from "../../../storage/commands/job-state.ts";
 import type { ScanItem } from "../../../storage/commands/queries.ts";
-import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
+import { keyAfter, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { afterWrite, isRefusal } from "../../base/api/writes.ts";
 import { checkSeparator } from "./policy.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Keyspace } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
+import type { Listing } from "../keyspace/listing.ts";
+import type { ScanRange } from "../keyspace/merged-scan.ts";
 import { moveKey, moveMsOf, withSuffix } from "./move-key.ts";
 
 /** The keys to move: up to `limit` with the prefix `from`, beginning at `start`. */
@@ -16,6 +18,8 @@ export interface RequeueRequest {
   readonly to: Uint8Array;
   readonly start: Uint8Array;
   readonly limit: number;
+  /** If given, no other key moves. It begins with `from`. */
+  readonly key?: Uint8Array | undefined;
 }
 
 /** Maximum number of keys that move at the same time, and the size at which no more join them. */
@@ -27,12 +31,13 @@ const triesMax = 8;
 const owner = "flotilla requeue";
 
 /**
- * Moves keys to another prefix, each in one step, and without their failures. Jobs that workers
- * have stay. Returns the number of moved keys, and the key at which the next request begins.
+ * Moves keys to another prefix, each in one step, and without their failures. They keep the rest of
+ * their delay and of their time to live. Jobs that workers have stay. Returns the number of moved
+ * keys, and the key at which the next request begins.
  */
 export async function requeue(
   keyspace: Keyspace,
-  { from, to, start, limit }: RequeueRequest,
+  { from, to, start, limit, key: only }: RequeueRequest,
   call: Call,
 ): Promise<{ readonly moved: number; readonly next: Uint8Array | null }> {
   checkSeparator(checkedKey(from, keyspace.limits), "the prefix in from");
@@ -40,9 +45,11 @@ export async function requeue(
   if (startsWith(from, to) || startsWith(to, from)) {
     throw new ServiceError("bad_request", "neither of the two prefixes may begin with the other");
   }
-  const range = { prefix: from, start, end: endOfPrefix(from), delimiter: null, keysOnly: false };
-  const page = { limit, bytesMax: movingBytes, consistency: { type: "linearizable" } } as const;
-  const listing = await keyspace.scan({ ...range, ...page }, call);
+  if (only !== undefined && !startsWith(checkedKey(only, keyspace.limits), from)) {
+    throw new ServiceError("bad_request", "the key of the job must begin with the prefix in from");
+  }
+  const range = only === undefined ? { prefix: from, start, end: null } : rangeOfKey(only);
+  const listing = await scan(keyspace, range, limit, call);
   let moved = 0;
   try {
     for (let left = limit; left > 0 && (await listing.hasMore());) {
@@ -56,10 +63,11 @@ export async function requeue(
         return items.length < Math.min(left, movesMax) && bytes < movingBytes;
       });
       left -= items.length;
-      const moves = items.map(async ({ key, record }) => {
+      const moves = items.map(async (item) => {
+        const { key, record } = item;
         const name = Buffer.concat([to, key.subarray(from.length)]);
         const isMoved = await unlessTaken(keyspace, key, record, call, (fence) =>
-          moveJob(keyspace, fence, record, name, call),
+          moveJob(keyspace, fence, item, name, call),
         );
         moved += Number(isMoved);
       });
@@ -74,6 +82,19 @@ export async function requeue(
   } catch (error) {
     throw moved === 0 ? error : afterWrite("keys have moved", error);
   }
+}
+
+type Range = Pick<ScanRange, "prefix" | "start" | "end">;
+
+function rangeOfKey(key: Uint8Array): Range {
+  return { prefix: key, start: key, end: keyAfter(key) };
+}
+
+/** Reads keys. Only a scan names their TTL groups. */
+function scan(keyspace: Keyspace, range: Range, limit: number, call: Call): Promise<Listing> {
+  const page = { limit, bytesMax: movingBytes, consistency: { type: "linearizable" } } as const;
+  const form = { delimiter: null, keysOnly: false, withGroups: true } as const;
+  return keyspace.scan({ ...range, ...page, ...form }, call);
 }
 
 /** Holds the lock of a key during its move. Returns false if somebody else has the lock. */
@@ -106,28 +127,44 @@ async function unlessTaken(
 async function moveJob(
   keyspace: Keyspace,
   fence: Fence,
-  listed: KeyRecord,
+  listed: ScanItem,
   name: Uint8Array,
   call: Call,
 ): Promise<boolean> {
   const from = fence.lock;
-  const query = { type: "get", key: from } as const;
-  let [record, to] = [listed, name];
+  let item = listed;
+  let to = name;
   for (let tries = 0; tries < triesMax; tries++) {
-    const delayMs = record.job?.delayMs ?? 0;
-    const job = delayMs > 0 && { job: { ...newJob, delayMs } };
-    if (await moveKey(keyspace, { from, record, to, fence, ...job }, call)) {
+    const { record } = item;
+    const move = { from, record, to, fence, ttlMs: restOfTtl(item), ...restOfDelay(record) };
+    if (await moveKey(keyspace, move, call)) {
       return true;
     }
-    const now = (await keyspace.query(query, { type: "linearizable" }, call)).value.record;
-    if (now === null) {
+    const listing = await scan(keyspace, rangeOfKey(from), 1, call);
+    const now = (await listing.hasMore()) ? listing.take() : null;
+    if (now === null || !("key" in now)) {
       return false;
     }
-    if (now.modRevision === record.modRevision) {
-      const suffix = `~${now.modRevision}${to === name ? "" : `.${tries}`}`;
+    const { modRevision } = now.record;
+    if (modRevision === record.modRevision) {
+      const suffix = `~${modRevision}${to === name ? "" : `.${tries}`}`;
       to = withSuffix(name, suffix, keyspace.limits.keyBytesMax);
     }
-    record = now;
+    item = now;
   }
   throw new ServiceError("precondition_failed", "a key changes too often to be moved");
+}
+
+function restOfTtl({ group, record }: ScanItem): TtlChange {
+  if (group !== undefined) {
+    return { group };
+  }
+  return record.expiresInMs === null ? null : Math.max(1, Math.ceil(record.expiresInMs));
+}
+
+function restOfDelay(record: KeyRecord): MaybeJob {
+  const { attempts, error, deadLetter } = newJob;
+  return record.job && isDelayed(record)
+    ? { job: { ...record.job, attempts, error, deadLetter } }
+    : {};
 }

@@ -21,6 +21,7 @@ const body = Type.Object(
   {
     from: Type.String("The prefix of the keys to move."),
     to: Type.String("The prefix that they get instead."),
+    key: Type.Optional(Type.String("Move only this key, which begins with `from`.")),
     limit: Type.Optional(
       Type.Integer({ minimum: 1, description: `Maximum number of keys. Default: ${movedKeys}.` }),
     ),
@@ -36,7 +37,7 @@ export const requeueRoutes: Routes = (app, kit) => {
     id: "requeueJobs",
     summary: "Move dead letters or other jobs to a queue",
     description:
-      "Each key moves in one step. It keeps its value and the rest of its delay, and loses its attempts and its time to live. If its new name is taken, it gets the suffix `~REVISION`. A job that a worker has stays. The request needs the permission `lock` for `from`. Repeat it with `next_cursor` while `more` is true.",
+      "Each key moves in one step. It keeps its value, the rest of its delay, and the rest of its time to live or its TTL group. It loses its attempts. If its new name is taken, it gets the suffix `~REVISION`. A job that a worker has stays. The request needs the permission `lock` for `from`. Repeat it with `next_cursor` while `more` is true.",
     tags: ["queues"],
     query: form,
     body: { from: "mail-failed/", to: "mail/" },
@@ -59,9 +60,11 @@ export const requeueRoutes: Routes = (app, kit) => {
     async (request, reply) => {
       const { timeout } = form.parse(splitTarget(request.raw.url ?? "").query);
       const { cursor, limit = movedKeys } = request.body;
-      const [from, to] = [Buffer.from(request.body.from), Buffer.from(request.body.to)];
+      const from = Buffer.from(request.body.from);
+      const to = Buffer.from(request.body.to);
+      const key = request.body.key === undefined ? undefined : Buffer.from(request.body.key);
       const start = cursor === undefined ? from : readCursor(cursor, from, endOfPrefix(from));
-      const page = { from, to, start, limit: Math.min(limit, kit.config.pageItemsMax) };
+      const page = { from, to, start, key, limit: Math.min(limit, kit.config.pageItemsMax) };
       const { moved, next } = await requeue(kit.keyspace, page, callOf(request, timeout));
       const rest = next === null ? { more: false } : { more: true, next_cursor: writeCursor(next) };
       sendJson(reply, request.exchange, 200, { moved, ...rest });

@@ -66,10 +66,20 @@ def jobs(cluster: Cluster, prefix: Key, *, timeout: Duration | None = None) -> F
 
 
 def requeue(
-    cluster: Cluster, source: str, target: str, *, timeout: Duration | None = None
+    cluster: Cluster,
+    source: str,
+    target: str,
+    *,
+    key: str | None = None,
+    timeout: Duration | None = None,
 ) -> Plan[int]:
-    """Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number."""
+    """Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number.
+
+    With `key`, which begins with `source`, only that job moves.
+    """
     body = {"from": source, "to": target}
+    if key is not None:
+        body["key"] = key
     count, has_more = 0, True
     try:
         while has_more:
