@@ -101,7 +101,7 @@ const optionsByMethod = {
   increment: { ...write, by: "integer", ttl: "any" },
   append: { ...write, ttl: "any" },
   touch: write,
-  list: { ...range, keysOnly: "boolean", reverse: "boolean" },
+  list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
   count: range,
   watch: { ...followed, initial: "boolean", after: "any" } satisfies Members<WatchOptions>,
   mirror: {

@@ -5,7 +5,7 @@ import type { Entry } from "../values.ts";
 import * as wire from "../wire.ts";
 import type { ListOptions, RangeOptions, ReadOptions } from "./options.ts";
 import { PageSize } from "./page-size.ts";
-import { pagesOf } from "./pages.ts";
+import { type PageReader, pagesOf } from "./pages.ts";
 import { consistencyQuery, isLocalRead, sessionHeaders } from "./read.ts";
 
 /**
@@ -15,20 +15,24 @@ import { consistencyQuery, isLocalRead, sessionHeaders } from "./read.ts";
 export async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry[]> {
   const { keysOnly, reverse, consistency } = given;
   const { options, read } = readerOf(caller, given);
-  const size = new PageSize(caller.closing);
-  const pages = pagesOf(async (cursor, { signal: ended, isAhead }) => {
+  const size = new PageSize(caller.closing, given.limit);
+  const readPage: PageReader = async (cursor, { signal: ended, isAhead }) => {
     const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
     const terms = { signal: time.signal, isAhead };
     const query = { keys_only: keysOnly, reverse, cursor };
     const send = (items?: number) => read({ ...query, limit: items }, terms.signal, isAhead);
     return size.read(cursor, terms, send).finally(() => time.end());
-  });
-  for await (const page of pages) {
+  };
+  for await (const page of pagesOf(readPage, undefined, () => size.needsNext)) {
     const run: Entry[] = [];
     for (const item of wire.listOf(page["items"])) {
+      if (size.left === 0) {
+        break;
+      }
       const entry = wire.entryOf(item);
       if (entry.large === undefined || keysOnly === true) {
         run.push(entry);
+        size.left -= 1;
         continue;
       }
       yield run.splice(0);
@@ -37,9 +41,13 @@ export async function* listEntries(caller: Caller, given: ListOptions): AsyncGen
         consistency === "snapshot"
           ? await loadAll(caller, [entry], options).then(() => entry)
           : await loadNewest(caller, entry, options);
+      size.left -= Number(loaded !== null);
       yield loaded === null ? [] : [loaded];
     }
     yield run;
+    if (size.left === 0) {
+      return;
+    }
   }
 }
 

@@ -98,6 +98,8 @@ export interface ListOptions extends RangeOptions {
   readonly keysOnly?: boolean;
   /** Begins with the last key. `start` is still the lower bound. */
   readonly reverse?: boolean;
+  /** Ends after this number of entries. */
+  readonly limit?: number | undefined;
 }
 
 /** Options of the deletion of all keys with a prefix. */

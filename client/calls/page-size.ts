@@ -16,9 +16,18 @@ export class PageSize {
   readonly #closing: AbortSignal;
   #limit: number | undefined;
   #mayBeLong = true;
+  /** Number of entries that the list still needs. No page is longer, if the node allows that. */
+  left: number;
+  #mayBeShort = true;
 
-  constructor(closing: AbortSignal) {
+  constructor(closing: AbortSignal, entries = Infinity) {
     this.#closing = closing;
+    this.left = entries;
+  }
+
+  /** Whether the list needs a whole page after the one that has just arrived. */
+  get needsNext(): boolean {
+    return this.left >= 2 * longPageItems;
   }
 
   /** Reads the page at `cursor`. After a long page that is refused or too slow, none is long. */
@@ -27,7 +36,8 @@ export class PageSize {
     { signal, isAhead }: PageTerms,
     send: (limit?: number) => Promise<Uint8Array>,
   ): Promise<Uint8Array> {
-    const limit = this.#limit;
+    const isShort = this.#mayBeShort && this.left < (this.#limit ?? usualPageItems);
+    const limit = isShort ? this.left : this.#limit;
     const mayWait = cursor !== undefined && !isAhead;
     try {
       const signals = [signal, this.#closing];
@@ -37,9 +47,10 @@ export class PageSize {
       this.#limit = isLong ? Math.min(fitting, longPageItems) : undefined;
       return body;
     } catch (error) {
-      if (limit === undefined || isAhead || !mayBeTooLong(error)) {
+      if (limit === undefined || isAhead || !mayBeTooLong(error, limit)) {
         throw error;
       }
+      this.#mayBeShort &&= limit > usualPageItems;
       this.#mayBeLong = false;
       this.#limit = undefined;
       return this.read(cursor, { signal, isAhead }, send);
@@ -47,6 +58,9 @@ export class PageSize {
   }
 }
 
-function mayBeTooLong(error: unknown): boolean {
-  return error instanceof FlotillaError && (error.status === 400 || error.code === "timeout");
+function mayBeTooLong(error: unknown, limit: number): boolean {
+  if (!(error instanceof FlotillaError)) {
+    return false;
+  }
+  return error.status === 400 || (error.code === "timeout" && limit > usualPageItems);
 }

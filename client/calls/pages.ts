@@ -19,10 +19,12 @@ export type PageReader = (cursor: string | undefined, terms: PageTerms) => Promi
  * cancels it.
  *
  * @param onPage sees a page before the next one is requested
+ * @param needsNext returns false if the next page must not be requested before it is due
  */
 export async function* pagesOf(
   read: PageReader,
   onPage?: (page: wire.Document) => void,
+  needsNext: () => boolean = () => true,
 ): AsyncGenerator<wire.Document> {
   const stop = new AbortController();
   const due = { signal: stop.signal, isAhead: false };
@@ -36,8 +38,9 @@ export async function* pagesOf(
     let body = await read(undefined, due);
     for (let isFirst = true; ; isFirst = false) {
       const text = textOf(body);
+      const mayReadAhead = !isFirst && needsNext();
       // The node can work on the next page while this one is parsed.
-      const early = isFirst || onPage !== undefined ? null : cursorAtEndOf(text);
+      const early = mayReadAhead && onPage === undefined ? cursorAtEndOf(text) : null;
       let next = early === null ? null : await begin(early);
       const page = wire.documentOf(JSON.parse(text));
       onPage?.(page);
@@ -46,7 +49,7 @@ export async function* pagesOf(
         return;
       }
       const cursor = wire.text(page["next_cursor"]);
-      next ??= isFirst ? null : await begin(cursor);
+      next ??= mayReadAhead ? await begin(cursor) : null;
       yield page;
       body = (await next?.body) ?? (await read(cursor, due));
     }

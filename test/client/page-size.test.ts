@@ -27,3 +27,29 @@ for (const [pageItemsMax, limits] of [
     );
   });
 }
+
+test("a list with a limit reads no more keys than that", async (context) => {
+  const keys = Array.from({ length: 260 }, (_, at) => `k${1000 + at}`);
+  for (const [pageItemsMax, limit, pages] of [
+    [1000, 10, [10]],
+    [1000, 100, [100]],
+    [1000, 250, [100, 150]],
+    [1000, 300, [100, 200]],
+    [4, 6, [4, 4]],
+  ] as const) {
+    const server = await startServer({
+      pageItemsDefault: Math.min(100, pageItemsMax),
+      pageItemsMax,
+    });
+    context.after(() => server.close());
+    await using client = new Flotilla({ endpoints: [(await server.listen()).url] });
+    await Promise.all(keys.map((key) => server.keyspace.execute(make.put(key, ""), server.call())));
+    const { mock } = context.mock.method(server.keyspace, "scan");
+    const listed = await Array.fromAsync(client.list({ reverse: true, limit }), ({ key }) => key);
+    assert.deepEqual(listed, keys.toReversed().slice(0, limit));
+    assert.deepEqual(
+      mock.calls.map((call) => call.arguments[0].limit),
+      pages,
+    );
+  }
+});

@@ -55,6 +55,8 @@ def test_a_list_and_a_deletion_have_all_pages(client, key):
     client.batch(Put(name, "x") for name in names)
     assert [entry.key for entry in client.list(key, page_size=2)] == names
     assert [entry.key for entry in client.list(key, page_size=2, reverse=True)] == names[::-1]
+    assert [entry.key for entry in client.list(key, reverse=True, limit=2)] == names[:-3:-1]
+    assert [entry.key for entry in client.list(key, page_size=2, limit=3)] == names[:3]
     assert (client.count(key), client.count(start=names[2], end=names[4])) == (7, 2)
     part = list(client.list(start=names[2], end=names[4], keys_only=True))
     assert [entry.key for entry in part] == names[2:4]

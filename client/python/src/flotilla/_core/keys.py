@@ -169,11 +169,17 @@ def scan(
     end: str | None = None,
     keys_only: bool = False,
     reverse: bool = False,
+    limit: int | None = None,
     page_size: int | None = None,
     consistency: Consistency | None = None,
     timeout: Duration | None = None,
 ) -> Flow[Entry]:
-    """Yields entries in byte order, from `start` to before `end`. `timeout` is for each page."""
+    """Yields entries in byte order, from `start` to before `end`, and at most `limit` of them.
+
+    `timeout` is for each page.
+    """
+    if limit is not None and (not isinstance(limit, int) or limit < 1):
+        raise ValueError("the limit must be a whole number of at least 1")
     query = {
         "prefix": prefix or None,
         "start": start,
@@ -182,7 +188,7 @@ def scan(
         "reverse": "true" if reverse else None,
         "consistency": consistency_text(consistency),
     }
-    pages = Pages(cluster, query, page_size, timeout)
+    pages = Pages(cluster, query, page_size, timeout, limit)
     while pages.has_more:
         items = yield from pages.read()
         if entries := [entry_of(key_of(item), item) for item in items]:

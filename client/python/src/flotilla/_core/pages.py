@@ -35,7 +35,8 @@ class Pages:
     """The pages of one list.
 
     Without a `size`, the first page has the node's default size, so that it arrives soon. Later
-    pages of small entries are long, because each costs a query to every shard.
+    pages of small entries are long, because each costs a query to every shard. The list ends
+    after `limit` items.
     """
 
     def __init__(
@@ -44,18 +45,25 @@ class Pages:
         query: Mapping[str, str | None],
         size: int | None,
         timeout: Duration | None,
+        limit: int | None = None,
     ):
         self._cluster = cluster
         self._query = query
         self._timeout = timeout
         self._size = size
+        self._is_size_free = size is None
         self._may_be_long = size is None
+        self._left = limit
+        self._may_be_short = True
         self._cursor: str | None = None
         self.has_more = True
 
     def read(self) -> Plan[list[Document]]:
         """Returns the next items. After a long page that is refused or too slow, none is long."""
-        query = {**self._query, "limit": self._size, "cursor": self._cursor}
+        size = self._size
+        if self._left is not None and self._may_be_short and self._left < (size or _USUAL_PAGE):
+            size = self._left
+        query = {**self._query, "limit": size, "cursor": self._cursor}
         request = Request("GET", "/v1/kv", query)
         try:
             if self._cursor is None:
@@ -63,16 +71,22 @@ class Pages:
             else:
                 answer = yield from after_limit(lambda: call(self._cluster, request, self._timeout))
         except FlotillaError as error:
-            is_long = self._may_be_long and self._size is not None
-            if not is_long or error.code not in ("bad_request", "timeout"):
+            if size is None or not self._is_size_free:
                 raise
+            is_long = size > _USUAL_PAGE
+            if error.code != "bad_request" and not (is_long and error.code == "timeout"):
+                raise
+            self._may_be_short = is_long
             self._may_be_long = False
             self._size = None
             return (yield from self.read())
         page = answer.json()
         if self._may_be_long:
-            fitting = (self._size or _USUAL_PAGE) * _LONG_PAGE_BYTES // len(answer.body)
+            fitting = (size or _USUAL_PAGE) * _LONG_PAGE_BYTES // len(answer.body)
             self._size = min(fitting, _LONG_PAGE) if fitting > _USUAL_PAGE else None
-        self.has_more = page["more"]
+        items = list(page["items"][: self._left])
+        if self._left is not None:
+            self._left -= len(items)
+        self.has_more = page["more"] and self._left != 0
         self._cursor = page.get("next_cursor")
-        return list(page["items"])
+        return items
