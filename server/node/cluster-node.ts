@@ -167,6 +167,7 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.keyQueues.tick();
   node.finisher.tick();
   node.collector.tick();
+  node.queueCensus.tick();
   node.restorer.tick();
   node.namespaces.tick();
   node.backups.holder.tick();

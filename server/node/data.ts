@@ -1,5 +1,9 @@
 import { nextShardId } from "../../cluster/sharding/shard-changes.ts";
+import { metaShard } from "../../cluster/types.ts";
+import { isRestoring } from "../../storage/commands/restore-commands.ts";
+import { nodeItself } from "../base/api/principal.ts";
 import type { Archiver } from "../control/backup/continuous/archiver.ts";
+import { Call } from "../data/keyspace/call.ts";
 import { Keyspace } from "../data/keyspace/keyspace.ts";
 import { ChunkCollector, type ChunkCollectorOptions } from "../data/large/collector.ts";
 import { type LargeLimits, largeLimits } from "../data/large/large-limits.ts";
@@ -7,6 +11,8 @@ import { checkUploadRoom } from "../data/large/room.ts";
 import { Transfers } from "../data/large/transfers.ts";
 import { UploadCleanup } from "../data/large/upload-cleanup.ts";
 import { LockRequests } from "../data/locks/lock-requests.ts";
+import { listJobs } from "../data/queues/job-list.ts";
+import { QueueCensus } from "../data/queues/queue-census.ts";
 import { Queues } from "../data/queues/queues.ts";
 import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
@@ -30,6 +36,7 @@ export interface DataParts {
   /** The entrance for clients. All protocols share it, so that they share its limits. */
   readonly keyspace: Keyspace;
   readonly queues: Queues;
+  readonly queueCensus: QueueCensus;
 }
 
 /** Interval at which idle watchers receive their current position. */
@@ -40,6 +47,8 @@ const watchProgressMs = 5_000;
  * which it has no replica.
  */
 const watchPollsPerWatcher = 8;
+/** Time for each read of the count of a queue. */
+const censusPageMs = 2000;
 
 /** Builds the keyspace, and the parts behind it. */
 export function buildData(
@@ -101,7 +110,33 @@ export function buildData(
   });
   const takes = new TakeRequests({ ...env, node: { router, watches } });
   const queues = new Queues({ keyspace, takes, work: env.work });
-  return { watches, finisher, collector, keyspace, queues };
+  return { watches, finisher, collector, keyspace, queues, queueCensus: censusOf(core, keyspace) };
+}
+
+/** The leader of the meta shard counts, so that a cluster has each series once. */
+function censusOf({ env, meta, multiRaft, budget }: WholeCore, keyspace: Keyspace): QueueCensus {
+  const listener = keyspace.listener(censusPageMs, new AbortController().signal);
+  return new QueueCensus({
+    ...env,
+    prefixes: env.config.queueMetrics,
+    // No worker can take the jobs of a standby, or of a cluster that is closed.
+    isInCharge: () =>
+      multiRaft.replica(metaShard)?.raft.isLeader === true &&
+      !isRestoring(meta.restore) &&
+      !isClosedForWrites(meta.closure),
+    list: async (range) => {
+      const account = budget.open("queue metrics");
+      const call = new Call({ id: "queue-metrics", client: "", account, trace: "" }, listener);
+      call.principal = nodeItself;
+      try {
+        return await listJobs(keyspace, range, call);
+      } finally {
+        call.close();
+        call.end();
+        account.close();
+      }
+    },
+  });
 }
 
 function watchesOf(core: WholeCore): WatchService {

@@ -24,13 +24,14 @@ import {
   type PeerSnapshot,
   type ReplicaSnapshot,
 } from "./observation.ts";
+import { declareQueues, type QueueParts } from "./queue-instruments.ts";
 import type { ShardObserver } from "./shard-observer.ts";
 import { isClosedForWrites } from "../../storage/commands/closure.ts";
 
 /** The state from which a scrape computes its metrics. */
 export interface Scraped extends NodeSnapshot {
   /** The node's whole `ClusterNode`. To read another of its parts, name that part here. */
-  readonly parts: {
+  readonly parts: QueueParts & {
     readonly budget: Budget;
     readonly meta: MetaShard;
     readonly multiRaft: MultiRaft;
@@ -55,6 +56,7 @@ export function declareAll(declare: Declarations<Scraped>) {
     ...declareHttp(declare),
     ...declareUsage(declare),
     ...declareKeyValue(declare),
+    ...declareQueues(declare),
     ...declareTransactions(declare),
     ...declareLargeValues(declare),
     healthFindings: declare.gauge(
@@ -238,11 +240,6 @@ function declareTransactions(declare: Declarations<Scraped>) {
       "transaction_steps_total",
       "Steps of transactions that this node has sent to shards, by result. They do not count as operations.",
       ["step", "result"],
-    ),
-    queueEvents: declare.counter(
-      "queue_events_total",
-      "Jobs that this node has handed out (taken), whose failure it was told (failed), or that it has moved after their last attempt (dead_letter).",
-      ["event"],
     ),
     transactionResolutions: declare.counter(
       "transaction_resolutions_total",

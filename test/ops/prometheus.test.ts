@@ -31,6 +31,8 @@ const rare = [
   "flotilla_large_value_steps_total",
   "flotilla_login_checks_total",
   "flotilla_queue_events_total",
+  "flotilla_queue_jobs",
+  "flotilla_queue_oldest_waiting_seconds",
   "flotilla_raft_leadership_transfers_total",
   "flotilla_raft_read_index_failures_total",
   "flotilla_shard_leaderless",

@@ -109,6 +109,8 @@ monitoring:
   labels: {}
   # A secret whose entry `token` has the permission `metrics`. Default: NAME-monitoring.
   existingSecret: ""
+  # Prefixes of the queues that get gauges, such as [mail/, sms/].
+  queues: []
 
 networkPolicy:
   # Only nodes may call the peer port.

@@ -501,3 +501,13 @@ groups:
           summary: "The finding {{ $labels.code }} has lasted for 15 minutes"
           description: "`flotilla status` names the nodes and the next step."
           runbook: docs/runbook.md#flotillareplicationimpaired
+      - alert: FlotillaQueueStalled
+        # The series moves to another node with the leader of shard 0, and its accuracy can change.
+        expr: max by (job, namespace, cluster, queue) (flotilla_queue_oldest_waiting_seconds) > 900
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A job has waited in {{ $labels.queue }} for more than 15 minutes"
+          description: "The queue has no workers, or too few."
+          runbook: docs/runbook.md#flotillaqueuestalled

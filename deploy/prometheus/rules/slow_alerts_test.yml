@@ -196,3 +196,24 @@ tests:
       - expr: count_over_time(ALERTS{alertstate="firing"}[40m])
         eval_time: 40m
         exp_samples: []
+
+  - name: A queue whose oldest job waits raises one alert, and a long queue that moves raises none
+    interval: 1m
+    input_series:
+      - series: 'flotilla_queue_oldest_waiting_seconds{job="kv",instance="n1",queue="mail/",accuracy="exact"}'
+        values: "0+60x16 stale"
+      - series: 'flotilla_queue_oldest_waiting_seconds{job="kv",instance="n1",queue="mail/",accuracy="at_least"}'
+        values: "_x17 1020+60x12 0x10"
+      - series: 'flotilla_queue_oldest_waiting_seconds{job="kv",instance="n1",queue="sms/",accuracy="at_least"}'
+        values: "600x40"
+    alert_rule_test:
+      - { alertname: FlotillaQueueStalled, eval_time: 16m, exp_alerts: [] }
+      - alertname: FlotillaQueueStalled
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: kv, queue: mail/ }
+            exp_annotations:
+              summary: A job has waited in mail/ for more than 15 minutes
+              description: The queue has no workers, or too few.
+              runbook: docs/runbook.md#flotillaqueuestalled
+      - { alertname: FlotillaQueueStalled, eval_time: 35m, exp_alerts: [] }

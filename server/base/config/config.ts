@@ -25,6 +25,7 @@ import { deprecatedSettings, effectiveValues } from "./deprecated.ts";
 import { pathRules } from "./paths.ts";
 import { defaultData } from "./default-data.ts";
 import { processRules, processSettings } from "./processes.ts";
+import { queueMetricsSetting } from "./queue-metrics.ts";
 import { readSettings, type SettingValues } from "./read-settings.ts";
 import { exportVariables, readSettingsFile, type SettingsFile } from "./settings-file.ts";
 import { type Environment, libraryVariables } from "./variables.ts";
@@ -423,6 +424,7 @@ const table = {
     help: "Log every request to the HTTP port, which lowers the throughput",
     default: false,
   }),
+  queueMetrics: queueMetricsSetting(watching),
   slowRequestMs: milliseconds(
     watching,
     "Duration from which /v1/debug/slow lists requests to the HTTP port, except waits and streams",

@@ -1,3 +1,4 @@
+import type { Revision } from "../../../cluster/types.ts";
 import { isDelayed, type QueueJobState, newJob } from "../../../storage/commands/job-state.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import type { Call } from "../keyspace/call.ts";
@@ -6,6 +7,7 @@ import type { Keyspace } from "../keyspace/keyspace.ts";
 /** A key of a queue, without its value. */
 export interface ListedJob extends QueueJobState {
   readonly key: Uint8Array;
+  readonly revision: Revision;
   readonly state: "waiting" | "delayed" | "taken";
 }
 
@@ -33,7 +35,7 @@ export async function listJobs(
     if ("key" in item) {
       const { key, record } = item;
       const state = taken.has(latin1Of(key)) ? "taken" : isDelayed(record) ? "delayed" : "waiting";
-      jobs.push({ ...(record.job ?? newJob), key, state });
+      jobs.push({ ...(record.job ?? newJob), key, revision: record.modRevision, state });
       bytes += key.length + (record.job?.error.length ?? 0);
     }
     return jobs.length < range.limit && bytes < bytesMax;

@@ -2,10 +2,11 @@ import type { RetryPolicy } from "../../../storage/commands/job-state.ts";
 import { startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { QueuePolicy } from "../../base/api/service.ts";
+import { lacksSeparator } from "../../base/config/queue-metrics.ts";
 
 /** Throws unless a prefix ends with a separator. Otherwise `mail` would include `mailbox/ada`. */
 export function checkSeparator(prefix: Uint8Array, what: string): void {
-  if (/(^|[\p{L}\p{N}\p{M}])$/u.test(Buffer.from(prefix).toString())) {
+  if (lacksSeparator(Buffer.from(prefix).toString())) {
     const detail = `${what} must end with a separator such as /, so that it includes no other keys`;
     throw new ServiceError("bad_request", detail);
   }

@@ -68,6 +68,10 @@
 - name: FLOTILLA_ETCD_LISTEN
   value: "{{ range $at, $each := . }}{{ if $at }},{{ end }}{{ $each.namespace }}={{ $each.port }}{{ end }}"
 {{- end }}
+{{- with $values.monitoring.queues }}
+- name: FLOTILLA_QUEUE_METRICS
+  value: {{ join "," . | replace "$" "$$" | quote }}
+{{- end }}
 {{- with $values.login }}
 {{- if .audience }}
 - name: FLOTILLA_LOGIN_AUDIENCE
