@@ -1,8 +1,11 @@
 /** A worker of `bad-jobs.ts` in TypeScript. The value of a job is its number and its kind. */
 import { writeSync } from "node:fs";
-import { Flotilla } from "../../client/index.ts";
+import { Flotilla, tokenFile } from "../../client/index.ts";
 
-const client = new Flotilla({ endpoints: process.env["FLOTILLA_ENDPOINTS"]?.split(",") ?? [] });
+const client = new Flotilla({
+  endpoints: [process.env["PROXY_URL"] ?? ""],
+  token: tokenFile(process.env["JWT_FILE"] ?? ""),
+});
 const stop = new AbortController();
 process.once("SIGTERM", () => stop.abort());
 const options = { ttl: "5s", attempts: 3, backoff: "100ms", failed: "failed/" } as const;

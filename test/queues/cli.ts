@@ -7,6 +7,7 @@ import { runProgram } from "../../scripts/lib/program.ts";
 import { freePorts } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
 import { runDrill } from "./bad-jobs.ts";
+import { startFront } from "./front.ts";
 import { runTrial } from "./trial.ts";
 
 const usage = `npm run test:queues -- [--jobs 10000] [--workers 8] [--node-kills 9] [--worker-kills 20]
@@ -18,8 +19,9 @@ more than once.
 --workers N       number of worker processes (8)
 --node-kills N    number of nodes that are killed and restarted, one after the other (9)
 --worker-kills N  number of worker processes that are killed and replaced (20)
---bad-jobs        instead, run workers in TypeScript, Python and the shell while nodes are killed and shards are added; 1 % of the
-                  jobs always fail, and ten kill their worker`;
+--bad-jobs        instead, run workers in TypeScript, Python and the shell behind nginx, while nodes are killed, shards are added
+                  and the issuer of their JWTs is away; 1 % of the jobs always fail, and some kill their worker
+--killers N       with --bad-jobs, number of jobs that kill their worker (10)`;
 
 const { values } = parseArgs({
   options: {
@@ -28,6 +30,7 @@ const { values } = parseArgs({
     "node-kills": { type: "string", default: "9" },
     "worker-kills": { type: "string", default: "20" },
     "bad-jobs": { type: "boolean", default: false },
+    killers: { type: "string", default: "10" },
     help: { type: "boolean", default: false },
   },
 });
@@ -43,6 +46,9 @@ await runProgram(async () => {
     console.log(usage);
     return;
   }
+  await using cleanup = new AsyncDisposableStack();
+  const owner = { after: (end: () => unknown) => cleanup.defer(async () => void (await end())) };
+  const front = values["bad-jobs"] ? await startFront(owner) : null;
   const dataDirectory = await mkdtemp(join(tmpdir(), "flotilla-queues-"));
   const cluster = new LocalCluster({
     nodes: 3,
@@ -52,19 +58,22 @@ await runProgram(async () => {
     peerBasePort: await freePorts(3),
     dataDirectory,
     fresh: false,
+    flags: front?.nodeFlags ?? [],
   });
   try {
     await cluster.start();
     await cluster.ready(limits.settleMs);
-    if (values["bad-jobs"]) {
+    if (front !== null) {
       const { wrong, ...counts } = await runDrill(cluster, {
         jobs: Number(values.jobs),
-        killers: 10,
+        killers: Number(values.killers),
+        front,
+        proxyUrl: await front.open(cluster),
         nodeKills: Number(values["node-kills"]),
         onProgress: (started) => console.log(`${started} jobs have started`),
       });
       console.log(counts);
-      return conclude(wrong, "each job has ended exactly once");
+      return conclude(wrong, "each job has ended exactly once, and each good one is done");
     }
     const { wrong, seconds, killedNodes, killedWorkers, late } = await runTrial(cluster, {
       workers: Number(values.workers),

@@ -5,10 +5,9 @@ import type { RequestListener } from "node:http";
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
-import type { TestContext } from "node:test";
 import { SignJWT } from "jose";
 import { certificate } from "../diagnosis/certificates.ts";
-import { temporaryDirectory } from "../support/temporary.ts";
+import { type Owner, temporaryDirectory } from "../support/temporary.ts";
 
 export function newKey(kid: string | undefined) {
   const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
@@ -16,7 +15,7 @@ export function newKey(kid: string | undefined) {
 }
 
 /** Serves HTTPS on loopback. The certificate is in `caFile`, which is ca.crt of `folder`. */
-export async function serveHttps(context: TestContext, listener: RequestListener) {
+export async function serveHttps(context: Owner, listener: RequestListener) {
   const { cert, key } = await certificate("issuer");
   const folder = await temporaryDirectory(context);
   const caFile = join(folder, "ca.crt");
@@ -30,7 +29,7 @@ export async function serveHttps(context: TestContext, listener: RequestListener
 }
 
 /** Starts an issuer whose keys and answers a test can change. */
-export async function startIssuer(context: TestContext, now: () => number) {
+export async function startIssuer(context: Owner, now: () => number) {
   const first = newKey("first");
   const state = {
     keys: [first],

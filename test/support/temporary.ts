@@ -6,8 +6,13 @@ import type { TestContext } from "node:test";
 import type { Database } from "../../storage/disk/database.ts";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 
+/** A test, or a drill, which cleans up at its end. */
+export interface Owner {
+  after(end: () => unknown): void;
+}
+
 /** Creates a directory that is removed at the end of the test. */
-export async function temporaryDirectory(context: TestContext): Promise<string> {
+export async function temporaryDirectory(context: Owner): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), "flotilla-storage-"));
   context.after(() => rm(path, { recursive: true, force: true }));
   return path;

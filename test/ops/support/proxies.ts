@@ -4,10 +4,10 @@ import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { TestContext } from "node:test";
 import { freePorts } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";
+import type { Owner } from "../../support/temporary.ts";
 import { whyNoProgram } from "./debian-program.ts";
 
 /** A proxy that tests can run. */
@@ -37,11 +37,7 @@ export async function shippedConfig(name: ProxyName, ports: readonly number[]): 
  * Runs a proxy until the test ends, and returns its URL. The configuration of nginx is the content
  * of its `http` block.
  */
-export async function startProxy(
-  context: TestContext,
-  name: ProxyName,
-  config: string,
-): Promise<string> {
+export async function startProxy(context: Owner, name: ProxyName, config: string): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), "flotilla-proxy-"));
   const port = await freePorts(1);
   const file = join(directory, "proxy.conf");
