@@ -5,7 +5,7 @@ import { AuditLog } from "../../server/base/access/audit-log.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
 import { Keyspace } from "../../server/data/keyspace/keyspace.ts";
-import { Queues } from "../../server/data/queues/queues.ts";
+import { QueueService } from "../../server/data/queues/queues.ts";
 import type { Router } from "../../server/routing/router.ts";
 import { systemTimers as timers } from "../../server/base/runtime/timers.ts";
 
@@ -48,6 +48,6 @@ export function instantKeyspace(access: AccessControl, answers: Pick<Router, "ex
     clock: () => performance.now(),
     timers,
   });
-  const queues = new Queues({ keyspace, takes: { take: unused } });
+  const queues = new QueueService({ keyspace, takes: { take: unused } });
   return { keyspace, queues, access, audit, budget, config };
 }

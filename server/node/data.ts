@@ -13,7 +13,7 @@ import { UploadCleanup } from "../data/large/upload-cleanup.ts";
 import { LockRequests } from "../data/locks/lock-requests.ts";
 import { listJobs } from "../data/queues/job-list.ts";
 import { QueueCensus } from "../data/queues/queue-census.ts";
-import { Queues } from "../data/queues/queues.ts";
+import { QueueService } from "../data/queues/queues.ts";
 import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
 import { Finisher } from "../data/transactions/finisher.ts";
@@ -35,7 +35,7 @@ export interface DataParts {
   readonly collector: ChunkCollector;
   /** The entrance for clients. All protocols share it, so that they share its limits. */
   readonly keyspace: Keyspace;
-  readonly queues: Queues;
+  readonly queues: QueueService;
   readonly queueCensus: QueueCensus;
 }
 
@@ -109,7 +109,7 @@ export function buildData(
     onRefused: (code) => options.events.onRefused?.(code),
   });
   const takes = new TakeRequests({ ...env, node: { router, watches } });
-  const queues = new Queues({ keyspace, takes, work: env.work });
+  const queues = new QueueService({ keyspace, takes, work: env.work });
   return { watches, finisher, collector, keyspace, queues, queueCensus: censusOf(core, keyspace) };
 }
 

@@ -16,7 +16,7 @@ import { emptyNamespaces } from "./memory-namespaces.ts";
 import { MemoryService } from "./memory-service.ts";
 import { UploadCleanup } from "../../server/data/large/upload-cleanup.ts";
 import { largeLimits } from "../../server/data/large/large-limits.ts";
-import { Queues } from "../../server/data/queues/queues.ts";
+import { QueueService } from "../../server/data/queues/queues.ts";
 import { Transfers } from "../../server/data/large/transfers.ts";
 
 /** The HTTP server of a node, with a `MemoryService` instead of a cluster. */
@@ -24,7 +24,7 @@ export interface TestServer {
   readonly app: App;
   readonly service: MemoryService;
   readonly keyspace: Keyspace;
-  readonly queues: Queues;
+  readonly queues: QueueService;
   /** The parts on which the keyspace is built. */
   readonly parts: KeyspaceOptions;
   /** Returns a call for using the keyspace without HTTP. */
@@ -164,7 +164,7 @@ export async function startServer(
   const parts = partsOf(service, config, shared, options.observer);
   const usage = options.usage ?? new Usage({ ...parts, access });
   const keyspace = new Keyspace({ ...parts, usage, onEvent: (event) => events.add(event) });
-  const queues = new Queues({ keyspace, takes: service.takes });
+  const queues = new QueueService({ keyspace, takes: service.takes });
   const app = await buildApp({
     keyspace,
     queues,

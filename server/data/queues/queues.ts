@@ -18,8 +18,8 @@ import { bury, type ExhaustedJob } from "./dead-letters.ts";
 import { checkPolicy } from "./policy.ts";
 import type { TakeRequests } from "./take-requests.ts";
 
-/** The parts of a node that `Queues` uses. */
-export interface QueuesOptions {
+/** The parts of a node that `QueueService` uses. */
+export interface QueueServiceOptions {
   readonly keyspace: Keyspace;
   readonly takes: Pick<TakeRequests, "take">;
   readonly work?: Pick<WorkObserver, "onJob"> | null;
@@ -29,13 +29,13 @@ export interface QueuesOptions {
  * Adds, takes, finishes and fails jobs, for every protocol. The keyspace checks the rights for
  * each step. Like its methods, these throw a `ServiceError`.
  */
-export class Queues {
+export class QueueService {
   readonly #keyspace: Keyspace;
   readonly #checks: Keyspace["checks"];
-  readonly #takes: QueuesOptions["takes"];
-  readonly #work: QueuesOptions["work"];
+  readonly #takes: QueueServiceOptions["takes"];
+  readonly #work: QueueServiceOptions["work"];
 
-  constructor({ keyspace, takes, work }: QueuesOptions) {
+  constructor({ keyspace, takes, work }: QueueServiceOptions) {
     this.#keyspace = keyspace;
     this.#checks = keyspace.checks;
     this.#takes = takes;

@@ -13,7 +13,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import type { Tracer } from "../../base/tracing/tracing.ts";
 import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
-import type { Queues } from "../../data/queues/queues.ts";
+import type { QueueService } from "../../data/queues/queues.ts";
 import type { NodeInsight } from "../../telemetry/insight.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
 import { charge, chargeFailure } from "./kit/charges.ts";
@@ -67,7 +67,7 @@ import { watchRoutes } from "./watch/routes.ts";
 /** The parts of a node that the HTTP server uses. */
 export interface AppOptions {
   readonly keyspace: Keyspace;
-  readonly queues: Queues;
+  readonly queues: QueueService;
   readonly namespaces: Namespaces;
   readonly service: ClusterService;
   /** Checks the tokens and the rights of clients. */
@@ -126,15 +126,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();
-  const connections = new Connections({
-    certificate: options.certificate,
-    budget: options.budget,
-    proxies: new TrustedProxies(config.httpTrustedProxies),
-    stalledMs: config.bodyTimeoutMs,
-    extraBytes: access.issuers.length > 0 ? jwtBytes : 0,
-    onRefused,
-    onCut: (reason) => observer?.onCut(reason),
-  });
+  const connections = connectionsOf(options, onRefused);
   const app = createFastify(options, brokenRequests, connections);
   const gate = new Gate(access, keyspace.openGrants, options.audit, options.nodeToken);
   const kit: RouteKit = {
@@ -191,6 +183,19 @@ export async function buildApp(options: AppOptions): Promise<App> {
   allowed.addRoutes();
   await app.ready();
   return { fastify: app };
+}
+
+function connectionsOf(options: AppOptions, onRefused: (code: ErrorCode) => void): Connections {
+  const { config, access, observer } = options;
+  return new Connections({
+    certificate: options.certificate,
+    budget: options.budget,
+    proxies: new TrustedProxies(config.httpTrustedProxies),
+    stalledMs: config.bodyTimeoutMs,
+    extraBytes: access.issuers.length > 0 ? jwtBytes : 0,
+    onRefused,
+    onCut: (reason) => observer?.onCut(reason),
+  });
 }
 
 function answerError(...[error, request, reply, log]: Parameters<typeof answerProblem>): void {

@@ -6,7 +6,7 @@ import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { Queues } from "../../../server/data/queues/queues.ts";
+import type { QueueService } from "../../../server/data/queues/queues.ts";
 import { surveyArchive } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
@@ -27,7 +27,7 @@ const names = Array.from({ length: 8 }, (_, at) => `q/${at}`);
 
 function use<T>(
   cluster: ScriptedCluster,
-  run: (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>,
+  run: (keyspace: Keyspace, call: Call, queues: QueueService) => Promise<T>,
   via = "n1",
 ) {
   return cluster.run(

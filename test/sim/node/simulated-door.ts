@@ -2,7 +2,7 @@ import { Revision } from "../../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../../../server/base/api/errors.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { Queues } from "../../../server/data/queues/queues.ts";
+import type { QueueService } from "../../../server/data/queues/queues.ts";
 import type { CommandRequest } from "../../../server/data/keyspace/operations.ts";
 import type { SuccessOf } from "../../../server/data/keyspace/results.ts";
 import type {
@@ -45,12 +45,12 @@ export class SimulatedDoors implements Doors {
 /** Sends one request to the keyspace of one simulated node. */
 class SimulatedDoor implements Door {
   readonly #keyspace: Keyspace;
-  readonly #queues: Queues;
+  readonly #queues: QueueService;
   readonly #call: Call;
   readonly #senders: Senders;
 
   constructor(
-    { keyspace, queues }: { keyspace: Keyspace; queues: Queues },
+    { keyspace, queues }: { keyspace: Keyspace; queues: QueueService },
     call: Call,
     senders: Senders,
   ) {

@@ -2,7 +2,7 @@ import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { Queues } from "../../../server/data/queues/queues.ts";
+import type { QueueService } from "../../../server/data/queues/queues.ts";
 import type { Fence } from "../../../storage/commands/commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import { make } from "../../support/shard-harness.ts";
@@ -223,10 +223,10 @@ export class Bulk implements Part {
   }
 
   #send<T>(run: Run<T>) {
-    const send = async (node: { keyspace: Keyspace; queues: Queues }, call: Call) =>
+    const send = async (node: { keyspace: Keyspace; queues: QueueService }, call: Call) =>
       run(node.keyspace, call, node.queues);
     return this.#stage.request("bulk", true, send, this.#generation);
   }
 }
 
-type Run<T> = (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>;
+type Run<T> = (keyspace: Keyspace, call: Call, queues: QueueService) => Promise<T>;

@@ -3,7 +3,7 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { TakenKey } from "../../../server/base/api/service.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { Queues } from "../../../server/data/queues/queues.ts";
+import type { QueueService } from "../../../server/data/queues/queues.ts";
 import { requeue } from "../../../server/data/queues/requeue.ts";
 import type { ChangeEvent, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
@@ -33,14 +33,14 @@ interface Job {
 }
 
 type Change = "queued" | "finished" | "replaced" | "exhausted" | "buried" | "requeued";
-type Entrances = { readonly keyspace: Keyspace; readonly queues: Queues };
+type Entrances = { readonly keyspace: Keyspace; readonly queues: QueueService };
 type Run<T> = (node: Entrances, call: Call, idempotency: IdempotencyKey) => Promise<T>;
 
 /**
  * Jobs with delays, retries and dead letters, jobs that are written again, and requests on prefixes
  * that are repeated. Each value is unique, so the logs show what has become of it.
  */
-export class Queues implements Part {
+export class QueueService implements Part {
   readonly isRenewed = true;
   readonly #stage: Stage;
   readonly #generation: Generation;

@@ -1,7 +1,7 @@
 import type { Revision } from "../../../cluster/types.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { Queues } from "../../../server/data/queues/queues.ts";
+import type { QueueService } from "../../../server/data/queues/queues.ts";
 import type {
   CommandRequest,
   TransactionRequest,
@@ -313,7 +313,7 @@ export class Clients {
 
   async #ask<T>(
     writes: boolean,
-    run: (keyspace: Keyspace, call: Call, queues: Queues) => Promise<T>,
+    run: (keyspace: Keyspace, call: Call, queues: QueueService) => Promise<T>,
   ) {
     const { asking } = this.#options;
     const ending = await asking.ask(asking.pickMachine(), writes, (node, context, gone) =>

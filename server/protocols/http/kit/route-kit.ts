@@ -4,7 +4,7 @@ import type { Config } from "../../../base/config/config.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import type { Keyspace } from "../../../data/keyspace/keyspace.ts";
-import type { Queues } from "../../../data/queues/queues.ts";
+import type { QueueService } from "../../../data/queues/queues.ts";
 import type { AccessControl } from "../../../base/access/access-control.ts";
 import type { Exchange } from "./exchange.ts";
 import type { Connections } from "./connections.ts";
@@ -93,7 +93,7 @@ export interface ResponseDocs {
 /** The parts of the HTTP server that all routes use. */
 export interface RouteKit {
   readonly keyspace: Keyspace;
-  readonly queues: Queues;
+  readonly queues: QueueService;
   /** Only for routes about the cluster. Routes for keys use `keyspace`. */
   readonly service: ClusterService;
   readonly config: Config;
