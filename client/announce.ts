@@ -1,14 +1,17 @@
 import type { Caller } from "./caller.ts";
+import { answerWith } from "./calls/miss.ts";
 import type { PutOptions } from "./calls/options.ts";
-import { logError } from "./connection.ts";
-import { afterChange, FlotillaError, hasCode } from "./errors.ts";
+import { afterChange, hasCode } from "./errors.ts";
 import { isStreamed } from "./large/source.ts";
+import { Setbacks } from "./setbacks.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "./time.ts";
 import { encodeValue, keyBytes, type Value } from "./values.ts";
-import { groupPath, parseDocument, ttlText } from "./wire.ts";
+import { groupPath, ttlText } from "./wire.ts";
 
 /** How to renew and to end an announcement. */
 interface Upkeep {
+  /** The key, or the name of the group. */
+  readonly name: string;
   readonly ttlMs: number;
   /** Aborted when the client is closed. */
   readonly closing: AbortSignal;
@@ -22,6 +25,7 @@ interface Upkeep {
  */
 export class Announcement implements AsyncDisposable {
   readonly #upkeep: Upkeep;
+  readonly #setbacks: Setbacks;
   readonly #forget: () => void;
   #timer: Timer;
   #renewing: Promise<unknown> = Promise.resolve();
@@ -34,6 +38,7 @@ export class Announcement implements AsyncDisposable {
    */
   constructor(upkeep: Upkeep) {
     this.#upkeep = upkeep;
+    this.#setbacks = new Setbacks(`the announcement of ${upkeep.name}`);
     this.#aliveUntilMs = now() + upkeep.ttlMs;
     this.#timer = this.#renewLater();
     this.#forget = onAbort(upkeep.closing, () => this.#timer.cancel());
@@ -81,10 +86,7 @@ export class Announcement implements AsyncDisposable {
       if (hasCode(error, "closed")) {
         return;
       }
-      // While no node can be reached, there is nothing to do but to try again.
-      if (!(error instanceof FlotillaError) || error.problem["retryable"] === false) {
-        logError(error);
-      }
+      this.#setbacks.report(error);
     }
     if (!this.#isEnded && !this.#upkeep.closing.aborted) {
       this.#timer = this.#renewLater();
@@ -114,6 +116,7 @@ export async function announce(
   const store = (): Promise<unknown> => keys.put(key, fixed?.bytes ?? value, options);
   await store();
   return new Announcement({
+    name: key,
     ttlMs,
     closing: keys.closing,
     // The key may have expired, for example while this machine was asleep.
@@ -136,14 +139,14 @@ export async function announceAll(
   const send = async (method: "PUT" | "DELETE", timeout: Duration) => {
     const path = groupPath(group, method === "PUT" ? { ttl: ttlText(ttlMs) } : {});
     const request = { method, path, kind: "repeatable", key: keyBytes(group) } as const;
-    return parseDocument((await caller.call({ ...request, isUrgent: true }, { timeout })).body);
+    return caller.call({ ...request, isUrgent: true }, { timeout });
   };
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;
   const renew = async (): Promise<void> => {
     await caller.endpoints.discover();
     const sentMs = now();
-    const { created } = await send("PUT", ttlMs);
+    const { created } = answerWith(await send("PUT", ttlMs), "created");
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
     if (created === true || now() >= aliveUntilMs) {
@@ -153,7 +156,8 @@ export async function announceAll(
     }
     aliveUntilMs = sentMs + ttlMs;
   };
-  const upkeep = { ttlMs, closing: caller.closing, renew, remove: () => send("DELETE", ttlMs) };
+  const remove = (): Promise<unknown> => send("DELETE", ttlMs);
+  const upkeep = { name: group, ttlMs, closing: caller.closing, renew, remove };
   // An earlier run of this program may have left the group behind. Delete its old keys.
   await upkeep.remove();
   await renew().catch((error: unknown) => Promise.reject(afterChange(error)));

@@ -173,6 +173,8 @@ export class Caller {
   /** The running check of each node. All watches share it. */
   readonly #checks = new Map<string, Promise<boolean>>();
   #keylessUntilMs = 0;
+  /** Whether any request was answered without a refusal of its token. */
+  #wasAccepted = false;
 
   constructor(transport: Transport, options: FlotillaOptions) {
     const { endpoints, token, timeout = "10s", combine = true } = options;
@@ -199,6 +201,11 @@ export class Caller {
   /** Time limit of a call that has none of its own. */
   get timeoutMs(): number {
     return milliseconds(this.#timeout);
+  }
+
+  /** Whether the token comes from a function that has returned an accepted one before. */
+  get mayGetValidToken(): boolean {
+    return typeof this.#token === "function" && this.#wasAccepted;
   }
 
   /** Ends all calls and closes all connections. */
@@ -317,6 +324,7 @@ export class Caller {
         signal,
       );
       if (answer.status < 300) {
+        this.#wasAccepted = true;
         return answer;
       }
       const refusal = failureOf(answer, await answer.bytes());
@@ -400,6 +408,7 @@ export class Caller {
         return null;
       }
       this.note(endpoint, request, answer);
+      this.#wasAccepted ||= answer.status !== 401;
       if (answer.status < 300) {
         return { url, body: answer.body, header: (name) => answer.header(name) };
       }
@@ -493,6 +502,7 @@ export class Caller {
       const detail = problemOf(body)?.["detail"] ?? `${path} returned status ${status}`;
       throw new Error(`${url}: ${text(detail)}`);
     }
+    this.#wasAccepted = true;
     return parseDocument(body);
   }
 }

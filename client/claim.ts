@@ -1,12 +1,14 @@
 import type { Caller } from "./caller.ts";
 import { lockKey } from "./calls/key-names.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
+import { answerWith } from "./calls/miss.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { pause } from "./calls/ending.ts";
 import { limitedPauseMs } from "./calls/rounds.ts";
 import { afterChange, FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import { signalsOf } from "./large/attempts.ts";
 import type { Fence } from "./operations.ts";
+import { mayHeal, setbackPauseMs, type Setbacks } from "./setbacks.ts";
 import { milliseconds, now, sleep, unlessAborted, type Duration } from "./time.ts";
 import { keyBytes, textOf } from "./values.ts";
 import { jsonBody, keyOf, listOf, lockPath, parseDocument, paths, pathWith, text } from "./wire.ts";
@@ -27,6 +29,12 @@ export interface ClaimOptions extends ConnectionOptions {
   readonly wait?: Duration;
   /** Ends the wait. */
   readonly signal?: AbortSignal;
+}
+
+/** How a worker or a candidate waits for a claim. */
+export interface Persistence {
+  /** Gets every error that a wait may heal. Without it, the wait outlasts only brief ones. */
+  readonly setbacks?: Setbacks;
 }
 
 /** One request for a claim. */
@@ -52,20 +60,6 @@ const renewalAttemptMsMin = 250;
 
 /** Error codes after which a later request may get the claim. */
 const busyCodes = ["locked", "lock_lost", "queue_empty"];
-
-/** Codes of errors that disappear when the nodes have recovered. */
-const temporaryCodes = [
-  "unreachable",
-  "timeout",
-  "no_leader",
-  "key_locked",
-  "key_moving",
-  "outcome_unknown",
-  "starting",
-  "shutting_down",
-  "overloaded",
-  "rate_limited",
-] as const;
 
 /** Returns the time to live of a claim. */
 export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
@@ -149,14 +143,15 @@ async function checkNodes(
 
 async function askUntilGranted<Result extends { readonly claim: Claim }>(
   caller: Caller,
-  options: ClaimOptions,
+  options: ClaimOptions & Persistence,
   ask: (how: Ask) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
-  const { signal = caller.closing } = options;
+  const { signal = caller.closing, setbacks } = options;
   const ttlMs = ttlOf(options);
   const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
   /** The most informative failure since a node has last served the request. */
   let best: FlotillaError | null = null;
+  let failures = 0;
   for (;;) {
     const sentMs = now();
     // If no node has answered yet, ask without waiting, so that a wrong address fails in time.
@@ -176,25 +171,45 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
         : sentMs + ttlMs;
       return { ...result, validUntilMs };
     } catch (error) {
-      // After a node has answered once, keep trying when the nodes fail. Before that, the address
-      // may be wrong, so fail at once.
-      const isTemporary = caller.endpoints.hasAnswered && hasCode(error, ...temporaryCodes);
-      const isBusy = hasCode(error, ...busyCodes);
-      best = isTemporary && error instanceof FlotillaError ? moreInformative(best, error) : null;
+      // The reason of a signal can be any error, also one that would be waited out.
+      const isBusy = !signal.aborted && hasCode(error, ...busyCodes);
+      const isTemporary =
+        !signal.aborted &&
+        !isBusy &&
+        mayHeal(caller, error) &&
+        (setbacks !== undefined || passesSoon(error));
+      best = isTemporary ? moreInformative(best, error) : null;
+      failures = isTemporary ? failures + 1 : 0;
       if (isLast || !(isTemporary || isBusy)) {
         // An earlier failure must not hide that the last attempt may have been applied.
         throw best === null || (error instanceof FlotillaError && error.applied !== best.applied)
           ? error
           : best;
       }
+      if (isTemporary) {
+        setbacks?.report(error);
+      }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
-      const pauseMs = hasCode(error, "rate_limited")
-        ? Math.min(endMs - now(), limitedPauseMs(error.problem["retry_after_ms"], Infinity))
-        : Number(isTemporary || isEarly) * pauseMsMin;
-      await pause(Math.max(0, pauseMs), [signal, caller.closing]);
+      const pauseMs = isTemporary
+        ? pauseAfter(error, failures - 1, now() - sentMs)
+        : Number(isEarly) * pauseMsMin;
+      await pause(Math.max(0, Math.min(pauseMs, endMs - now())), [signal, caller.closing]);
     }
   }
+}
+
+/** Returns whether an error passes without an operator, so that a single call can wait it out. */
+function passesSoon({ code, status = 503, problem }: FlotillaError): boolean {
+  const isRetryable = problem["retryable"] ?? (status >= 500 || status === 429);
+  return isRetryable === true && code !== "upgrade_pending";
+}
+
+/** A call that has failed slowly has already paused between its own attempts. */
+function pauseAfter({ code, problem }: FlotillaError, earlier: number, tookMs: number): number {
+  return code === "rate_limited"
+    ? limitedPauseMs(problem["retry_after_ms"], Infinity)
+    : Math.max(pauseMsMin, setbackPauseMs(earlier) - tookMs);
 }
 
 /** Renews a claim. Returns the time until which nobody else can have it. */
@@ -211,7 +226,8 @@ export async function renew(
   // A node that does not answer must not use up the time that the claim has left.
   const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
   void caller.endpoints.discover();
-  await caller.call({ ...request, key: keyBytes(name), attemptMs, isUrgent: true }, { timeout });
+  const how = { key: keyBytes(name), attemptMs, isUrgent: true };
+  answerWith(await caller.call({ ...request, ...how }, { timeout }), "token");
   return sentMs + ttlMs;
 }
 

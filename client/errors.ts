@@ -11,6 +11,7 @@ export type ClientCode =
   | "conflict"
   | "value_gone"
   | "value_not_loaded"
+  | "job_timeout"
   | "aborted";
 
 /** Details of a failed call. */

@@ -40,7 +40,8 @@ export type {
 } from "./calls/terraform.ts";
 export type { ClaimOptions } from "./claim.ts";
 export type { ConnectionOptions, ConnectionState } from "./connection.ts";
-export type { FailResult, Job } from "./queues/job.ts";
+export type { ElectOptions } from "./elect.ts";
+export type { FailOptions, FailResult, Job } from "./queues/job.ts";
 export type { TakeOptions } from "./queues/take.ts";
 export type { WorkOptions } from "./queues/worker.ts";
 export type { JobInfo, QueueCounts, RequeueOptions } from "./calls/queues.ts";

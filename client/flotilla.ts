@@ -6,10 +6,12 @@ import {
   checkName,
   checkOperations,
   checkOptions,
+  checkRun,
   checkTransaction,
 } from "./calls/checks.ts";
 import { compact, type Compaction, type CompactOptions } from "./calls/compaction.ts";
 import { deletePrefix } from "./calls/delete-prefix.ts";
+import { answerWith } from "./calls/miss.ts";
 import { enqueue } from "./calls/enqueue.ts";
 import { countKeys, listEntries } from "./calls/list.ts";
 import type {
@@ -54,7 +56,8 @@ import { signalsOf } from "./large/attempts.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
-import { acquire, elect, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
+import { elect, type ElectOptions } from "./elect.ts";
+import { acquire, holder, type Lock, type LockHolder, type LockOptions } from "./lock.ts";
 import {
   announce,
   announceAll,
@@ -374,7 +377,7 @@ export class FlotillaClient implements AsyncDisposable {
    */
   async elect(
     name: string,
-    options: LockOptions,
+    options: ElectOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
     checkName("the name of an election", name);
@@ -408,9 +411,10 @@ export class FlotillaClient implements AsyncDisposable {
   }
 
   /**
-   * Takes jobs, and calls `run` with each job. A job is finished when `run` resolves. If `run`
-   * rejects, the job is retried according to `attempts` and `backoff`. Without these, it goes to
-   * another worker, and this call rejects. Resolves after `signal`, when all jobs have ended.
+   * Takes jobs, and calls `run` with each job. A job is finished when `run` resolves, unless `run`
+   * has read `job.signal` and that is aborted. If `run` rejects, the job is retried according to
+   * `attempts` and `backoff`. Without these, it goes to another worker, and this call rejects.
+   * Resolves after `signal`, when all jobs have ended.
    */
   async work(
     prefix: string,
@@ -418,6 +422,7 @@ export class FlotillaClient implements AsyncDisposable {
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
     checkName("the prefix of a queue", prefix);
+    checkRun(run);
     return work(this.#caller, prefix, checkOptions("work", options), run);
   }
 
@@ -549,7 +554,8 @@ export class FlotillaClient implements AsyncDisposable {
     more: Content = {},
   ): Promise<boolean> {
     const query = { op: "touch", ...wire.ttlQuery(ttl) };
-    return (await orNull(this.#write("POST", key, query, more, options))) !== null;
+    const answer = await orNull(this.#write("POST", key, query, more, options));
+    return answer !== null && Boolean(answerWith(answer, "revision"));
   }
 
   #write(

@@ -1,8 +1,9 @@
 import { randomName } from "./encoding.ts";
 import type { Caller, CallOptions } from "./caller.ts";
 import { holderOf, lockJson } from "./calls/lock-documents.ts";
+import { answerWith } from "./calls/miss.ts";
 import { leave, leaveMsMin, pauseMsMin, renew, ttlOf, waitForClaim } from "./claim.ts";
-import type { Claim, ClaimOptions } from "./claim.ts";
+import type { Claim, ClaimOptions, Persistence } from "./claim.ts";
 import { callSafely } from "./connection.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError } from "./errors.ts";
 import { after, now, onAbort, type Timer } from "./time.ts";
@@ -185,7 +186,11 @@ export class Lock implements Claim, AsyncDisposable {
 /**
  * Acquires a lock. Rejects with the code `locked` if another program holds it until `wait` is over.
  */
-export function acquire(caller: Caller, name: string, options: LockOptions): Promise<Lock> {
+export function acquire(
+  caller: Caller,
+  name: string,
+  options: LockOptions & Persistence,
+): Promise<Lock> {
   return caller.beforeClose(acquireOrLeave(caller, name, options));
 }
 
@@ -203,7 +208,7 @@ async function acquireOrLeave(caller: Caller, name: string, options: LockOptions
       const path = lockPath(name, { wait: `${waitMs}ms`, stay: !isLast });
       const request = { method: "POST", path, kind: "repeatable", key, waitMs, ...body } as const;
       const answer = await caller.call({ ...request, isUrgent: true }, call);
-      return { claim: { name, owner, token: text(parseDocument(answer.body)["token"]) } };
+      return { claim: { name, owner, token: text(answerWith(answer, "token")["token"]) } };
     },
     // The place in the queue may remain, or the lock was granted and the answer was lost. Wait
     // for the result, because the program may end as soon as this call has.
@@ -225,43 +230,4 @@ export async function holder(
     options,
   );
   return holderOf(parseDocument(answer.body));
-}
-
-/**
- * Runs `lead` in one program at a time. Waits until this program is the leader. If it loses the
- * leadership while `lead` runs, `lead` is expected to end, and the program is a candidate again.
- * Resolves when `lead` has ended by itself, or when `options.signal` is aborted.
- */
-export async function elect(
-  caller: Caller,
-  name: string,
-  options: LockOptions,
-  lead: (leadership: Lock) => Promise<void>,
-): Promise<void> {
-  const { signal = caller.closing } = options;
-  await untilAborted(signal, async () => {
-    for (let isOver = false; !isOver;) {
-      await using leadership = await acquire(caller, name, options);
-      leadership.stopWith(signal);
-      try {
-        await lead(leadership);
-        isOver = !leadership.signal.aborted;
-      } catch (error) {
-        if (!leadership.signal.aborted) {
-          throw error;
-        }
-      }
-    }
-  });
-}
-
-/** Runs a function. Ignores its error if `signal` is aborted. */
-async function untilAborted(signal: AbortSignal, run: () => Promise<void>): Promise<void> {
-  try {
-    await run();
-  } catch (error) {
-    if (!signal.aborted) {
-      throw error;
-    }
-  }
 }

@@ -5,6 +5,7 @@ import { callSafely, logError, type ConnectionState } from "./connection.ts";
 import { NotDoneError } from "./errors.ts";
 import { MirrorLoader } from "./large/mirror-loader.ts";
 import type { Scope } from "./scope.ts";
+import { mayHeal, warn } from "./setbacks.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
 import { watch, type WatchOptions } from "./watch.ts";
 
@@ -127,12 +128,18 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     };
     const onConnection = (state: ConnectionState): unknown => {
       this.#hasContact = state.isConnected;
+      if (listener === undefined && isComplete && !state.isConnected) {
+        warn(`a mirror is not connected, and keeps trying: ${state.reason}`);
+      }
       return listener?.(state);
     };
     const { signal } = this.#closing;
     const how = { initial: true, signal, onConnection, largeBytesMax: 0 };
     const loader = new MirrorLoader(caller, signal, this.#options.largeBytesMax);
-    const events = watch(caller, { ...what, ...how }, listener !== undefined);
+    // A program that waits for the first copy must learn why there is none.
+    const outlasts = (error: unknown): boolean =>
+      (isComplete || listener !== undefined) && mayHeal(caller, error);
+    const events = watch(caller, { ...what, ...how }, listener !== undefined, outlasts);
     for await (const event of events) {
       if (event.type === "reset") {
         arriving = new Map();

@@ -5,6 +5,7 @@ import {
   checkName,
   checkOperations,
   checkOptions,
+  checkRun,
   checkTransaction,
 } from "./calls/checks.ts";
 import { changedKey } from "./calls/key-names.ts";
@@ -28,6 +29,7 @@ import type {
   TransactionResult,
   Ttl,
 } from "./operations.ts";
+import type { ElectOptions } from "./elect.ts";
 import type { Job } from "./queues/job.ts";
 import type { TakeOptions } from "./queues/take.ts";
 import type { WorkOptions } from "./queues/worker.ts";
@@ -221,7 +223,7 @@ export class PrefixView {
 
   async elect(
     name: string,
-    options: LockOptions,
+    options: ElectOptions,
     lead: (leadership: Lock) => Promise<void>,
   ): Promise<void> {
     return this.#client.elect(this.#filledName(name), options, (lock) =>
@@ -253,6 +255,7 @@ export class PrefixView {
     options: WorkOptions,
     run: (job: Job) => Promise<void>,
   ): Promise<void> {
+    checkRun(run);
     return this.#client.work(this.#filledName(prefix), this.#takeOptions("work", options), (job) =>
       run(this.#scope.claim(job)),
     );

@@ -3,6 +3,7 @@ import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { stoppableRuns } from "./calls/ending.ts";
+import { foreignAnswer } from "./calls/miss.ts";
 import { limitedPauseMs } from "./calls/rounds.ts";
 import type { Endpoint } from "./endpoints.ts";
 import { FlotillaError, hasCode, moreInformative, NotDoneError, type Failure } from "./errors.ts";
@@ -86,6 +87,8 @@ interface Watching {
   /** Aborted when the watch ends, for whatever reason. */
   readonly signal: AbortSignal;
   readonly reporter: ConnectionReporter;
+  /** Returns whether the watch goes on after an error that would end a plain one. */
+  readonly outlasts: (error: unknown) => boolean;
   /** Whether any node has answered a request of this watch. */
   hasAnswered: boolean;
   /** Whether the last node has failed to deliver. The next one must then show that it can. */
@@ -106,6 +109,7 @@ export function watch(
   caller: Caller,
   options: WatchOptions,
   waitsForNodes = options.onConnection !== undefined,
+  outlasts: Watching["outlasts"] = () => false,
 ): AsyncGenerator<WatchEvent> {
   const start = (signal: AbortSignal) => {
     const reporter = new ConnectionReporter(options.onConnection);
@@ -115,6 +119,7 @@ export function watch(
       options,
       signal,
       reporter,
+      outlasts,
       hasAnswered: false,
       isInDoubt: false,
       position: options.after,
@@ -154,7 +159,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (isEnded()) {
         return;
       }
-      if (!isTemporary(error)) {
+      if (!isTemporary(error) && !watching.outlasts(error)) {
         throw error;
       }
       if (await waitIfLimited(error, failures, signal)) {
@@ -275,6 +280,10 @@ async function* receive(watching: Watching, endpoint: Endpoint) {
     const path = watchPath(options, position === undefined);
     const answer = await caller.open(endpoint, path, headersAfter(position), connection.signal);
     isOpen = watching.hasAnswered = true;
+    if (answer.header("content-type")?.startsWith("text/event-stream") === false) {
+      connection.abort(foreignAnswer(endpoint.url));
+      connection.signal.throwIfAborted();
+    }
     hasLiveness = answer.header(answerNames.liveness) === "true";
     // A node that is cut off from the others accepts a watch, but has no changes to send.
     if (!hasLiveness && (!watching.isInDoubt || (await caller.isReady(endpoint.url)))) {

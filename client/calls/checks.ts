@@ -113,9 +113,16 @@ const optionsByMethod = {
   transaction: { ...read, fence: "any" },
   batch: write,
   lock,
-  elect: lock,
+  elect: { ...lock, onError: "function" },
   take: { ...take, idempotencyKey: "string" },
-  work: { ...take, concurrency: "count" },
+  work: {
+    ...take,
+    concurrency: "count",
+    jobTimeout: "any",
+    untilEmpty: "boolean",
+    onError: "function",
+  },
+  fail: { final: "boolean", delay: "any", at: "any" },
   queue: call,
   requeue: { ...call, key: "string" },
   holder: call,
@@ -331,6 +338,13 @@ export function checkName(what: string, name: string): string {
     throw new TypeError(`${what} has a lone surrogate, which UTF-8 cannot represent`);
   }
   return name;
+}
+
+/** Throws unless a worker has a function. Otherwise, each of its jobs would fail. */
+export function checkRun(run: unknown): void {
+  if (typeof run !== "function") {
+    throw new TypeError("the third argument of work must be a function");
+  }
 }
 
 /** Throws unless all operations are known, and have only their own members. */

@@ -1,6 +1,6 @@
 import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
-import type { Failure } from "../errors.ts";
+import { OutcomeUnknownError, type Failure } from "../errors.ts";
 import { ConnectError, type HttpAnswer } from "../transport.ts";
 import { textOf } from "../values.ts";
 import { answerNames, parseDocument, text, type Document } from "../wire.ts";
@@ -93,6 +93,31 @@ export function problemOf(bytes: Uint8Array): Document | null {
   } catch {
     return null;
   }
+}
+
+/**
+ * Returns the document of a successful answer. Throws if it lacks a member that a node always
+ * sends, because a proxy can answer 200 with a page of its own.
+ */
+export function answerWith(
+  { url, body }: { readonly url: string; readonly body: Uint8Array },
+  member: string,
+): Document {
+  try {
+    const document = parseDocument(body);
+    if (member in document) {
+      return document;
+    }
+  } catch {
+    // The error below says more.
+  }
+  throw foreignAnswer(url);
+}
+
+/** Returns the error for an answer that reports success, but does not come from a node. */
+export function foreignAnswer(url: string): OutcomeUnknownError {
+  const message = `the answer from ${url} does not come from a Flotilla node`;
+  return new OutcomeUnknownError({ code: "bad_answer", message }, null);
 }
 
 /** Returns the message of an error. */

@@ -1,26 +1,53 @@
 import type { Caller } from "../caller.ts";
-import { checkOperations } from "../calls/checks.ts";
+import { checkOperations, checkOptions } from "../calls/checks.ts";
 import { lockKey } from "../calls/key-names.ts";
+import { answerWith } from "../calls/miss.ts";
 import { pastLimit } from "../calls/rounds.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { shareClass } from "../copies.ts";
-import { NotDoneError } from "../errors.ts";
+import { hasCode, NotDoneError } from "../errors.ts";
 import { Lock } from "../lock.ts";
 import type { Operation } from "../operations.ts";
 import { Scope } from "../scope.ts";
-import { keyBytes, textOf, type Entry } from "../values.ts";
-import { jsonBody, parseDocument, queuePath, transactionJson } from "../wire.ts";
+import { warn } from "../setbacks.ts";
+import { milliseconds, type Duration } from "../time.ts";
+import { keyBytes, type Entry } from "../values.ts";
+import { jsonBody, queuePath, transactionJson, ttlText } from "../wire.ts";
+import { errorText } from "./error-text.ts";
 import { sendFinish, type JobClaim } from "./requests.ts";
 
-/** The state of a job after a failure. `failed` means that it is a dead letter. */
+/** What becomes of a failed job, in place of its backoff. Give at most one of these. */
+export interface FailOptions {
+  /** Makes the job a dead letter now. The worker needs the option `failed`. */
+  readonly final?: boolean | undefined;
+  /** Time until the next attempt. */
+  readonly delay?: Duration | undefined;
+  /** Time of day of the next attempt. A text has the form of RFC 3339. */
+  readonly at?: Date | string | undefined;
+}
+
+/**
+ * The state of a job after a failure. `failed` means that it is a dead letter, and `expiring` that
+ * its time to live ends before its next attempt.
+ */
 export interface FailResult {
-  readonly state: "waiting" | "delayed" | "failed";
+  readonly state: "waiting" | "delayed" | "failed" | "expiring";
   /** Time until a delayed job returns. */
   readonly delayMs: number | undefined;
 }
 
-/** A node keeps only the first 1,000 bytes of an error. */
-const errorCharactersMax = 1000;
+/** What a program has done with its job. */
+interface JobState {
+  /** The job's signal. Reading it here does not count in `wasSignalRead`. */
+  readonly signal: AbortSignal;
+  readonly wasSignalRead: boolean;
+  /** Whether the program has finished the job, or has given it back. */
+  readonly isSettled: boolean;
+  /** A call of `finish` that has not ended yet. */
+  readonly finishing: Promise<void> | null;
+  /** The call of `fail`. */
+  readonly failure: { readonly error: unknown; readonly result: Promise<FailResult> } | null;
+}
 
 /**
  * A job that this program has taken from a queue. The claim is a lock with the name of the key: the
@@ -42,7 +69,10 @@ export class Job extends Lock {
   /** Whether a transaction has finished the job. */
   #isCommitted = false;
   /** The call of `fail`. The job must not be finished after it, even if no node has got it. */
-  #report: Promise<FailResult> | null = null;
+  #failure: JobState["failure"] = null;
+  #finishing: JobState["finishing"] = null;
+  #isSettled = false;
+  #wasSignalRead = false;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
   constructor(caller: Caller, entry: Entry, claim: JobClaim, ttlMs: number, validUntilMs: number) {
@@ -53,10 +83,41 @@ export class Job extends Lock {
     this.lastError = claim.lastError;
   }
 
+  /**
+   * Aborted when the claim is lost, and in `work` also by its `signal` and `jobTimeout`. If a
+   * function has read this signal and returns after its abort, `work` does not finish the job.
+   */
+  override get signal(): AbortSignal {
+    this.#wasSignalRead = true;
+    return super.signal;
+  }
+
+  /** Tells a worker what its function has done with a job. */
+  static stateOf(job: Job): JobState {
+    return job.#state();
+  }
+
+  #state(): JobState {
+    return {
+      signal: super.signal,
+      wasSignalRead: this.#wasSignalRead,
+      isSettled: this.#isSettled,
+      finishing: this.#finishing,
+      failure: this.#failure,
+    };
+  }
+
+  /** Gives the job back to its queue. That costs no attempt. */
+  override release(): Promise<void> {
+    this.#isSettled = true;
+    return super.release();
+  }
+
   /** Records that a transaction has deleted a job and ended its claim. */
   static markFinished(job: Job): void {
     if (#isCommitted in (job as object)) {
       job.#isCommitted = true;
+      job.#isSettled = true;
       job.end();
     } else {
       // The job comes from another copy of the client.
@@ -69,22 +130,30 @@ export class Job extends Lock {
    * `lock_lost` if another worker may have the job now. The keys of `writes` are those of the view
    * that has taken the job. They wait for the user's rate limit until `signal` is aborted.
    */
-  async finish(writes: readonly Operation[] = []): Promise<void> {
+  finish(writes: readonly Operation[] = []): Promise<void> {
+    this.#finishing = this.#finish(writes).finally(() => {
+      this.#finishing = null;
+    });
+    return this.#finishing;
+  }
+
+  async #finish(writes: readonly Operation[]): Promise<void> {
     checkOperations("writes", writes);
-    if (this.#report !== null) {
-      await this.#report.catch(() => {});
+    if (this.#failure !== null) {
+      await this.#failure.result.catch(() => {});
       throw new NotDoneError({ code: "lock_lost", message: `the job ${this.name} has failed` });
     }
     const key = keyBytes(lockKey(this));
     if (writes.length > 0) {
       const whole = new Scope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
-      await pastLimit([this.signal], () =>
+      await pastLimit([super.signal], () =>
         runTransaction(this.#caller, json, { fence: this }, true),
       );
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       await sendFinish(this.#caller, this);
+      this.#isSettled = true;
       this.end();
     }
   }
@@ -93,32 +162,62 @@ export class Job extends Lock {
    * Reports that this attempt has failed, and ends the claim. The job returns after its backoff, or
    * becomes a dead letter. Rejects with the code `lock_lost` if another worker may have it now.
    */
-  fail(error: unknown): Promise<FailResult> {
-    this.#report = this.#fail(error);
-    return this.#report;
+  fail(error: unknown, options: FailOptions = {}): Promise<FailResult> {
+    // If the report is lost, the claim must expire. A release would not count as an attempt.
+    const result = this.#fail(errorText(error), options).finally(() => this.end());
+    this.#failure = { error, result };
+    return result;
   }
 
-  async #fail(error: unknown): Promise<FailResult> {
+  async #fail(error: string, options: FailOptions): Promise<FailResult> {
+    let next: object | null;
+    try {
+      next = nextAttemptOf(options);
+    } catch (mistake) {
+      await this.#sendFailure({ error: errorText(mistake) });
+      throw mistake;
+    }
+    try {
+      return await this.#sendFailure({ error, ...next });
+    } catch (refusal) {
+      if (next === null || !hasCode(refusal, "bad_request")) {
+        throw refusal;
+      }
+      // The cluster is too old, or there is no place for dead letters. The attempt still counts.
+      const wish = JSON.stringify(next);
+      warn(`${this.name} fails in the usual way, because ${wish} was refused: ${refusal.message}`);
+      return this.#sendFailure({ error });
+    }
+  }
+
+  async #sendFailure(report: object): Promise<FailResult> {
     const path = queuePath(lockKey(this), { token: this.token });
     const request = { method: "PATCH", path, kind: "write", key: keyBytes(lockKey(this)) } as const;
-    const body = jsonBody({ error: errorText(error) });
-    try {
-      const answer = await this.#caller.call({ ...request, ...body, isUrgent: true });
-      const { state, delay_ms: delayMs } = parseDocument(answer.body);
-      return { state, delayMs } as FailResult;
-    } finally {
-      // If the report is lost, the claim must expire. A release would not count as an attempt.
-      this.end();
-    }
+    const answer = await this.#caller.call({ ...request, ...jsonBody(report), isUrgent: true });
+    const { state, delay_ms: delayMs } = answerWith(answer, "state");
+    return { state, delayMs } as FailResult;
   }
 }
 
-/** A program can throw anything, also an object that `String` refuses. */
-function errorText(error: unknown): string {
-  try {
-    const whole = String(error) === "[object Object]" ? JSON.stringify(error) : String(error);
-    return textOf(new TextEncoder().encode(whole.slice(0, errorCharactersMax)));
-  } catch {
-    return "an error without text";
+/** Returns the member of a failure's report that replaces the backoff, or null if there is none. */
+function nextAttemptOf(options: FailOptions): object | null {
+  const { final, delay, at } = checkOptions("fail", options);
+  const members = [
+    final === true && { final },
+    delay !== undefined && { delay: ttlText(milliseconds(delay)) },
+    at !== undefined && { at: timeOfDay(at) },
+  ].filter((member) => member !== false);
+  if (members.length > 1) {
+    throw new TypeError("the options of fail: give only one of final, delay and at");
   }
+  return members[0] ?? null;
+}
+
+/** Returns a time as RFC 3339. Throws a RangeError if it is none, or lacks its zone. */
+export function timeOfDay(at: Date | string): string {
+  const hasZone = typeof at !== "string" || /^\d{4}-.*T.*(Z|[+-]\d\d:\d\d)$/i.test(at);
+  if (!hasZone || Number.isNaN(new Date(at).getTime())) {
+    throw new RangeError(`${String(at)} is not a time such as 2030-03-01T09:00:00Z`);
+  }
+  return new Date(at).toISOString();
 }

@@ -1,19 +1,11 @@
 /** The requests that take and finish a job. */
 import type { Caller } from "../caller.ts";
 import { isText, lockKey } from "../calls/key-names.ts";
+import { answerWith } from "../calls/miss.ts";
 import { optionalText } from "../calls/queues.ts";
 import type { Ask, Claim } from "../claim.ts";
 import { keyBytes, textOf, type Entry } from "../values.ts";
-import {
-  answerNames,
-  documentOf,
-  entryOf,
-  headerNames,
-  keyOf,
-  parseDocument,
-  queuePath,
-  text,
-} from "../wire.ts";
+import { answerNames, documentOf, entryOf, headerNames, keyOf, queuePath, text } from "../wire.ts";
 
 /** The claim of a job, with the job's earlier failures. */
 export interface JobClaim extends Claim {
@@ -52,7 +44,7 @@ export async function sendTake(caller: Caller, take: Take, { waitMs, call }: Ask
     { method: "POST", path, headers, kind: "repeatable", key, waitMs, isUrgent: true },
     call,
   );
-  const document = parseDocument(answer.body);
+  const document = answerWith(answer, "record");
   const name = keyOf(document);
   return {
     isReplayed: answer.header(answerNames.replayed) !== null,
@@ -72,5 +64,8 @@ export async function sendTake(caller: Caller, take: Take, { waitMs, call }: Ask
 export async function sendFinish(caller: Caller, claim: Claim): Promise<void> {
   const path = queuePath(lockKey(claim), { token: claim.token });
   const key = keyBytes(lockKey(claim));
-  await caller.call({ method: "DELETE", path, kind: "write", key, isUrgent: true });
+  answerWith(
+    await caller.call({ method: "DELETE", path, kind: "write", key, isUrgent: true }),
+    "key",
+  );
 }

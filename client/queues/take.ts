@@ -11,6 +11,7 @@ import {
   ttlOf,
   waitForClaim,
   type ClaimOptions,
+  type Persistence,
 } from "../claim.ts";
 import { randomName } from "../encoding.ts";
 import { afterChange, hasCode, NotDoneError } from "../errors.ts";
@@ -48,7 +49,16 @@ export function take(caller: Caller, prefix: string, options: TakeOptions): Prom
   return caller.beforeClose(takeOrLeave(caller, prefix, options));
 }
 
-async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+/** Like `take`, but leaves a large value to `loadValue`. */
+export function claimJob(
+  caller: Caller,
+  prefix: string,
+  options: TakeOptions & Persistence,
+): Promise<Job> {
+  return caller.beforeClose(claimOrLeave(caller, prefix, options));
+}
+
+async function claimOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
   options.signal?.throwIfAborted();
   caller.closing.throwIfAborted();
   const { attempts, backoff, failed } = options;
@@ -77,11 +87,23 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
         throw hasCode(error, "lock_lost") ? error : afterChange(error);
       })
     : granted.validUntilMs;
-  // The job renews its claim while a large value is loaded.
-  const job = new Job(caller, entry, claim, ttlMs, validUntilMs);
+  return new Job(caller, entry, claim, ttlMs, validUntilMs);
+}
+
+/** Loads the value of a job, if it is large. The job renews its claim meanwhile. */
+export async function loadValue(
+  caller: Caller,
+  job: Job,
+  options: Pick<TakeOptions, "largeBytesMax" | "signal">,
+): Promise<void> {
+  const signals = [Job.stateOf(job).signal, options.signal ?? caller.closing];
+  await pastLimit(signals, () => load(caller, job.entry, options));
+}
+
+async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  const job = await claimOrLeave(caller, prefix, options);
   try {
-    const signals = [job.signal, options.signal ?? caller.closing];
-    await pastLimit(signals, () => load(caller, entry, options));
+    await loadValue(caller, job, options);
     return job;
   } catch (error) {
     await job.release().catch(() => {});
@@ -89,7 +111,7 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
       return take(caller, prefix, options);
     }
     // `release` does not tell whether it has succeeded.
-    throw error instanceof NotDoneError && !(await leave(caller, claim, leaveMsMin))
+    throw error instanceof NotDoneError && !(await leave(caller, job, leaveMsMin))
       ? afterChange(error)
       : error;
   }

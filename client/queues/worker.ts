@@ -1,20 +1,35 @@
 import type { Caller } from "../caller.ts";
 import { lacksSeparator } from "../calls/warnings.ts";
 import { hasCode } from "../errors.ts";
-import { onAbort } from "../time.ts";
-import type { Job } from "./job.ts";
-import { hasRetries, take, type TakeOptions } from "./take.ts";
+import { Setbacks } from "../setbacks.ts";
+import { milliseconds, onAbort, type Duration } from "../time.ts";
+import { attempt, fail, type AttemptContext } from "./attempt.ts";
+import { Job } from "./job.ts";
+import { claimJob, hasRetries, loadValue, type TakeOptions } from "./take.ts";
+import { isFaultOfValue, untilEmpty } from "./worker-steps.ts";
 
 /** Options of `work`. */
 export interface WorkOptions extends Omit<TakeOptions, "idempotencyKey"> {
   /** Most jobs that run at the same time. The default is 1. */
   readonly concurrency?: number | undefined;
+  /**
+   * Time after which a running job has failed. Its signal is aborted, and the worker no longer
+   * waits for its function. By default, there is no limit.
+   */
+  readonly jobTimeout?: Duration | undefined;
+  /** Ends the worker when no job is waiting or running, and no retry is due within a minute. */
+  readonly untilEmpty?: boolean | undefined;
+  /**
+   * Called with each error after which the worker goes on, and with its job if it has one. By
+   * default, each is a line of `console.warn`.
+   */
+  readonly onError?: ((error: unknown, job?: Job) => unknown) | undefined;
 }
 
 /** Each job that may run needs a waiting request. */
 export const concurrencyMax = 1000;
 
-/** Runs `concurrency` workers. If one rejects, stops the others, and waits for their jobs. */
+/** Takes and runs jobs until it is told to end, or until an error that no wait can heal. */
 export async function work(
   caller: Caller,
   prefix: string,
@@ -22,79 +37,138 @@ export async function work(
   run: (job: Job) => Promise<void>,
 ): Promise<void> {
   const { concurrency, signal = caller.closing } = options;
-  if (concurrency === undefined || signal.aborted) {
-    return workInTurn(caller, prefix, options, run);
+  if (signal.aborted) {
+    return;
   }
-  if (concurrency > concurrencyMax) {
+  if (concurrency !== undefined && concurrency > concurrencyMax) {
     throw new RangeError(`the concurrency must be at most ${concurrencyMax}`);
   }
-  if (lacksSeparator(prefix)) {
+  if (concurrency !== undefined && lacksSeparator(prefix)) {
     throw new TypeError(`end the prefix of the queue with a separator, as in "${prefix}/"`);
   }
-  const stops = Array.from({ length: concurrency }, () => new AbortController());
-  const forget = onAbort(signal, () => stops.forEach((stop) => stop.abort(signal.reason)));
-  const errors: unknown[] = [];
-  const workers = stops.map((own) =>
-    workInTurn(caller, prefix, { ...options, signal: own.signal }, run).catch((error: unknown) => {
-      errors.push(error);
-      stops.forEach((stop) => stop.abort(error));
-    }),
-  );
-  await Promise.all(workers).finally(forget);
-  if (errors.length > 0) {
-    throw errors[0];
-  }
+  const worker = new Worker(caller, prefix, options, run);
+  const forget = onAbort(signal, () => worker.stop(signal.reason));
+  await worker.run().finally(forget);
 }
 
-/**
- * Takes jobs one at a time, and calls `run` with each job. Resolves when `options.signal` is
- * aborted and the current job has ended. Rejects if `run` does and there are no retries, or if no
- * node confirms that a job is finished, unless the claim of the job is lost.
- */
-async function workInTurn(
-  caller: Caller,
-  prefix: string,
-  options: TakeOptions,
-  run: (job: Job) => Promise<void>,
-): Promise<void> {
-  const { signal = caller.closing } = options;
-  const each = { ...options, idempotencyKey: undefined };
-  while (!signal.aborted) {
-    await using job = await take(caller, prefix, each).catch((error: unknown) => {
-      if (!signal.aborted) {
+/** Runs `concurrency` loops, each of which takes one job at a time. */
+class Worker {
+  readonly #prefix: string;
+  readonly #options: WorkOptions;
+  readonly #context: AttemptContext;
+  /** Each of these ends a task that waits for the queue. A shared signal would be slow. */
+  readonly #waits: AbortController[] = [];
+  /** Asks the running jobs to end. */
+  readonly #jobs = new AbortController();
+  /** Each of these wakes a loop whose `wait` is over. */
+  readonly #resting: (() => void)[] = [];
+  readonly #errors: unknown[] = [];
+  #running = 0;
+
+  constructor(caller: Caller, prefix: string, options: WorkOptions, run: AttemptContext["run"]) {
+    const { jobTimeout, onError } = options;
+    const timeoutMs = jobTimeout === undefined ? undefined : milliseconds(jobTimeout);
+    if (timeoutMs === 0) {
+      throw new RangeError("the jobTimeout must be more than 0");
+    }
+    this.#prefix = prefix;
+    this.#options = options;
+    this.#context = {
+      caller,
+      run,
+      timeoutMs,
+      onError,
+      hasRetries: hasRetries(options),
+      setbacks: new Setbacks(`the worker of ${prefix}`, onError),
+      stop: this.#jobs.signal,
+    };
+  }
+
+  /** Resolves when all loops have ended. Rejects with the first error that has ended one. */
+  async run(): Promise<void> {
+    const length = this.#options.concurrency ?? 1;
+    const tasks = Array.from({ length }, () => this.#start((stop) => this.#loop(stop)));
+    if (this.#options.untilEmpty === true) {
+      const isIdle = (): boolean => this.#running === 0;
+      tasks.push(this.#start((stop) => untilEmpty(this.#context, this.#prefix, isIdle, stop)));
+    }
+    await Promise.all(tasks);
+    if (this.#errors.length > 0) {
+      throw this.#errors[0];
+    }
+  }
+
+  /** Takes no more jobs, and aborts the signals of those that run. */
+  stop(reason: unknown): void {
+    this.#stopTaking(reason);
+    this.#jobs.abort(reason);
+  }
+
+  #stopTaking(reason?: unknown): void {
+    this.#waits.splice(0).forEach((wait) => wait.abort(reason));
+    this.#resting.splice(0).forEach((wake) => wake());
+  }
+
+  #endWith(error: unknown): void {
+    this.#errors.push(error);
+    this.stop(error);
+  }
+
+  /** When one task ends, the others take no more jobs. */
+  async #start(task: (stop: AbortSignal) => Promise<void>): Promise<void> {
+    const wait = new AbortController();
+    this.#waits.push(wait);
+    await task(wait.signal).catch((error: unknown) => this.#endWith(error));
+    this.#stopTaking();
+  }
+
+  async #loop(stop: AbortSignal): Promise<void> {
+    const { caller, setbacks } = this.#context;
+    const options = { ...this.#options, idempotencyKey: undefined, signal: stop, setbacks };
+    while (!stop.aborted) {
+      await using job = await claimJob(caller, this.#prefix, options).catch((error: unknown) =>
+        this.#withoutJob(error, stop),
+      );
+      if (job === null) {
+        continue;
+      }
+      this.#resting.pop()?.();
+      this.#running += 1;
+      job.stopWith(this.#jobs.signal);
+      // Stop the other loops before the job is given back, or one of them would take it.
+      await this.#handle(job, stop).catch((error: unknown) => this.#endWith(error));
+      this.#running -= 1;
+    }
+  }
+
+  /** A loop whose `wait` is over rests while others work. The last one ends the worker. */
+  async #withoutJob(error: unknown, stop: AbortSignal): Promise<null> {
+    if (!stop.aborted) {
+      const isLast = this.#resting.length + 1 === (this.#options.concurrency ?? 1);
+      if (isLast || !hasCode(error, "queue_empty")) {
         throw error;
       }
-      return null;
-    });
-    job?.stopWith(signal);
-    if (job !== null && (await succeeds(job, run, hasRetries(options)))) {
-      await job.finish().catch((error: unknown) => {
-        // If this worker was too slow, another worker now has the job. Continue with the next job.
-        const isClosed = signal.aborted && hasCode(error, "closed");
-        if (job.remainingMs > 0 && !hasCode(error, "lock_lost") && !isClosed) {
-          throw error;
-        }
-      });
+      await new Promise<void>((wake) => this.#resting.push(wake));
     }
+    return null;
   }
-}
 
-/** If `run` rejects after its job was lost or the worker was told to stop, that is no failure. */
-async function succeeds(
-  job: Job,
-  run: (job: Job) => Promise<void>,
-  retries: boolean,
-): Promise<boolean> {
-  try {
-    await run(job);
-    return true;
-  } catch (error) {
-    if (retries && !job.signal.aborted) {
-      // A claim that expires counts as an attempt, too.
-      await job.fail(error).catch(() => {});
-    } else if (!job.signal.aborted && !hasCode(error, "lock_lost")) {
-      throw error;
+  async #handle(job: Job, stop: AbortSignal): Promise<void> {
+    const context = this.#context;
+    const { signal } = Job.stateOf(job);
+    try {
+      await loadValue(context.caller, job, { largeBytesMax: this.#options.largeBytesMax, signal });
+    } catch (error) {
+      if (context.hasRetries && isFaultOfValue(error)) {
+        await fail(context, job, error);
+      } else if (!context.stop.aborted && !hasCode(error, "value_gone")) {
+        await job.release();
+        await context.setbacks.waitOut(context.caller, error, Infinity, stop);
+      }
+      return;
     }
-    return false;
+    if (!context.stop.aborted) {
+      await attempt(context, job);
+    }
   }
 }

@@ -23,7 +23,7 @@ test("Workers", async (context) => {
     const stop = new AbortController();
     const seen: unknown[] = [];
     const working = view.work("q/", { ...policy, signal: stop.signal }, async (job) => {
-      seen.push([job.attempt, job.lastError]);
+      seen.push([job.attempt, job.lastError?.split("\n")[0]]);
       await Promise.reject(job.attempt === 1 ? new RangeError("no\ud800") : { status: 500 });
     });
     const deadKey = key.replace("q/", "dead/");
