@@ -24,6 +24,9 @@ export class Exit extends Error {
   }
 }
 
+/** A failure of this machine that may pass, such as a lack of processes. A worker waits it out. */
+export class PassingExit extends Exit {}
+
 const codesByError: Readonly<Record<string, number>> = {
   not_found: exitCodes.notFound,
   precondition_failed: exitCodes.preconditionFailed,

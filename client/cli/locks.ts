@@ -1,9 +1,11 @@
 import { holderOf } from "../calls/lock-documents.ts";
 import { once } from "node:events";
 import { hostname } from "node:os";
+import type { Persistence } from "../claim.ts";
 import { hasCode } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
-import type { Lock } from "../lock.ts";
+import { acquire, type Lock } from "../lock.ts";
+import { Setbacks } from "../setbacks.ts";
 import { keyOf, listOf, parseDocument, pathWith, paths, text } from "../wire.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
@@ -16,10 +18,11 @@ import type { Connection } from "./settings.ts";
 const confirmMs = 1000;
 
 /** Holds a lock while a command runs, or until it is interrupted. */
-export async function lock(input: Input, { client }: Connection): Promise<void> {
+export async function lock(input: Input, connection: Connection): Promise<void> {
   await holdInTurns(
     input,
-    client,
+    connection,
+    {},
     () => {},
     (name) => {
       throw new Exit(exitCodes.preconditionFailed, `the lock ${name} was lost`);
@@ -31,10 +34,11 @@ export async function lock(input: Input, { client }: Connection): Promise<void> 
  * Runs a command while this program is the leader. If it loses the leadership, waits until it is
  * elected again.
  */
-export async function elect(input: Input, { client }: Connection): Promise<void> {
+export async function elect(input: Input, connection: Connection): Promise<void> {
   await holdInTurns(
     input,
-    client,
+    connection,
+    { setbacks: new Setbacks("the candidate") },
     (token) => note(`elected, token ${token}`),
     () => note("the leadership was lost; waiting for the next election"),
   );
@@ -43,7 +47,8 @@ export async function elect(input: Input, { client }: Connection): Promise<void>
 /** Acquires a lock and runs the command. If the lock is lost and `onLost` returns, starts again. */
 async function holdInTurns(
   input: Input,
-  client: FlotillaClient,
+  { client, caller }: Connection,
+  persistence: Persistence,
   onHeld: (token: string) => void,
   onLost: (name: string) => void,
 ): Promise<void> {
@@ -52,12 +57,17 @@ async function holdInTurns(
     input.refuse(["grace"], "needs a command to run");
   }
   const interrupts = new Interrupts();
-  const options = { ...optionsOf(input), signal: interrupts.signal, onConnection: noteConnection };
+  const options = {
+    ...optionsOf(input),
+    ...persistence,
+    signal: interrupts.signal,
+    onConnection: noteConnection,
+  };
   const runner = input.rest.length > 0 ? await Runner.start(input) : null;
   interrupts.onSignal = (signal) => runner?.pass(signal);
   try {
     while (!interrupts.hasArrived()) {
-      await using held = await client.lock(name, options).catch(interrupts.ignore);
+      await using held = await acquire(caller, name, options).catch(interrupts.ignore);
       if (held === null || interrupts.hasArrived()) {
         break;
       }

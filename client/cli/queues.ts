@@ -1,4 +1,5 @@
 import { counted } from "../../cluster/plural.ts";
+import { lacksSeparator } from "../calls/warnings.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import type { Input } from "./input.ts";
 import {
@@ -21,10 +22,16 @@ const rowsMax = 1000;
 
 /** Adds a job to a queue and prints its key. */
 export async function enqueue(input: Input, { client }: Connection): Promise<void> {
+  const prefix = input.argument(0);
+  if (lacksSeparator(prefix)) {
+    note(
+      `flotilla: the job gets a key such as ${prefix}0017…, which a worker of ${prefix}/ does not take; end the prefix with a separator, as in ${prefix}/`,
+    );
+  }
   const delay = input.duration("delay");
   const once = input.text("idempotencyKey");
   const key = await storeArgument(input.args[1], (value, options) =>
-    client.enqueue(input.argument(0), value, {
+    client.enqueue(prefix, value, {
       ...options,
       delay,
       ...(once && { idempotencyKey: once }),

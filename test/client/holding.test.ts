@@ -223,6 +223,20 @@ describe("The command", { skip, concurrency: 2 }, () => {
     assert.match(second.stderr, /\n1 job done\n$/);
   });
 
+  test("work keeps one guard when it is idle, and replaces it if it is killed", async (context) => {
+    const { client, start, touch, read } = await setUp(context);
+    await Promise.all([1, 2, 3].map((each) => client.enqueue("{q}/", each)));
+    const script = "echo run >> log; until [ -f end ]; do sleep 0.05; done";
+    const command = start("work {q}/ --ttl 1h --concurrency 3", script);
+    const guards = () => listProcesses().filter(({ parent }) => parent === command.child.pid);
+    await until("all jobs run", () => read("log") === "run\n".repeat(3));
+    touch("end");
+    await until("one guard is left", () => guards().length === 1);
+    guards().forEach(({ pid }) => process.kill(pid, "SIGKILL"));
+    await client.enqueue("{q}/", 4);
+    await until("the next job runs", () => read("log") === "run\n".repeat(4));
+  });
+
   // This test must be the last one. The command waits only a second for the holder of the lock,
   // and the start of another test's server can block this process for longer.
   test("lock does not report success if the lock was lost unnoticed", async (context) => {

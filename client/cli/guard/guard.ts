@@ -1,6 +1,6 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { Exit, exitCodes } from "../failure.ts";
+import { exitCodes, PassingExit } from "../failure.ts";
 import { note } from "../output.ts";
 import type { Marks } from "./process-tree.ts";
 import { Supervisor, type Order, type Report } from "./supervisor.ts";
@@ -43,7 +43,8 @@ export class ProgramGuard {
       windowsHide: true,
     });
     await new Promise((resolve, reject) => {
-      const fail = (): void => reject(new Exit(exitCodes.error, "the guard process cannot start"));
+      const fail = (): void =>
+        reject(new PassingExit(exitCodes.error, "the guard process cannot start"));
       child.once("message", resolve).on("error", fail).once("exit", fail);
     });
     return new ProgramGuard(child);
@@ -54,10 +55,18 @@ export class ProgramGuard {
     return `/proc/${this.#process.pid}/comm`;
   }
 
+  /** Whether the guard process has ended. */
+  get isGone(): boolean {
+    return this.#isGone;
+  }
+
   /** Throws if the guard process has ended. */
   check(): void {
     if (this.#isGone) {
-      throw new Exit(exitCodes.error, "the guard process was killed, so the command cannot run");
+      throw new PassingExit(
+        exitCodes.error,
+        "the guard process was killed, so the command cannot run",
+      );
     }
   }
 

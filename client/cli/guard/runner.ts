@@ -3,8 +3,9 @@ import { randomUUID } from "node:crypto";
 import { closeSync, openSync } from "node:fs";
 import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
+import { messageOf } from "../../../cluster/errors.ts";
 import type { Lock } from "../../lock.ts";
-import { Exit, exitCodes } from "../failure.ts";
+import { Exit, exitCodes, PassingExit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { ProgramGuard } from "./guard.ts";
 import { markDescriptor, type Marks } from "./process-tree.ts";
@@ -18,6 +19,8 @@ const killShare = 0.125;
 const errorBytesMax = 900;
 /** Time to wait for the end of the standard error, which a process outside the tree may hold. */
 const drainMs = 1000;
+/** A start can fail for lack of resources, or while the program is being replaced. */
+const passingCodes = ["EAGAIN", "EMFILE", "ENFILE", "ENOMEM", "ETXTBSY"];
 
 /** The inputs of a run besides the claim. */
 export interface RunOptions {
@@ -27,6 +30,8 @@ export interface RunOptions {
   readonly stdin?: Uint8Array | AsyncIterable<Uint8Array>;
   /** Whether the standard error passes through this process, which keeps its end. */
   readonly keepsErrors?: boolean;
+  /** Called when the program itself has ended. Processes that it has started may still run. */
+  readonly onExit?: () => void;
 }
 
 /** How a program has ended. */
@@ -62,11 +67,17 @@ export class Runner {
     return new Runner(await ProgramGuard.start(), input.rest, graceMs);
   }
 
+  /** Whether the guard has ended, so that no program can run. */
+  get isGone(): boolean {
+    return this.#guard.isGone;
+  }
+
   /** Runs the program, and resolves when it and all processes that it has started have ended. */
   async run(claim: Lock, options: RunOptions): Promise<Outcome> {
     if (claim.remainingMs <= termShare * claim.ttlMs) {
       return { code: exitCodes.error, wasCut: true };
     }
+    this.#inputFailure = null;
     const guard = this.#guard;
     const path = guard.markPath;
     const hasSession = !this.#hasTerminal;
@@ -87,17 +98,20 @@ export class Runner {
       tail = child.stderr === null ? undefined : relay(child.stderr);
       return child;
     });
+    options.onExit?.();
     guard.order({ type: "exited" });
     const wasCut = await ended;
     claim.onRenewed = null;
     claim.signal.removeEventListener("abort", lose);
     const errors = await tail?.();
-    if (exit === null) {
-      throw new Exit(exitCodes.usage, `${this.#words[0]} cannot be started`);
+    if ("error" in exit) {
+      const isPassing = passingCodes.includes(String((exit.error as NodeJS.ErrnoException).code));
+      const text = `${this.#words[0]} cannot be started`;
+      throw isPassing
+        ? new PassingExit(exitCodes.usage, `${text}: ${messageOf(exit.error)}`)
+        : new Exit(exitCodes.usage, text);
     }
-    if (this.#inputFailure !== null) {
-      throw this.#inputFailure.error;
-    }
+    this.#checkInput();
     if (wasCut) {
       guard.check();
     }
@@ -123,8 +137,16 @@ export class Runner {
     this.#guard.close();
   }
 
-  /** Returns null if the program cannot be started. */
-  #exitOf(start: () => ChildProcess): Promise<Pick<Outcome, "code" | "signal"> | null> {
+  #checkInput(): void {
+    if (this.#inputFailure !== null) {
+      throw this.#inputFailure.error;
+    }
+  }
+
+  /** Returns an error if the program cannot be started. */
+  #exitOf(
+    start: () => ChildProcess,
+  ): Promise<Pick<Outcome, "code" | "signal"> | { error: unknown }> {
     return new Promise<Pick<Outcome, "code" | "signal">>((resolve, reject) => {
       const child = start();
       child
@@ -135,7 +157,7 @@ export class Runner {
       if (child.pid !== undefined) {
         this.#guard.order({ type: "started", pid: child.pid });
       }
-    }).catch(() => null);
+    }).catch((error: unknown) => ({ error }));
   }
 
   #spawn(claim: Lock, marks: Marks, { env, stdin, keepsErrors }: RunOptions): ChildProcess {

@@ -1,0 +1,40 @@
+/** The file in which the command of a job names its next attempt. Exit codes all mean failure. */
+import { randomUUID } from "node:crypto";
+import { existsSync, readFileSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { timeOfDay, type FailOptions } from "../queues/job.ts";
+import { milliseconds, type Duration } from "../time.ts";
+import { note } from "./output.ts";
+
+/** A time needs far less. */
+const bytesMax = 100;
+
+/** Returns a path at which there is no file yet. */
+export function retryPath(): string {
+  return join(tmpdir(), `flotilla-retry-${randomUUID()}`);
+}
+
+/** Reads and deletes the file. Returns null if the command has not created it. */
+export function takeRetryFile(path: string): FailOptions | null {
+  if (!existsSync(path)) {
+    return null;
+  }
+  try {
+    const stats = statSync(path);
+    return optionsOf(stats.isFile() && stats.size <= bytesMax ? readFileSync(path, "utf8") : "");
+  } catch {
+    note("FLOTILLA_RETRY_FILE must have `never`, a duration such as 5m, or a time with its zone");
+    return {};
+  } finally {
+    rmSync(path, { force: true, recursive: true });
+  }
+}
+
+function optionsOf(content: string): FailOptions {
+  const text = content.trim();
+  if (text === "never") {
+    return { final: true };
+  }
+  return text.includes(":") ? { at: timeOfDay(text) } : { delay: milliseconds(text as Duration) };
+}
