@@ -12,6 +12,7 @@ import { check, prepare, programsOf, source } from "./support.ts";
 const testsMs = process.env["FLOTILLA_TEST_PYTHON"] === "full" ? 1_800_000 : 600_000;
 /** These files mostly wait for timers, so they run beside the others. */
 const waiting = ["tests/test_claims.py", "tests/test_processes.py", "tests/test_watch.py"];
+waiting.push("tests/test_worker_outages.py");
 /** This file runs last and alone. */
 const killing = "tests/test_with_kills.py";
 

@@ -7,6 +7,7 @@ import { homedir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
 import type { LocalCluster } from "../../scripts/lib/local-cluster.ts";
+import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { newCertificates } from "../support/certificates.ts";
 import { startCluster } from "../support/cluster.ts";
 import { limits } from "../support/limits.ts";
@@ -104,5 +105,5 @@ export async function prepare(
   }
   const control = await serveControl(context, cluster);
   const env = { ...process.env, ...secure, TEST_ENDPOINTS: urls.join(), TEST_CONTROL: control };
-  return { python, env };
+  return { python, env: { ...env, TEST_ERRORS: JSON.stringify(errorDefinitions) } };
 }

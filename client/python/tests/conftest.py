@@ -7,7 +7,7 @@ import socket
 import uuid
 
 import pytest
-from support import Proxy, urls
+from support import PATIENCE, Proxy, urls
 
 import flotilla
 
@@ -72,6 +72,17 @@ def connect(request):
             return stack.enter_context(Awaited(flotilla.AsyncClient(*args, **kwargs), runner))
 
         yield create
+
+
+@pytest.fixture(params=["blocking", "asyncio"])
+def kind(request):
+    return request.param
+
+
+@pytest.fixture
+def observer():
+    with flotilla.Client(timeout=PATIENCE) as client:
+        yield client
 
 
 @pytest.fixture

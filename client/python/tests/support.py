@@ -1,5 +1,6 @@
 """The nodes that test/python/python.test.ts has started, and a proxy that loses answers."""
 
+import asyncio
 import contextlib
 import os
 import signal
@@ -9,6 +10,8 @@ import time
 from collections.abc import Callable
 
 import httpx
+
+import flotilla
 
 IS_FULL = os.environ.get("FLOTILLA_TEST_PYTHON") == "full"
 #: A limit that only a defect reaches, even on a busy machine.
@@ -60,6 +63,27 @@ def waiters(key: str) -> list[object]:
     """Returns the queue of a lock."""
     answer = httpx.get(f"{urls()[0]}/v1/locks/{key}", verify=False, trust_env=False)
     return answer.json()["waiters"]
+
+
+def work(kind, queue, function, *, client=None, **options):
+    """Runs a worker of either client. `function` gets the job and the event that stops it."""
+    settings = {"timeout": PATIENCE, **(client or {})}
+    if kind == "blocking":
+        stop = threading.Event()
+        with flotilla.Client(**settings) as blocking:
+            return blocking.work(queue, lambda job: function(job, stop), stop=stop, **options)
+
+    async def main():
+        stop = asyncio.Event()
+
+        async def run(job):
+            result = function(job, stop)
+            return await result if asyncio.iscoroutine(result) else result
+
+        async with flotilla.AsyncClient(**settings) as other, asyncio.timeout(PATIENCE):
+            await other.work(queue, run, stop=stop, **options)
+
+    return asyncio.run(main())
 
 
 class Proxy:

@@ -14,12 +14,6 @@ from support import PATIENCE, signals, until, waiters
 import flotilla
 
 
-@pytest.fixture
-def observer():
-    with flotilla.Client(timeout=PATIENCE) as client:
-        yield client
-
-
 def raising(kind):
     def handler(*_):
         raise kind

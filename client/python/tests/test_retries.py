@@ -172,8 +172,9 @@ def test_a_batch_keeps_a_write_that_a_later_round_cannot_confirm(proxy, key):
     ],
 )
 def test_a_queue_is_empty_only_if_a_lost_answer_has_left_no_claim(proxy, key, listed, expected):
-    answers = iter([None, problem(404, "queue_empty", "no", "true"), listed])
-    proxy.change = lambda _: next(answers, None)
+    answers = iter([None])
+    empty = problem(404, "queue_empty", "no", "true")
+    proxy.change = lambda piece: next(answers, empty if b"queue_empty" in piece else listed)
     with flotilla.Client(proxy.url) as client, pytest.raises(expected), client.take(key, wait=0):
         pass
     assert b"GET /v1/locks" in b"".join(proxy.requests)

@@ -1,17 +1,29 @@
 """Retries, delays, dead letters and `work`."""
 
 import asyncio
+import contextlib
+import re
+import sys
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 
 import pytest
-from support import PATIENCE
+from support import PATIENCE, signals, until, work
 
 import flotilla
 from flotilla import Put, QueueCounts
+from flotilla._core.failure_text import failure_text
 
 
 def failures(client, prefix):
-    return [(job.attempts, job.last_error) for job in client.jobs(prefix)]
+    """Returns the attempts of each job, and the first line of its error."""
+    return [(job.attempts, first_line(job.last_error)) for job in client.jobs(prefix)]
+
+
+def first_line(text):
+    return text and text.splitlines()[0]
 
 
 def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, key):
@@ -25,7 +37,7 @@ def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, 
         with pytest.raises(type(error)), client.take(queue, **policy):
             raise error
     with client.take(queue, **policy) as job:
-        assert (job.attempt, job.last_error) == (2, "ValueError: no")
+        assert (job.attempt, first_line(job.last_error)) == (2, "ValueError: no")
         assert job.fail("never\udc80") == "failed"
     assert failures(client, dead) == [(2, "never?")]
     assert client.requeue(dead, queue, key=f"{dead}none") == 0
@@ -33,27 +45,7 @@ def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, 
     assert failures(client, queue) == [(0, None)] * 3
 
 
-def work(kind, queue, function, **options):
-    """Runs a worker of either client. `function` gets the job and the event that stops it."""
-    if kind == "blocking":
-        stop = threading.Event()
-        with flotilla.Client() as client:
-            return client.work(queue, lambda job: function(job, stop), stop=stop, **options)
-
-    async def main():
-        stop = asyncio.Event()
-
-        async def run(job):
-            function(job, stop)
-
-        async with flotilla.AsyncClient() as client, asyncio.timeout(PATIENCE):
-            await client.work(queue, run, stop=stop, **options)
-
-    return asyncio.run(main())
-
-
 @pytest.mark.parametrize("concurrency", [None, 3])
-@pytest.mark.parametrize("kind", ["blocking", "asyncio"])
 def test_a_worker_goes_on_after_a_failure_only_with_retries(kind, concurrency, key, caplog):
     queue, dead = key + "jobs/", key + "dead/"
 
@@ -90,3 +82,261 @@ def test_a_prefix_without_a_separator_gets_a_warning(client, key):
     client.put(key + "mailbox/ada", "letter")
     with pytest.warns(UserWarning, match="separator"), client.take(key + "mail") as job:
         assert job.entry.text == "letter"
+
+
+class UnprintableError(Exception):
+    def __str__(self):
+        raise RuntimeError
+
+
+def test_whatever_a_job_raises_costs_an_attempt_and_the_worker_goes_on(kind, observer, key, caplog):
+    errors = [
+        SystemExit(1),
+        SystemExit(0),
+        asyncio.CancelledError(),
+        GeneratorExit(),
+        StopIteration(),
+        BaseException("odd"),
+        BaseExceptionGroup("several", [SystemExit(2), OSError()]),
+        MemoryError(),
+        UnprintableError(),
+        flotilla.QueueEmptyError("of another queue", "queue_empty"),
+        flotilla.LockLostError("another lock", "lock_lost"),
+        flotilla.NotDoneError("another client", "closed"),
+        flotilla.OutcomeUnknownError("a write", "timeout"),
+    ]
+    observer.batch([Put(f"{key}jobs/{at}", str(at)) for at in range(len(errors))])
+
+    def run(job, _stop):
+        raise errors[int(job.entry.text)]
+
+    work(kind, key + "jobs/", run, attempts=1, failed=key + "dead/", until_empty=True)
+    assert [attempts for attempts, _ in failures(observer, key + "dead/")] == [1] * len(errors)
+    assert caplog.text.count("it is now a dead letter") == len(errors)
+
+
+@pytest.mark.parametrize("error", [SystemExit(1), asyncio.CancelledError()], ids=repr)
+def test_a_worker_without_retries_does_not_end_in_silence(kind, observer, key, error):
+    def run(_job, _stop):
+        raise error
+
+    observer.enqueue(key, "a")
+    with pytest.raises((type(error), RuntimeError)) as raised:
+        work(kind, key, run)
+    assert error in (raised.value, raised.value.__cause__)
+    assert observer.queue(key) == QueueCounts(waiting=1, delayed=0, taken=0)
+
+
+@pytest.mark.parametrize("ending", [SystemExit(1), KeyboardInterrupt()], ids=repr)
+def test_a_signal_ends_the_worker_and_costs_no_attempt(kind, observer, key, ending):
+    def handler(*_):
+        raise ending
+
+    observer.enqueue(key, "a")
+    with signals(handler) as send, pytest.raises(type(ending)):
+        work(kind, key, lambda *_: (send(), time.sleep(PATIENCE)), backoff=1)
+    assert failures(observer, key) == [(0, None)]
+    assert observer.queue(key).waiting == 1
+
+
+def test_an_exit_in_the_block_of_a_job_costs_an_attempt_unless_its_code_is_0(client, key):
+    client.enqueue(key, "a")
+    for code in 0, 1:
+        with pytest.raises(SystemExit), client.take(key, backoff=60):
+            sys.exit(code)
+    assert failures(client, key) == [(1, "SystemExit: 1")]
+
+
+def test_a_job_stays_if_its_function_has_seen_the_stop(kind, observer, key, caplog):
+    def leave_loop(_job, stop):
+        for row in range(30):
+            if stop.is_set():
+                return
+            if row == 3:
+                stop.set()
+
+    def give_up(job, stop):
+        leave_loop(job, stop)
+        raise InterruptedError
+
+    observer.enqueue(key, "30 rows")
+    for function in leave_loop, give_up, lambda _job, stop: stop.set() or stop.wait():
+        caplog.clear()
+        work(kind, key, function, backoff=60)
+        assert failures(observer, key) == [(0, None)]
+        assert "stays" in caplog.text
+    work(kind, key, lambda job, stop: leave_loop(job, stop) or job.finish())
+    assert failures(observer, key) == []
+    observer.enqueue(key, "ignores the stop")
+    work(kind, key, lambda _job, stop: stop.set())
+    assert failures(observer, key) == []
+
+
+def test_a_job_stays_if_the_program_has_seen_that_its_claim_is_lost(kind, observer, key):
+    def leave_loop(job):
+        job._claim.renewed -= 600  # No renewal has succeeded, but the node still has the claim.
+        assert not job.is_held
+
+    observer.enqueue(key, "a")
+    with pytest.raises(flotilla.LockLostError), observer.take(key, ttl=600) as job:
+        leave_loop(job)
+    work(kind, key, lambda job, stop: leave_loop(job) or stop.set(), ttl=600)
+    assert observer.queue(key).waiting == 1
+
+
+def test_a_job_stays_if_its_function_swallows_a_cancellation(observer, key):
+    async def main():
+        async def run(_job):
+            with contextlib.suppress(asyncio.CancelledError):
+                worker.cancel()
+                await asyncio.sleep(PATIENCE)
+
+        async with flotilla.AsyncClient() as client:
+            worker = asyncio.create_task(client.work(key, run, backoff=60))
+            await asyncio.wait([worker], timeout=PATIENCE / 4)
+            assert worker.cancelled()
+            assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    observer.enqueue(key, "a")
+    asyncio.run(main())
+    assert observer.queue(key) == QueueCounts(waiting=1, delayed=0, taken=0)
+
+
+def test_a_function_whose_body_would_not_run_ends_the_worker(client, key):
+    def generator(_job):
+        yield
+
+    async def asynchronous(_job):
+        yield
+
+    async def coroutine(_job):
+        pass
+
+    functions = [generator, asynchronous, contextlib.contextmanager(generator)]
+    if isinstance(client, flotilla.Client):
+        functions.append(coroutine)
+    client.enqueue(key, "a")
+    for function in functions:
+        for given in function, lambda job, function=function: function(job):
+            with pytest.raises(TypeError, match=r"generator|AsyncClient"):
+                client.work(key, given, backoff=60, until_empty=True)
+            assert failures(client, key) == [(0, None)]
+
+
+def test_a_plain_function_and_a_future_complete_a_job_in_both_clients(client, key):
+    seen = []
+    with ThreadPoolExecutor() as threads:
+        functions = {"plain": seen.append, "future": lambda _: threads.submit(lambda: 1 / 0)}
+        for name in functions:
+            client.enqueue(key + "jobs/", name)
+        policy = {"attempts": 1, "failed": key + "dead/", "until_empty": True}
+        client.work(key + "jobs/", lambda job: functions[job.entry.text](job), **policy)
+    assert len(seen) == 1
+    assert failures(client, key) == [(1, "ZeroDivisionError: division by zero")]
+
+
+def test_the_error_of_a_job_has_its_causes_and_its_calls_within_the_limit(kind, observer, key):
+    def connect():
+        raise ConnectionRefusedError("port 25")
+
+    def send_invoice(_job, _stop):
+        try:
+            connect()
+        except OSError as error:
+            raise ExceptionGroup("ü" * 2000, [KeyError("mirror is full")]) from error
+
+    observer.enqueue(key + "jobs/", "a")
+    work(kind, key + "jobs/", send_invoice, attempts=1, failed=key + "dead/", until_empty=True)
+    [letter] = observer.jobs(key + "dead/")
+    for text in "ExceptionGroup: üü", "mirror is full", "port 25", "at connect", "at send_invoice":
+        assert text in letter.last_error
+
+    errors = [ValueError(f"{at} {'ü' * 500}") for at in range(50)]
+    for error, cause in zip(errors, [*errors[1:], errors[0]], strict=True):
+        error.__cause__ = cause
+    assert len(failure_text(errors[0]).encode()) <= 1000
+    assert "caused by: ValueError: 49 ü" in failure_text(errors[0])
+
+
+def test_a_job_that_hangs_costs_an_attempt_and_the_next_one_runs(kind, observer, key):
+    is_over, jobs = threading.Event(), []
+
+    def run(job, _stop):
+        jobs.append(job)
+        if job.entry.text == "hangs":
+            return is_over.wait(PATIENCE) if kind == "blocking" else asyncio.sleep(PATIENCE)
+        return None
+
+    queue, dead = key + "jobs/", key + "dead/"
+    for value in "hangs", "good":
+        observer.enqueue(queue, value)
+    with pytest.raises(flotilla.NotDoneError, match="has not ended"):
+        work(kind, queue, run, job_timeout=0.01)
+    work(kind, queue, run, job_timeout=0.3, attempts=2, failed=dead, until_empty=True)
+    is_over.set()
+    assert failures(observer, key) == [(2, "the job has not ended within 0.3 s")]
+    assert [job.lost.is_set() for job in jobs] == [True, True, False]
+
+
+def test_until_empty_waits_for_other_workers_and_retries_but_not_for_delays(kind, observer, key):
+    seen = []
+
+    def run(job, _stop):
+        seen.append((job.entry.text, job.attempt))
+        if job.attempt == 1 and job.entry.text == "other":
+            raise OSError
+
+    observer.enqueue(key, "other")
+    observer.enqueue(key, "next week", delay=timedelta(days=7))
+    with ThreadPoolExecutor() as threads, observer.take(key, ttl=600) as job:
+        observer.enqueue(key, "own")
+        worker = threads.submit(work, kind, key, run, backoff=0.3, until_empty=True)
+        until(lambda: seen)
+        time.sleep(0.3)
+        job.release()
+        worker.result(PATIENCE)
+    assert seen == [("own", 1), ("other", 1), ("other", 2)]
+    assert observer.queue(key) == QueueCounts(waiting=0, delayed=1, taken=0)
+
+
+def test_a_job_that_blocks_the_event_loop_does_not_repeat_in_silence(observer, key, caplog):
+    def run(job, stop):
+        until(lambda: observer.holder(job.name) is None)
+        stop.set()
+
+    observer.enqueue(key, "a")
+    work("asyncio", key, run, ttl=0.5)
+    assert re.search("may run again.*longer ttl", caplog.text)
+
+
+def test_a_take_whose_answer_is_lost_costs_no_attempt(kind, observer, proxy, key):
+    attempts = []
+    policy = {"ttl": 600, "attempts": 1, "failed": key + "dead/"}
+
+    def run(job, stop):
+        attempts.append(job.attempt)
+        stop.set()
+
+    def lose_grant():
+        observer.enqueue(key + "jobs/", "a")
+        losses = iter([None])
+        proxy.change = lambda piece: next(losses, piece) if b'"record"' in piece else piece
+
+    lose_grant()
+    with flotilla.Client(proxy.url) as client, client.take(key + "jobs/", wait=0, **policy) as job:
+        attempts.append(job.attempt)
+    lose_grant()
+    work(kind, key + "jobs/", run, client={"endpoints": proxy.url}, concurrency=2, **policy)
+    assert attempts == [1, 1]
+    assert failures(observer, key) == []
+
+
+def test_the_job_of_a_lost_answer_is_given_back_when_a_node_answers_again(observer, proxy, key):
+    name = observer.enqueue(key, "a")
+    proxy.change = lambda _: None
+    with flotilla.Client(proxy.url, timeout=0.3) as client:
+        while observer.holder(name) is None:
+            with pytest.raises(flotilla.OutcomeUnknownError), client.take(key, ttl=600):
+                pass
+        proxy.change = lambda piece: piece
+        until(lambda: observer.holder(name) is None)

@@ -12,6 +12,7 @@ def blocking(client: flotilla.Client, file: BinaryIO) -> None:
     with client.watch(prefix="a") as events, client.take("jobs/") as job:
         assert_type(events, Iterator[flotilla.Event])
         assert_type(client.increment(job.entry.key, fence=job), int)
+    client.work("jobs/", lambda job: job.fail("no", delay=5), job_timeout=60, until_empty=True)
     client.put("a", 5)  # type: ignore[arg-type]
     client.put("a", "b", tll=5)  # type: ignore[call-arg]
 

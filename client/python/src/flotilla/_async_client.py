@@ -6,14 +6,16 @@ import inspect
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, prefixes, queues, several
+from ._core import claims, keys, large, prefixes, queues, several, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
+from ._io.async_work import AsyncWork
 from ._io.asynchronous import AsyncDriver, Delay, Items
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -31,13 +33,18 @@ class AsyncLock(claims.Held):
     def __init__(self, client: "AsyncClient", claim: claims.Claim):
         super().__init__(claim)
         self._driver, self._cluster = client._driver, client._cluster
-        #: Is set when the lock is lost. Stop the work then.
-        self.lost = asyncio.Event()
+        self._lost = asyncio.Event()
         self._keeper = asyncio.create_task(self._keep())
+
+    @property
+    def lost(self) -> asyncio.Event:
+        """Is set when the lock is lost. Stop the work then."""
+        self._claim.is_watched = True
+        return self._lost
 
     async def _keep(self) -> None:
         if await self._driver.run(claims.keep(self._cluster, self._claim)):
-            self.lost.set()
+            self._lost.set()
 
     async def _complete(self) -> None:
         await self._release(check=True)
@@ -64,13 +71,23 @@ class AsyncJob(AsyncLock, claims.Taken):
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         await self._driver.run(claims.finish(self._cluster, self._claim, writes))
 
-    async def fail(self, error: BaseException | str) -> claims.JobState:
-        """Reports a failure. The job returns after its backoff, or becomes a dead letter."""
-        return await self._driver.run(claims.fail(self._cluster, self._claim, error))
+    async def fail(
+        self,
+        error: BaseException | str,
+        *,
+        final: bool = False,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+    ) -> claims.JobState:
+        """Reports a failure. The job returns after its backoff, or becomes a dead letter.
+
+        `final` makes it a dead letter now. `delay` or `at` name the time of its next attempt.
+        """
+        plan = claims.fail(self._cluster, self._claim, error, final=final, delay=delay, at=at)
+        return await self._driver.run(plan)
 
     async def _complete(self) -> None:
-        if not self._claim.is_over:
-            await self.finish()
+        await self._driver.run(claims.complete(self._cluster, self._claim))
 
 
 class _Block(claims.Block, Generic[L]):
@@ -211,7 +228,7 @@ class AsyncClient:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, settings.timeout)
+        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
         self._driver = AsyncDriver(Pool(settings))
 
     async def close(self) -> None:
@@ -227,7 +244,7 @@ class AsyncClient:
     async def work(
         self,
         prefix: Key,
-        function: Callable[[AsyncJob], Awaitable[object]],
+        function: Callable[[AsyncJob], object],
         *,
         ttl: Duration = 10,
         attempts: int | None = None,
@@ -235,53 +252,19 @@ class AsyncClient:
         failed: str | None = None,
         concurrency: int | None = None,
         stop: asyncio.Event | None = None,
+        job_timeout: Duration | None = None,
+        until_empty: bool = False,
     ) -> None:
         """Awaits `function` for each job, until `stop` is set and the current jobs have ended.
 
         With `attempts` or `backoff`, an exception is logged and reported, and the worker goes on.
-        Otherwise it ends the worker. A cancellation gives the current jobs back.
+        Otherwise it ends the worker. A cancellation gives the current jobs back. A job fails and
+        is cancelled after `job_timeout`. `until_empty` returns when no job is left.
         """
-        worker = queues.Worker(prefix, claims.Policy(attempts, backoff, failed), concurrency)
-        take = functools.partial(
-            claims.take,
-            self._cluster,
-            prefix,
-            ttl=ttl,
-            attempts=attempts,
-            backoff=backoff,
-            failed=failed,
-        )
-        stop, busy = stop or asyncio.Event(), set[object]()
-        stopped = asyncio.create_task(stop.wait())
-
-        async def loop() -> None:
-            while not (stop.is_set() or stopped.done()):
-                running = None
-                try:
-                    async with _Block(self, lambda: take(wait=worker.wait), AsyncJob) as job:
-                        busy.add(asyncio.current_task())
-                        worker.has_contact, running = True, job._claim
-                        await function(job)
-                        running = None
-                except Exception as error:
-                    if not worker.survives(error, running):
-                        raise
-                busy.discard(asyncio.current_task())
-
-        loops = [asyncio.create_task(loop()) for _ in range(worker.loops)]
-        try:
-            await asyncio.wait([stopped, *loops], return_when=asyncio.FIRST_COMPLETED)
-            for task in stopped, *loops:
-                if task not in busy:
-                    task.cancel()
-            await asyncio.wait(loops)
-        finally:
-            for task in stopped, *loops:
-                task.cancel()
-            results = await asyncio.gather(stopped, *loops, return_exceptions=True)
-        for result in results:
-            if isinstance(result, Exception):
-                raise result
+        policy = claims.Policy(attempts, backoff, failed)
+        options = worker.Options(ttl, policy, concurrency, job_timeout, until_empty, stop)
+        rules = worker.Worker(self._cluster, prefix, options)
+        await AsyncWork(self._driver, rules, function, functools.partial(AsyncJob, self)).run(stop)
 
     get = _call(keys.get)
     put = _call(keys.put)

@@ -4,7 +4,6 @@ import functools
 import inspect
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import (
     AbstractContextManager,
     AsyncContextDecorator,
@@ -13,15 +12,17 @@ from contextlib import (
     contextmanager,
 )
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, prefixes, queues, several
+from ._core import claims, keys, large, prefixes, queues, several, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
 from ._io.blocking import Items, Keeper, run
+from ._io.blocking_work import Work
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
@@ -37,8 +38,12 @@ class Lock(claims.Held):
     def __init__(self, keeper: Keeper, claim: claims.Claim):
         super().__init__(claim)
         self._pool, self._cluster, self._keeper = keeper.pool, keeper.cluster, keeper
-        #: Is set when the lock is lost. Stop the work then.
-        self.lost = keeper.lost
+
+    @property
+    def lost(self) -> threading.Event:
+        """Is set when the lock is lost. Stop the work then."""
+        self._claim.is_watched = True
+        return self._keeper.lost
 
     def _complete(self) -> None:
         run(self._pool, claims.release(self._cluster, self._claim, check=True))
@@ -58,27 +63,35 @@ class Job(Lock, claims.Taken):
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         run(self._pool, claims.finish(self._cluster, self._claim, writes))
 
-    def fail(self, error: BaseException | str) -> claims.JobState:
-        """Reports a failure. The job returns after its backoff, or becomes a dead letter."""
-        return run(self._pool, claims.fail(self._cluster, self._claim, error))
+    def fail(
+        self,
+        error: BaseException | str,
+        *,
+        final: bool = False,
+        delay: Duration | None = None,
+        at: datetime | None = None,
+    ) -> claims.JobState:
+        """Reports a failure. The job returns after its backoff, or becomes a dead letter.
+
+        `final` makes it a dead letter now. `delay` or `at` name the time of its next attempt.
+        """
+        plan = claims.fail(self._cluster, self._claim, error, final=final, delay=delay, at=at)
+        return run(self._pool, plan)
 
     def _complete(self) -> None:
-        if not self._claim.is_over:
-            self.finish()
+        run(self._pool, claims.complete(self._cluster, self._claim))
 
 
 class _Block(claims.Block, Generic[L]):
     def __init__(self, client: "Client", plan: Callable[[], Plan[claims.Claim]], kind: type[L]):
         super().__init__(plan)
         self._client, self._kind = client, kind
-        #: Ends the wait for the claim.
-        self.is_stopped: Callable[[], bool] = lambda: False
 
     def __enter__(self) -> L:
         plan = self._use()
         keeper = self._keeper = Keeper(self._client._pool, self._client._cluster, self)
         try:
-            self._held = self._kind(keeper, keeper.obtain(plan, self.is_stopped))
+            self._held = self._kind(keeper, keeper.obtain(plan))
             return self._held
         except BaseException:
             keeper.end()
@@ -217,34 +230,6 @@ def _download(entry: Entry, items: Items[bytes]) -> Download:
     return Download(entry, _Pieces(items, cast(int, entry.size)))
 
 
-def _work(
-    client: "Client",
-    worker: queues.Worker,
-    take: Callable[..., Plan[claims.Claim]],
-    function: Callable[[Job], object],
-    is_stopped: Callable[[], bool],
-) -> None:
-    while not is_stopped():
-        block = _Block(client, lambda: take(wait=worker.wait), Job)
-        block.is_stopped = is_stopped
-        running = None
-        try:
-            with block as job:
-                worker.has_contact, running = True, job._claim
-                if is_stopped():
-                    job.release()
-                elif inspect.iscoroutine(result := function(job)):
-                    result.close()
-                    job.release()
-                    break
-                running = None
-        except Exception as error:
-            if not worker.survives(error, running):
-                raise
-    if not is_stopped():
-        raise TypeError("an `async def` needs the method `work` of AsyncClient")
-
-
 class Client:
     """A connection to a cluster. Threads may share it, and it stays usable after a fork.
 
@@ -254,7 +239,7 @@ class Client:
 
     def __init__(self, endpoints: Endpoints = None, **options: Unpack[Options]):
         settings = resolve(endpoints, options)
-        self._cluster = Cluster(settings.urls, settings.timeout)
+        self._cluster = Cluster(settings.urls, settings.timeout, settings.has_fixed_token)
         self._pool = Pool(settings)
 
     def close(self) -> None:
@@ -278,39 +263,19 @@ class Client:
         failed: str | None = None,
         concurrency: int | None = None,
         stop: threading.Event | None = None,
+        job_timeout: Duration | None = None,
+        until_empty: bool = False,
     ) -> None:
         """Calls `function` for each job, until `stop` is set and the current jobs have ended.
 
         With `attempts` or `backoff`, an exception is logged and reported, and the worker goes on.
-        Otherwise it ends the worker. A `concurrency` above 1 uses threads.
+        Otherwise it ends the worker. A `concurrency` above 1 uses threads, and so does a
+        `job_timeout`, after which a job has failed. `until_empty` returns when no job is left.
         """
-        worker = queues.Worker(prefix, claims.Policy(attempts, backoff, failed), concurrency)
-        take = functools.partial(
-            claims.take,
-            self._cluster,
-            prefix,
-            ttl=ttl,
-            attempts=attempts,
-            backoff=backoff,
-            failed=failed,
-        )
-        ending = threading.Event()
-        events = stop or ending, ending
-
-        def loop() -> None:
-            _work(self, worker, take, function, lambda: any(each.is_set() for each in events))
-
-        if worker.loops == 1:
-            loop()
-            return
-        with ThreadPoolExecutor(worker.loops) as threads:
-            try:
-                loops = [threads.submit(loop) for _ in range(worker.loops)]
-                wait(loops, return_when=FIRST_EXCEPTION)
-            finally:
-                ending.set()
-        for each in loops:
-            each.result()
+        policy = claims.Policy(attempts, backoff, failed)
+        options = worker.Options(ttl, policy, concurrency, job_timeout, until_empty, stop)
+        rules = worker.Worker(self._cluster, prefix, options)
+        Work(self._pool, self._cluster, rules, function, Job).run()
 
     get = _call(keys.get)
     put = _call(keys.put)

@@ -4,13 +4,13 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
 from .errors import Miss
 from .session import Session
-from .steps import Answer, Plan, Send, Sleep, Upload
+from .steps import Answer, Plan, Send, Sleep, T, Upload
 from .surroundings import chance, monotonic, unique_name, warn
 from .values import Document, Duration, duration_text, key_bytes, seconds
 
@@ -44,8 +44,16 @@ def this_process() -> tuple[int, int]:
 class Cluster:
     """The addresses of the nodes, and which of them is in use. Threads may share it."""
 
-    def __init__(self, urls: Sequence[str], timeout: Duration):
+    def __init__(self, urls: Sequence[str], timeout: Duration, has_fixed_token: bool = False):
         self.urls = tuple(urls)
+        self.has_fixed_token = has_fixed_token
+        #: Whether a node or a proxy has ever answered, and whether a node has accepted the token.
+        self.has_answered = False
+        self.was_accepted = False
+        #: The owners of takes whose answer was lost, with the queue and the end of the request.
+        self.lost_takes: dict[str, tuple[bytes, float]] = {}
+        #: The processes that are looking for the jobs of these owners.
+        self.searches: dict[object, object] = {}
         self.session = Session()
         self.current = chance.randrange(len(urls))
         self._process = this_process()
@@ -84,6 +92,11 @@ class Request:
     silence: float = SILENCE_MIN
     urgent: bool = False
     parting: bool = False
+    #: Members of a node's answer. A success without them comes from somebody else.
+    members: Collection[str] = ()
+    #: Runs after an attempt whose outcome is unknown, with the time at which `wait` ends.
+    #: Returns new parameters for the next attempt.
+    after_loss: Callable[[float], Plan[Document]] | None = None
 
     def once(self, idempotency_key: str | None) -> "Request":
         """Returns this request as a write that is applied once, however often it is sent."""
@@ -163,6 +176,10 @@ class Attempts:
         if pause > 0:
             yield Sleep(pause, self._parting)
         # In a busy program, the pause can last much longer.
+        return self.overdue()
+
+    def overdue(self) -> Miss | None:
+        """Returns the failure to report if it is too late for another attempt."""
         return self._best if monotonic() >= self._last_start else None
 
 
@@ -205,8 +222,11 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     while True:
         outcome = yield attempt()
         if isinstance(outcome, Answer):
+            cluster.has_answered = True
             cluster.session.add(outcome.headers)
         miss = miss_of(outcome) or _unless_from_node(outcome, request)
+        if miss is None or miss.code in ("queue_empty", "locked"):
+            cluster.was_accepted = True
         if miss is None:
             answer: Answer = outcome
             answer.follows_loss = unknown
@@ -219,9 +239,25 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
         last = yield from attempts.failed(miss)
         if upload is not None and (not upload.can_repeat or sendings >= _SENDINGS_MAX):
             last = last or miss
+        if request.after_loss is not None and miss.unknown and miss.code != "closed":
+            changed = yield from request.after_loss(wait_end)
+            request = replace(request, query={**request.query, **changed})
+            last = last or attempts.overdue()
         if last is not None:
             is_settled = last.code in request.final and not last.unknown
             raise last.error(unknown and not is_settled, request.idempotency_key)
+
+
+def combined(plan: Plan[T]) -> Plan[T]:
+    """Lets the requests of a plan for one key travel together with those of concurrent calls."""
+    outcome = None
+    while True:
+        try:
+            step = plan.send(outcome)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        outcome = yield replace(step, combines=True) if isinstance(step, Send) else step
 
 
 def target(path: str, query: Collection[tuple[str, str | bytes | int | None]]) -> str:
@@ -258,7 +294,11 @@ def miss_of(outcome: Answer | Miss) -> Miss | None:
 
 def _unless_from_node(answer: Answer, request: Request) -> Miss | None:
     is_value = request.method == "GET" and "flotilla-revision" in answer.headers
-    if is_value or answer.headers.get("content-type", "").startswith("application/json"):
+    is_json = answer.headers.get("content-type", "").startswith("application/json")
+    if is_json and request.members:
+        document = _document(answer) or {}
+        is_json = all(name in document for name in request.members)
+    if is_value or is_json:
         return None
     return Miss("bad_answer", "the answer does not come from a node of Flotilla", unknown=True)
 

@@ -2,18 +2,23 @@
 
 import contextlib
 import itertools
+import math
 import re
 import time
-import traceback
 import unicodedata
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from typing import Literal, cast
 
 from . import keys
-from .calls import Cluster, Request, call, this_process
+from .calls import Cluster, Request, call, combined, this_process
 from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError, QueueEmptyError
+from .failure_text import failure_text
+from .job_code import is_interruption
 from .operations import Delete, Operation
+from .outages import Outages, logger
+from .releases import LEAVE_SECONDS, Taker, is_gone, leave
 from .several import txn
 from .steps import Plan, Sleep
 from .surroundings import monotonic, unique_name, warn
@@ -31,16 +36,20 @@ from .values import (
     key_of,
     key_text,
     seconds,
+    time_text,
     value_json,
     value_of,
 )
 
 #: A longer wait takes several requests, so that a frozen node is noticed.
 _WAIT_MAX = 10.0
-_LEAVE_SECONDS = 2.0
+#: A take that finds no job counts against the user's limit unless it waits for more than 5 s.
+_TAKE_WAIT_MIN = 6.0
+_TAKE_SILENCE = 2.0
 _LIMITED_SECONDS = 0.5
 #: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
 _TRUSTED = 0.9
+_GRANT = ("owner", "token")
 
 _job_numbers = itertools.count()
 
@@ -65,6 +74,12 @@ class Claim:
     is_over: bool = False
     #: Whether the release or the finish has run to its end. An interrupted one must be repeated.
     is_settled: bool = False
+    #: Whether the function of the job has found the worker's `stop` set.
+    has_seen_stop: bool = False
+    #: Whether `is_held` or `check` has told the program that the claim is lost.
+    was_refused: bool = False
+    #: Whether the program has the event that a loss sets.
+    is_watched: bool = False
     process: object = field(default_factory=this_process)
 
     @property
@@ -82,9 +97,19 @@ class Claim:
             return 0
         return max(0, self.renewed + _TRUSTED * self.ttl - monotonic())
 
+    @property
+    def is_overdue(self) -> bool:
+        return monotonic() >= self.renewed + _TRUSTED * self.ttl
+
+    @property
+    def has_seen_loss(self) -> bool:
+        """Whether the program may have left its work undone because the claim is lost."""
+        return self.was_refused or (self.is_watched and self.loss is not None)
+
     def check(self) -> None:
         self.check_process()
         if self.remaining == 0:
+            self.was_refused = True
             reason = self.loss or ("it has ended" if self.is_over else "it was not renewed in time")
             raise LockLostError(f"the lock {self.name!r} is lost: {reason}", "lock_lost")
 
@@ -124,7 +149,9 @@ class Held:
     @property
     def is_held(self) -> bool:
         """Whether nobody else can have the lock now. It asks the clock, and no node."""
-        return self._claim.remaining > 0
+        is_held = self._claim.remaining > 0
+        self._claim.was_refused |= not is_held
+        return is_held
 
     def check(self) -> None:
         """Raises `LockLostError` unless the lock is held."""
@@ -186,17 +213,18 @@ def acquire(
     def ask(is_last: bool) -> Request:
         # `stay` keeps the place in the queue until the next request.
         query = {"key64": key64(name), "stay": None if is_last else "true"}
-        return Request("POST", "/v1/locks", query, body=body)
+        return Request("POST", "/v1/locks", query, body=body, members=_GRANT)
 
     doubt = _Doubt()
     try:
-        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt))
+        outages = Outages(cluster, f"the wait for the lock {key_text(name)!r}")
+        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt, outages))
     except FlotillaError as error:
         # A place in the queue may remain, or a lock whose answer was lost.
         has_place = error.code == "locked" or (error.code == "closed" and doubt.requests > 1)
         if error.retryable or has_place or doubt.may_hold:
-            failure = yield from _leave(cluster, key_text(name), owner, None, _LEAVE_SECONDS)
-            doubt.may_hold &= not _is_gone(failure)
+            failure = yield from leave(cluster, key_text(name), owner, None, LEAVE_SECONDS)
+            doubt.may_hold &= not is_gone(failure)
         doubt.check(error)
         raise
 
@@ -220,28 +248,91 @@ def take(
     the same job, or raises `LockLostError` if its claim has ended.
     """
     policy = Policy(attempts, backoff, failed)
-    if lacks_separator(prefix) and not policy.retries:
-        name = key_text(prefix)
-        warn(f"the queue {name!r} includes keys such as '{name}box/1': end it with a separator")
+    query = take_query(prefix, ttl, policy)
     # A repetition must be the same request, so it needs the same owner.
-    owner = f"python-{(idempotency_key or unique_name())[:200]}"
-    query = {"key64": key64(prefix), "ttl": duration_text(ttl), "owner": owner, **policy.query()}
+    owner = f"python-{idempotency_key[:200]}" if idempotency_key else None
+    taker = Taker(cluster, key_bytes(prefix), owner)
+
+    def ask(_is_last: bool) -> Request:
+        request = _take_request(taker, query)
+        if idempotency_key:
+            return replace(request, idempotency_key=idempotency_key, after_loss=None)
+        return request
+
     doubt = _Doubt()
+    outages = Outages(cluster, f"the wait for a job of {key_text(prefix)!r}")
     try:
-        request = Request("POST", "/v1/queues", query, idempotency_key=idempotency_key or None)
-        claim = yield from _obtain(cluster, lambda _: request, seconds(ttl), seconds(wait), doubt)
+        claim = yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt, outages)
         claim.retries = policy.retries
         return claim
     except FlotillaError as error:
         # A node may have granted a job whose answer has not arrived.
         if doubt.may_hold or (error.code == "closed" and doubt.requests > 1):
-            is_confirmed = yield from _leave_all(cluster, prefix, owner)
+            is_confirmed = yield from taker.leave()
             doubt.may_hold &= not is_confirmed
         is_empty = error.code == "queue_empty" and not doubt.may_hold
         if is_empty and isinstance(error, OutcomeUnknownError):
             raise QueueEmptyError("the queue has no free job", error.code, error.problem) from error
         doubt.check(error)
         raise
+
+
+def take_query(prefix: Key, ttl: Duration, policy: Policy) -> Document:
+    """Returns the parameters that all takes with these options share."""
+    if lacks_separator(prefix) and not policy.retries:
+        name = key_text(prefix)
+        warn(f"the queue {name!r} includes keys such as '{name}box/1': end it with a separator")
+    return {"key64": key64(prefix), "ttl": duration_text(ttl), **policy.query()}
+
+
+def take_wait(ttl: float) -> float:
+    """Returns the longest wait of one request. A silent loss must show before the claim expires."""
+    return min(_WAIT_MAX, max(_TAKE_WAIT_MIN, ttl - 2 * _TAKE_SILENCE))
+
+
+def _take_request(taker: Taker, query: Document) -> Request:
+    return Request(
+        "POST",
+        "/v1/queues",
+        {**query, "owner": taker.owner},
+        changes=True,
+        silence=_TAKE_SILENCE,
+        urgent=True,
+        members=_GRANT,
+        after_loss=taker.after_loss,
+    )
+
+
+def take_several(
+    cluster: Cluster, taker: Taker, query: Document, count: int, ttl: float, wait: float
+) -> Plan[list[Claim]]:
+    """Asks once for up to `count` jobs. Each of them needs `refresh` before its work."""
+    request = replace(_take_request(taker, query), wait=wait)
+    if count > 1:
+        request = replace(request, query={**request.query, "count": count}, members=("items",))
+    sent = monotonic()
+    try:
+        document = (yield from call(cluster, request)).json()
+    except FlotillaError as error:
+        if error.code == "closed" and isinstance(error, OutcomeUnknownError):
+            yield from taker.leave()
+        if error.code == "queue_empty":
+            return []
+        raise
+    try:
+        taken = [_claim_of(each, ttl, sent) for each in document.get("items", [document])]
+    except (LookupError, TypeError, ValueError):
+        taken = []
+    if not taken:
+        yield from taker.after_loss(sent)
+        raise OutcomeUnknownError("the answer does not come from a node of Flotilla", "bad_answer")
+    return taken
+
+
+def refresh(cluster: Cluster, claim: Claim) -> Plan[None]:
+    """Renews a claim after a wait, because the client does not know when its time has begun."""
+    if monotonic() - claim.renewed > claim.ttl / 3:
+        yield from _renew(cluster, claim, cluster.timeout(None))
 
 
 @dataclass
@@ -259,15 +350,24 @@ class _Doubt:
 
 
 def _obtain(
-    cluster: Cluster, ask: Callable[[bool], Request], ttl: float, wait: float, doubt: _Doubt
+    cluster: Cluster,
+    ask: Callable[[bool], Request],
+    ttl: float,
+    wait: float,
+    doubt: _Doubt,
+    outages: Outages,
 ) -> Plan[Claim]:
     end = monotonic() + wait
     # The first request does not wait, so that a wrong address fails within the usual time.
     has_answered = False
+    first = ask(False)
+    wait_max = _WAIT_MAX if first.after_loss is None else take_wait(ttl)
+    # The answer to an idempotency key stays the same, however long the client waits.
+    is_endless = math.isinf(wait) and first.idempotency_key is None
     while True:
         sent = monotonic()
         left = max(0.0, end - sent)
-        step = min(left, _WAIT_MAX) if has_answered else 0
+        step = min(left, wait_max) if has_answered else 0
         is_last = step == left
         request = replace(ask(is_last), wait=step, changes=True, final=("locked",), urgent=True)
         doubt.requests += 1
@@ -279,7 +379,7 @@ def _obtain(
             doubt.may_hold = True
             # After a wait, the client does not know when the time to live has begun.
             if is_replayed or monotonic() - sent > ttl / 3:
-                yield from _confirm(cluster, claim)
+                yield from _confirm(cluster, claim, request)
             return claim
         except FlotillaError as error:
             # `locked` also answers the earlier requests of this owner.
@@ -287,8 +387,12 @@ def _obtain(
             doubt.may_hold &= error.code != "locked"
             is_busy = error.code in ("locked", "queue_empty", "lock_lost") and not is_replayed
             is_limited = error.code == "rate_limited"
-            if is_last or not (is_busy or is_limited or (has_answered and error.retryable)):
+            if is_endless and not (is_busy or is_limited):
+                yield from outages.wait_out(error)
+            elif is_last or not (is_busy or is_limited or (has_answered and error.retryable)):
                 raise
+            else:
+                outages.end()
             if is_limited:
                 yield Sleep(min(error.problem.get("retry_after_ms", 0) / 1000, end - monotonic()))
             has_answered = True
@@ -296,12 +400,14 @@ def _obtain(
             yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.
 
 
-def _confirm(cluster: Cluster, claim: Claim) -> Plan[None]:
+def _confirm(cluster: Cluster, claim: Claim, request: Request) -> Plan[None]:
     try:
         yield from _renew(cluster, claim, cluster.timeout(None))
     except FlotillaError as error:
         if error.code == "closed":
-            yield from _leave(cluster, claim.name, claim.owner, claim.token, _LEAVE_SECONDS)
+            yield from leave(cluster, claim.name, claim.owner, claim.token, LEAVE_SECONDS)
+        elif error.code != "lock_lost" and request.after_loss is not None:
+            yield from request.after_loss(claim.renewed)
         raise
 
 
@@ -317,7 +423,8 @@ def _renew(cluster: Cluster, claim: Claim, timeout: float) -> Plan[None]:
     body = {"owner": claim.owner, "ttl": duration_text(claim.ttl), "token": str(claim.token)}
     request = Request("PUT", "/v1/locks", {"key64": key64(claim.name)}, body=body, urgent=True)
     # A silent node must not use up the time that the claim has left.
-    yield from call(cluster, replace(request, silence=max(0.25, claim.ttl / 10)), timeout)
+    request = replace(request, silence=max(0.25, claim.ttl / 10), members=("token",))
+    yield from call(cluster, request, timeout)
     claim.renewed = sent
 
 
@@ -348,49 +455,13 @@ def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
     if claim.remaining == 0 and not claim.is_over:
         claim.loss = claim.loss or "it was not renewed in time"
     # After its remaining time, the lock is free without a release.
-    timeout = min(cluster.timeout(None), max(claim.remaining, _LEAVE_SECONDS))
+    timeout = min(cluster.timeout(None), max(claim.remaining, LEAVE_SECONDS))
     claim.is_over = True
-    failure = yield from _leave(cluster, claim.name, claim.owner, claim.token, timeout)
+    failure = yield from leave(cluster, claim.name, claim.owner, claim.token, timeout)
     claim.is_settled = True
     claim.loss = claim.loss or (str(failure) if isinstance(failure, LockLostError) else None)
     if check and claim.loss is not None:
         claim.check()
-
-
-def _leave(
-    cluster: Cluster, name: str, owner: str, token: int | None, timeout: float
-) -> Plan[FlotillaError | None]:
-    """Returns the failure, if there is one. The lock then expires by itself."""
-    query: Document = {"key64": key64(name), "owner": owner, "token": token}
-    request = Request("DELETE", "/v1/locks", query, changes=True, silence=1, urgent=True)
-    try:
-        yield from call(cluster, replace(request, parting=True), timeout)
-    except FlotillaError as error:
-        return error
-    return None
-
-
-def _is_gone(failure: FlotillaError | None) -> bool:
-    return failure is None or failure.code == "lock_lost"
-
-
-def _leave_all(cluster: Cluster, prefix: Key, owner: str) -> Plan[bool]:
-    """Ends the claims of an owner below a prefix. Returns whether a node has confirmed that."""
-    end, cursor, is_confirmed = monotonic() + _LEAVE_SECONDS, None, True
-    while (left := end - monotonic()) > 0:
-        query = {"prefix": key_bytes(prefix), "cursor": cursor}
-        request = Request("GET", "/v1/locks", query, silence=1, urgent=True, parting=True)
-        try:
-            page = (yield from call(cluster, request, left)).json()
-        except FlotillaError:
-            return False
-        for item in page["items"]:
-            if item["holder"] and item["holder"]["owner"] == owner:
-                failure = yield from _leave(cluster, key_of(item), owner, None, _LEAVE_SECONDS)
-                is_confirmed &= _is_gone(failure)
-        if (cursor := page.get("next_cursor")) is None:
-            return is_confirmed
-    return False
 
 
 def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:
@@ -402,7 +473,8 @@ def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> 
             yield from _commit(cluster, claim, [Delete(claim.name), *operations])
         else:
             query: Document = {"key64": key64(claim.name), "token": claim.token}
-            yield from call(cluster, Request("DELETE", "/v1/queues", query, urgent=True).once(None))
+            request = Request("DELETE", "/v1/queues", query, urgent=True, members=("deleted",))
+            yield from combined(call(cluster, request.once(None)))
         claim.is_over = claim.is_settled = True
     finally:
         claim.is_finishing = False
@@ -420,30 +492,65 @@ def _commit(cluster: Cluster, claim: Claim, operations: list[Operation]) -> Plan
         yield Sleep(_LIMITED_SECONDS)
 
 
-JobState = Literal["waiting", "delayed", "failed"]
+def complete(cluster: Cluster, claim: Claim) -> Plan[None]:
+    """Finishes the job of a block that has ended, unless the loss of its claim has ended it."""
+    if claim.is_over:
+        return
+    if claim.has_seen_loss:
+        reason = claim.loss or "it was not renewed in time"
+        raise LockLostError(f"the job {claim.name!r} stays in the queue: {reason}", "lock_lost")
+    yield from finish(cluster, claim)
 
 
-def fail(cluster: Cluster, claim: Claim, error: BaseException | str) -> Plan[JobState]:
+JobState = Literal["waiting", "delayed", "failed", "expiring"]
+
+
+def fail(
+    cluster: Cluster,
+    claim: Claim,
+    error: BaseException | str,
+    *,
+    final: bool = False,
+    delay: Duration | None = None,
+    at: datetime | None = None,
+) -> Plan[JobState]:
     """Reports that an attempt has failed, and ends the claim."""
     claim.check_process()
-    if isinstance(error, BaseException):
-        error = "".join(traceback.format_exception_only(error)).strip()
-    body = {"error": error[:1000].encode(errors="replace").decode()}
-    query: Document = {"key64": key64(claim.name), "token": claim.token}
-    request = Request("PATCH", "/v1/queues", query, body=body, urgent=True)
+    wish: dict[str, object] = {"final": True} if final else {}
+    if delay is not None:
+        wish["delay"] = duration_text(delay)
+    if at is not None:
+        wish["at"] = time_text(at)
+    if len(wish) > 1:
+        raise ValueError("give only one of final, delay and at")
+    body = {"error": failure_text(error)}
     claim.is_finishing = True
     try:
-        return cast(JobState, (yield from call(cluster, request.once(None))).json()["state"])
+        try:
+            return (yield from _report(cluster, claim, {**body, **wish}))
+        except NotDoneError as refusal:
+            if not wish or refusal.code != "bad_request":
+                raise
+            text = "the job %r fails in the usual way, because a node refuses `%s`: %s"
+            logger.warning(text, claim.name, *wish, refusal)
+        return (yield from _report(cluster, claim, body))
     finally:
         # If the report is lost, the claim must expire. A release would not count as an attempt.
         claim.is_over = claim.is_settled = True
 
 
+def _report(cluster: Cluster, claim: Claim, body: Document) -> Plan[JobState]:
+    query: Document = {"key64": key64(claim.name), "token": claim.token}
+    request = Request("PATCH", "/v1/queues", query, body=body, urgent=True, members=("state",))
+    return cast(JobState, (yield from call(cluster, request.once(None))).json()["state"])
+
+
 def fail_block(cluster: Cluster, claim: Claim, error: object) -> Plan[None]:
     """Reports the exception of a block. `KeyboardInterrupt` and the like are no failures."""
-    if claim.retries and isinstance(error, Exception) and not claim.is_over:
+    is_crash = isinstance(error, SystemExit) and bool(error.code) and not is_interruption(error)
+    if claim.retries and (isinstance(error, Exception) or is_crash) and not claim.is_over:
         with contextlib.suppress(FlotillaError):
-            yield from fail(cluster, claim, error)
+            yield from fail(cluster, claim, cast(BaseException, error))
 
 
 def holder(cluster: Cluster, name: Key, *, timeout: Duration | None = None) -> Plan[Holder | None]:
@@ -476,14 +583,16 @@ def enqueue(
     else:
         key = yield from _first_key(cluster, prefix, name, once, timeout)
     try:
-        yield from keys.put(
-            cluster,
-            key,
-            value,
-            delay=delay,
-            content_type=content_type,
-            idempotency_key=once,
-            timeout=timeout,
+        yield from combined(
+            keys.put(
+                cluster,
+                key,
+                value,
+                delay=delay,
+                content_type=content_type,
+                idempotency_key=once,
+                timeout=timeout,
+            )
         )
     except FlotillaError as error:
         error.add_note(f"The key of the job is {key!r}.")

@@ -1,18 +1,16 @@
-"""The numbers and states of a queue's jobs, and the rules of a worker."""
+"""The numbers and states of a queue's jobs."""
 
-import logging
-import math
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Literal
 
 from .calls import Cluster, Request, call
-from .claims import Claim, Policy, lacks_separator
-from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError
+from .errors import FlotillaError, NotDoneError, OutcomeUnknownError
 from .steps import Emit, Flow, Plan
-from .values import Document, Duration, Key, key64, key_of, key_text
+from .values import Document, Duration, Key, key64, key_of
 
-_CONCURRENCY_MAX = 1000
+#: A queue is not idle while a job that has failed returns within this time.
+_RETRY_SOON_MS = 60_000
 
 
 @dataclass(frozen=True)
@@ -40,7 +38,8 @@ class JobInfo:
 def _page(
     cluster: Cluster, query: Document, before: Document, timeout: Duration | None
 ) -> Plan[Document]:
-    request = Request("GET", "/v1/queues", {**query, "cursor": before.get("next_cursor")})
+    query = {**query, "cursor": before.get("next_cursor")}
+    request = Request("GET", "/v1/queues", query, members=("more",))
     return (yield from call(cluster, request, timeout)).json()
 
 
@@ -95,33 +94,22 @@ def requeue(
     return count
 
 
-class Worker:
-    """Decides which exceptions end `work`."""
-
-    def __init__(self, prefix: Key, policy: Policy, concurrency: int | None):
-        self.loops = 1 if concurrency is None else concurrency
-        if not 1 <= self.loops <= _CONCURRENCY_MAX:
-            raise ValueError(f"the concurrency must be from 1 to {_CONCURRENCY_MAX}")
-        if concurrency is not None and lacks_separator(prefix):
-            raise ValueError(f"end the prefix with a separator, as in '{key_text(prefix)}/'")
-        self._retries = policy.retries
-        #: Before a node has answered, a failed request may mean a wrong address.
-        self.has_contact = False
-
-    @property
-    def wait(self) -> float:
-        """The first take does not wait, so that even an empty queue proves the address."""
-        return math.inf if self.has_contact else 0
-
-    def survives(self, error: Exception, failed: Claim | None) -> bool:
-        """`failed` is the job whose function has raised the error, if one has."""
-        if failed is None:
-            if not isinstance(error, FlotillaError):
+def is_idle(cluster: Cluster, prefix: Key) -> Plan[bool]:
+    """Returns whether no job is waiting, taken, or about to return after a failure."""
+    page: Document = {"more": True}
+    while page["more"]:
+        page = yield from _page(cluster, {"key64": key64(prefix), "jobs": "true"}, page, None)
+        for item in page["items"]:
+            is_retry = item["attempts"] > 0 and item.get("delay_ms", 0) <= _RETRY_SOON_MS
+            if item["state"] != "delayed" or is_retry:
                 return False
-            self.has_contact |= error.code in ("queue_empty", "rate_limited")
-            is_outage = error.retryable and self.has_contact
-            return is_outage or error.code in ("queue_empty", "lock_lost", "interrupted")
-        if self._retries:
-            text = "attempt %d of the job %r has failed"
-            logging.getLogger("flotilla").error(text, failed.attempt, failed.name, exc_info=error)
-        return self._retries or isinstance(error, LockLostError)
+    return True
+
+
+def may_have(cluster: Cluster, name: str) -> Plan[bool]:
+    """Returns whether a job exists, or no node can tell."""
+    try:
+        page = yield from _page(cluster, {"key64": key64(name), "jobs": "true", "limit": 1}, {}, 2)
+    except FlotillaError:
+        return True
+    return any(key_of(item) == name for item in page["items"])

@@ -50,6 +50,12 @@ class Send:
     parting: bool = False
     #: Returns the step anew after a wait for a turn, with the node and the time that apply then.
     again: Callable[[], "Send"] | None = None
+    #: May travel in one request with concurrent ones.
+    combines: bool = False
+    #: The token, if it has been read already.
+    token: str | None = None
+    #: Gets the head of the answer with each piece of its body, as soon as that arrives.
+    on_piece: Callable[["Answer", bytes], None] | None = None
 
 
 @dataclass(frozen=True)
@@ -64,6 +70,13 @@ class Sleep:
     seconds: float
     #: Lies between parting requests, so closing the client does not shorten it.
     parting: bool = False
+
+
+@dataclass(frozen=True)
+class Detach:
+    """Starts a plan in a thread for which nobody waits."""
+
+    plan: "Plan[None]"
 
 
 @dataclass(frozen=True)
@@ -92,7 +105,7 @@ class Answer:
         return document
 
 
-Step: TypeAlias = Send | Read | Sleep
+Step: TypeAlias = Send | Read | Sleep | Detach
 Outcome: TypeAlias = Answer | Miss | bytes | None
 #: A call with one result.
 Plan: TypeAlias = Generator[Step, Any, T]

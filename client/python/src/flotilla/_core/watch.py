@@ -7,6 +7,7 @@ from typing import Any
 
 from .calls import SILENCE_MIN, Attempts, Cluster, miss_of, target
 from .errors import Miss
+from .outages import can_heal
 from .steps import Emit, Flow, Plan, Read, Send, Step
 from .surroundings import monotonic, warn
 from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, seconds
@@ -85,6 +86,7 @@ class _Watch:
         idle: float,
         outage: float,
     ):
+        self._cluster = cluster
         self._query, self._initial, self._position = query, initial, position
         self._idle, self._outage = idle, outage
         self._attempts = Attempts(cluster, cluster.timeout(None))
@@ -101,13 +103,19 @@ class _Watch:
             silence = self._attempts.silence(SILENCE_MIN)
             deadline = monotonic() + silence
             outcome = yield Send("GET", url, _LIVENESS, None, silence, deadline, stream=True)
-            miss = miss_of(outcome) or (
+            miss = self._refusal(miss_of(outcome)) or (
                 yield from self._receive("flotilla-liveness" in outcome.headers)
             )
             if miss is None:
                 return
             if last := (yield from self._attempts.failed(miss)):
                 raise last.error(False)
+
+    def _refusal(self, miss: Miss | None) -> Miss | None:
+        """A watch that has begun waits out every error that a wait can heal."""
+        if miss is not None and self._has_begun and can_heal(self._cluster, miss.code):
+            return replace(miss, retryable=True)
+        return miss
 
     def _receive(self, has_beats: bool) -> Generator[Step | Emit[Event | None], Any, Miss | None]:
         """Follows one connection. Returns why it has ended, or None if the watch was idle."""
@@ -152,7 +160,7 @@ class _Watch:
 
     def _begin(self) -> Flow[None]:
         if not self._has_begun:
-            self._has_begun = True
+            self._has_begun = self._cluster.has_answered = self._cluster.was_accepted = True
             yield Emit(None)
             self._attempts.restart(self._outage)
 

@@ -2,24 +2,29 @@
 
 import asyncio
 import contextlib
+import functools
 import threading
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from typing import Any, TypeVar
 
 from .._core.calls import this_process
 from .._core.errors import Miss
-from .._core.steps import Emit, Flow, Outcome, Plan, Read, Send, Step
+from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Read, Send, Step
 from .._core.surroundings import monotonic
+from .blocking import detach
+from .combining import PART_BYTES_MAX, Combiner
 from .connections import Pool
 from .exchange import Exchange
-from .waits import SLICE_SECONDS, Pull, StoppedError, Wait
+from .waits import SLICE_SECONDS, Pull, StoppedError, Wait, Waiting
 
 T = TypeVar("T")
 
 #: Ordinary requests that a client sends at a time from one event loop.
 _TURNS = 32
+#: Requests that may be combined at a time.
+_SEATS = 256
 #: A call that has got its turn needs this time for its answer. Otherwise it is better not sent.
 _ANSWER_SECONDS = 0.25
 #: The longest time for which giving back a claim delays a cancellation.
@@ -60,7 +65,7 @@ class Delay:
 
 
 async def _wait(wait: Wait) -> None:
-    if wait.descriptor is None:
+    if wait.descriptor is None and wait.bell is None:
         return await asyncio.sleep(wait.seconds)
     loop, process = asyncio.get_running_loop(), this_process()
     woken = loop.create_future()
@@ -69,17 +74,20 @@ async def _wait(wait: Wait) -> None:
         if not woken.done():
             woken.set_result(None)
 
-    try:
-        (loop.add_writer if wait.is_write else loop.add_reader)(wait.descriptor, wake)
-    except NotImplementedError:  # The default loop of Windows cannot watch a socket.
-        return await asyncio.sleep(0.002)
+    if wait.bell is not None:
+        wait.bell.listener = wake
+    if wait.descriptor is not None:
+        try:
+            (loop.add_writer if wait.is_write else loop.add_reader)(wait.descriptor, wake)
+        except NotImplementedError:  # The default loop of Windows cannot watch a socket.
+            return await asyncio.sleep(0.002)
     timer = loop.call_later(wait.seconds, wake)
     try:
         await woken
     finally:
         timer.cancel()
         # A child that collects this coroutine shares the selector with its parent.
-        if process == this_process():
+        if wait.descriptor is not None and process == this_process():
             (loop.remove_writer if wait.is_write else loop.remove_reader)(wait.descriptor)
 
 
@@ -109,8 +117,8 @@ async def _pull(pull: Pull) -> bytes | None:
         timer.cancel()
 
 
-async def _perform(exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:
-    with contextlib.closing(exchange.perform(step)) as waits:
+async def _drive(waits: Waiting[Outcome], delay: Delay | None = None) -> Outcome:
+    with contextlib.closing(waits):
         try:
             wait = next(waits)
             while True:
@@ -147,28 +155,58 @@ class AsyncDriver:
             outcome = await self.perform(exchange, step, delay)
 
     async def perform(self, exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:
-        if not _needs_turn(step):
-            return await _perform(exchange, step, delay)
-        assert isinstance(step, Send)
-        turns = self._turns()
-        has_waited = turns.locked()
-        try:
-            async with asyncio.timeout(step.deadline - monotonic() - _ANSWER_SECONDS):
-                await turns.acquire()
-        except TimeoutError:
-            return _UNSENT
-        try:
-            return await _perform(exchange, step.again() if has_waited and step.again else step)
-        finally:
-            turns.release()
+        if isinstance(step, Detach):
+            detach(self.pool, step.plan)
+            return None
+        if not isinstance(step, Send):
+            return await _drive(exchange.perform(step), delay)
+        lanes = self._lanes()
+        if not step.combines or (isinstance(step.body, bytes) and len(step.body) > PART_BYTES_MAX):
+            return await _in_turn(lanes.turns, step, exchange.perform, delay)
+        with lanes.combiner.counted():
+            send = functools.partial(lanes.combiner.send, exchange)
+            outcome = await _in_turn(lanes.seats, step, send, delay)
+            if outcome is None and step.again is not None:
+                step = step.again()
+            return outcome or await _in_turn(lanes.turns, step, exchange.perform, delay)
 
-    def _turns(self) -> asyncio.Semaphore:
+    def _lanes(self) -> "_Lanes":
         """A thread runs one loop at a time, and a semaphore serves only one loop."""
         loop = asyncio.get_running_loop()
         if getattr(self._local, "loop", None) is not loop:
-            self._local.loop, self._local.turns = loop, asyncio.Semaphore(_TURNS)
-        turns: asyncio.Semaphore = self._local.turns
-        return turns
+            self._local.loop = loop
+            self._local.lanes = _Lanes(self.pool)
+        lanes: _Lanes = self._local.lanes
+        return lanes
+
+
+class _Lanes:
+    """What the calls of one event loop share."""
+
+    def __init__(self, pool: Pool):
+        self.turns = asyncio.Semaphore(_TURNS)
+        self.seats = asyncio.Semaphore(_SEATS)
+        self.combiner = Combiner(pool.settings, object)
+
+
+async def _in_turn(
+    turns: asyncio.Semaphore,
+    step: Send,
+    send: Callable[[Send], Waiting[Outcome]],
+    delay: Delay | None,
+) -> Outcome:
+    if not _needs_turn(step):
+        return await _drive(send(step), delay)
+    has_waited = turns.locked()
+    try:
+        async with asyncio.timeout(step.deadline - monotonic() - _ANSWER_SECONDS):
+            await turns.acquire()
+    except TimeoutError:
+        return _UNSENT
+    try:
+        return await _drive(send(step.again() if has_waited and step.again else step))
+    finally:
+        turns.release()
 
 
 def _needs_turn(step: Step) -> bool:
@@ -225,7 +263,7 @@ class Items(AsyncIterator[T]):
             elif task.done():
                 if task.result() is None and isinstance(step, Read):
                     # After a cancelled wait, the read may have given up long ago.
-                    return await _perform(self._exchange, Read(0))
+                    return await _drive(self._exchange.perform(Read(0)))
                 return task.result()
             elif task.get_loop() is not asyncio.get_running_loop():
                 raise RuntimeError("another event loop is waiting for the next item")

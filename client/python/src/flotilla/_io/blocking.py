@@ -13,16 +13,24 @@ from typing import TypeVar
 from .._core import claims
 from .._core.calls import Cluster, this_process
 from .._core.errors import FlotillaError, NotDoneError
-from .._core.steps import Emit, Flow, Outcome, Plan, Step
+from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Send, Step
+from .combining import Combiner
 from .connections import Pool
 from .exchange import Exchange
-from .waits import SLICE_SECONDS, Wait, start_thread
+from .waits import SLICE_SECONDS, Bell, Wait, Waiting, pass_signal, start_thread
 
 T = TypeVar("T")
 
 
-def run(pool: Pool, plan: Plan[T]) -> T:
-    return _run(Exchange(pool), plan, _sleep)
+def run(pool: Pool, plan: Plan[T], is_stopped: Callable[[], bool] = bool) -> T:
+    return _run(Exchange(pool, is_stopped), plan, _sleep)
+
+
+def detach(pool: Pool, plan: Plan[None]) -> None:
+    try:
+        start_thread(lambda: run(pool, plan))
+    except RuntimeError as error:  # Python 3.12 starts no thread in `atexit`.
+        pass_signal(error)
 
 
 def _sleep(seconds: float) -> None:
@@ -45,7 +53,28 @@ def _run(exchange: Exchange, plan: Plan[T], pause: Callable[[float], None]) -> T
 
 
 def _perform(exchange: Exchange, step: Step, pause: Callable[[float], None]) -> Outcome:
-    with contextlib.closing(exchange.perform(step)) as waits:
+    if isinstance(step, Detach):
+        detach(exchange.pool, step.plan)
+        return None
+    if isinstance(step, Send) and step.combines:
+        combiner = _combiner_of(exchange.pool)
+        with combiner.counted():
+            outcome = _drive(combiner.send(exchange, step), pause)
+            return outcome or _drive(exchange.perform(step), pause)
+    return _drive(exchange.perform(step), pause)
+
+
+def _combiner_of(pool: Pool) -> Combiner:
+    """A child gets its own, because it lacks the threads that were using that of its parent."""
+    found = pool.combiners.get(this_process())
+    # Greenlets cannot wait for each other if gevent has left threads unpatched.
+    fresh = found or Combiner(pool.settings, threading.get_ident)
+    combiner: Combiner = pool.combiners.setdefault(this_process(), fresh)
+    return combiner
+
+
+def _drive(waits: Waiting[Outcome], pause: Callable[[float], None]) -> Outcome:
+    with contextlib.closing(waits):
         while True:
             try:
                 wait = next(waits)
@@ -55,8 +84,18 @@ def _perform(exchange: Exchange, step: Step, pause: Callable[[float], None]) -> 
             assert isinstance(wait, Wait)
             if wait.descriptor is not None:
                 wait.block()
+            elif wait.bell is not None:
+                _listen(wait.bell, wait.seconds)
             elif wait.seconds > 0:
                 pause(wait.seconds)
+
+
+def _listen(bell: Bell, seconds: float) -> None:
+    rings = queue.SimpleQueue[None]()
+    bell.listener = lambda: rings.put(None)
+    if not bell.has_rung:
+        with contextlib.suppress(queue.Empty):
+            rings.get(timeout=seconds)
 
 
 class Items(Iterator[T]):
@@ -119,13 +158,21 @@ class Keeper:
         self._claim: claims.Claim | None = None
         self._is_running = self._has_ended = False
 
-    def obtain(self, plan: Plan[claims.Claim], is_stopped: Callable[[], bool]) -> claims.Claim:
+    def adopt(self, claim: claims.Claim) -> None:
+        """Begins to renew a claim that a worker has taken."""
+        self._claim = claim
+        self._is_running = True
+        try:
+            start_thread(lambda: self._work(None))
+        except RuntimeError:
+            self._is_running = False
+            raise
+
+    def obtain(self, plan: Plan[claims.Claim]) -> claims.Claim:
         start_thread(lambda: self._work(plan))
         while (result := self._next_result()) is None:
             if self._process != this_process():
                 raise NotDoneError("the wait has begun before a fork", "forked")
-            if is_stopped():
-                raise NotDoneError("the worker was stopped", "interrupted")
         if isinstance(result, BaseException):
             raise result
         return result
@@ -143,20 +190,22 @@ class Keeper:
         except queue.Empty:
             return None
 
-    def _work(self, plan: Plan[claims.Claim]) -> None:
+    def _work(self, plan: Plan[claims.Claim] | None) -> None:
         self._is_running = True
         try:
-            if not self._is_ending():
-                self._hold(Exchange(self.pool, self._is_ending), plan)
+            exchange = Exchange(self.pool, self._is_ending)
+            if plan is not None and not self._is_ending():
+                self._claim = _run(exchange, plan, self._pause)
+                self._results.put(self._claim)
+            if self._claim is not None:
+                self._hold(exchange, self._claim)
         except BaseException as error:
             self._results.put(error)
         finally:
             self._is_running = False
             self._results.put(None)
 
-    def _hold(self, exchange: Exchange, plan: Plan[claims.Claim]) -> None:
-        claim = self._claim = _run(exchange, plan, self._pause)
-        self._results.put(claim)
+    def _hold(self, exchange: Exchange, claim: claims.Claim) -> None:
         is_lost = _run(exchange, claims.keep(self.cluster, claim), self._pause)
         if is_lost and not self._is_ending():
             self.lost.set()

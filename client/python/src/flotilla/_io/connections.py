@@ -11,7 +11,7 @@ import os
 import socket
 import weakref
 from collections import deque
-from typing import NoReturn
+from typing import Any, NoReturn
 
 import h11
 
@@ -83,6 +83,8 @@ class Pool:
     def __init__(self, settings: Settings):
         self.settings = settings
         self.is_closed = False
+        #: The `Combiner` of the threads of each process.
+        self.combiners: dict[object, Any] = {}
         self._idle: dict[str, deque[Connection]] = {}
         self._streams: set[weakref.ref[Connection]] = set()
 

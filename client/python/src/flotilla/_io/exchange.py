@@ -15,7 +15,7 @@ import httpx
 
 from .._core.calls import this_process
 from .._core.errors import Miss, NotDoneError
-from .._core.steps import Answer, Outcome, Read, Send, Sleep, Step
+from .._core.steps import Answer, Outcome, Read, Send, Sleep
 from .._core.surroundings import monotonic
 from . import http
 from .connections import Connection, Pool
@@ -34,7 +34,7 @@ class Exchange:
     """After `close` of the client, or once `is_stopped` says so, only parting requests are sent."""
 
     def __init__(self, pool: Pool, is_stopped: Callable[[], bool] = bool):
-        self._pool, self._is_stopped = pool, is_stopped
+        self.pool, self._is_stopped = pool, is_stopped
         self._process = this_process()
         self._stream: tuple[Send, Connection] | None = None
         # These describe the current step.
@@ -51,7 +51,7 @@ class Exchange:
         if stream is not None:
             stream[1].close()
 
-    def perform(self, step: Step) -> Waiting[Outcome]:
+    def perform(self, step: Send | Read | Sleep) -> Waiting[Outcome]:
         self.check_process()
         self._is_parting = not isinstance(step, Read) and step.parting
         if isinstance(step, Sleep):
@@ -77,7 +77,7 @@ class Exchange:
             return http.ABANDONED if self._has_sent else http.CLOSED
 
     def _must_stop(self) -> bool:
-        return not self._is_parting and (self._pool.is_closed or self._is_stopped())
+        return not self._is_parting and (self.pool.is_closed or self._is_stopped())
 
     def _read(self, seconds: float) -> Waiting[bytes | Miss | None]:
         assert self._stream is not None
@@ -95,11 +95,11 @@ class Exchange:
 
     def _send(self, step: Send) -> Waiting[Answer | Miss]:
         url = urlsplit(step.url)
-        head = http.head_of(step, url, self._pool.settings)
+        head = http.head_of(step, url, self.pool.settings)
         if isinstance(head, Miss):
             return head
         node = f"{url.scheme}://{url.netloc}"
-        pooled = None if step.stream else self._pool.take(node)
+        pooled = None if step.stream else self.pool.take(node)
         connection = pooled or (yield from self._connect(url))
         is_kept, start = False, monotonic()
         try:
@@ -112,7 +112,7 @@ class Exchange:
             answer = http.answer_of(response)
             if step.stream and answer.status < 300:
                 is_kept, self._stream = True, (step, connection)
-                self._pool.add_stream(connection)
+                self.pool.add_stream(connection)
                 return answer
             pieces, received = [], 0
             while isinstance(event := (yield from self._hear(connection, step)), h11.Data):
@@ -120,19 +120,21 @@ class Exchange:
                 received += len(event.data)
                 if miss := http.excess(answer, received):
                     return miss
+                if step.on_piece is not None:
+                    step.on_piece(answer, event.data)
             answer.body = b"".join(pieces)
-            answer.has_new_token = answer.status == 401 and http.is_stale(head, self._pool.settings)
+            answer.has_new_token = answer.status == 401 and http.is_stale(head, self.pool.settings)
             is_done = connection.http.our_state is connection.http.their_state is h11.DONE
             is_cut = step.waits and self._is_parting
             if is_done and not (is_cut or connection.http.trailing_data[0]):
                 is_kept = True
-                self._pool.give_back(node, connection)
+                self.pool.give_back(node, connection)
             return answer
         finally:
             if not is_kept:
                 connection.close()
                 if pooled and pooled.http.their_state in (h11.SEND_RESPONSE, h11.ERROR):
-                    self._pool.close_idle(start)
+                    self.pool.close_idle(start)
 
     def _request(self, connection: Connection, head: h11.Request, step: Send) -> Waiting[None]:
         encode, body = connection.http.send, step.body
@@ -239,7 +241,7 @@ class Exchange:
                 raise OSError(code, os.strerror(code))
             if tls_name is not None:
                 self._deadline = end
-                connection.socket = secure = self._pool.settings.tls.wrap_socket(
+                connection.socket = secure = self.pool.settings.tls.wrap_socket(
                     plain, server_hostname=tls_name, do_handshake_on_connect=False
                 )
                 yield from self._attempt(connection, secure.do_handshake, httpx.ConnectError)

@@ -35,6 +35,18 @@ def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | M
             headers["content-length"] = str(source.size)
     elif step.body or step.method in ("POST", "PUT"):
         headers["content-length"] = str(len(step.body) if isinstance(step.body, bytes) else 0)
+    token = token_of(settings) if step.token is None else step.token
+    if isinstance(token, Miss):
+        return token
+    if token:
+        headers["authorization"] = f"Bearer {token}"
+    if step.stream:
+        headers["connection"] = "close"
+    target = f"{url.path}?{url.query}" if url.query else url.path
+    return h11.Request(method=step.method, target=target, headers=list(headers.items()))
+
+
+def token_of(settings: Settings) -> str | Miss:
     try:
         token = settings.token().strip()
     except Exception as error:
@@ -42,12 +54,7 @@ def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | M
         return Miss("no_token", f"the token cannot be read: {error}", retryable=False)
     if not all("!" <= each <= "~" for each in token):
         return Miss("no_token", "the token has characters that no token has", retryable=False)
-    if token:
-        headers["authorization"] = f"Bearer {token}"
-    if step.stream:
-        headers["connection"] = "close"
-    target = f"{url.path}?{url.query}" if url.query else url.path
-    return h11.Request(method=step.method, target=target, headers=list(headers.items()))
+    return token
 
 
 def is_stale(head: h11.Request, settings: Settings) -> bool:

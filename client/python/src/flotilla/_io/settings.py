@@ -53,6 +53,10 @@ class Settings:
     tls: ssl.SSLContext
     timeout: Duration
 
+    @property
+    def has_fixed_token(self) -> bool:
+        return isinstance(self.token, _FixedToken)
+
 
 def resolve(endpoints: Endpoints, options: Options) -> Settings:
     """Arguments take precedence over the environment, and that over the saved context."""
@@ -273,11 +277,19 @@ def _token(token: str | Callable[[], str]) -> Callable[[], str]:
     if callable(token):
         return token
     if not token.startswith("@"):
-        return lambda: token.strip(_BLANKS)
+        return _FixedToken(token.strip(_BLANKS))
     path = str(Path(token[1:]).absolute())
     first = _read(path).strip(_BLANKS)
     # A pipe can be read only once.
-    return _TokenFile(path, first).read if os.path.isfile(path) else (lambda: first)
+    return _TokenFile(path, first).read if os.path.isfile(path) else _FixedToken(first)
+
+
+class _FixedToken:
+    def __init__(self, token: str):
+        self._token = token
+
+    def __call__(self) -> str:
+        return self._token
 
 
 class _TokenFile:

@@ -6,11 +6,11 @@ import contextvars
 import select
 import socket
 import sys
-import traceback
 from collections.abc import AsyncIterator, Callable, Generator
 from dataclasses import dataclass
-from itertools import pairwise
 from typing import Any, TypeAlias, TypeVar
+
+from .._core.job_code import comes_from_signal
 
 T = TypeVar("T")
 
@@ -22,13 +22,26 @@ class StoppedError(Exception):
     """The client was closed, or the program no longer wants the result."""
 
 
+class Bell:
+    """Lets one call wake another. The waiting one sets `listener`, and then checks `has_rung`."""
+
+    def __init__(self) -> None:
+        self.has_rung = False
+        self.listener: Callable[[], object] = bool
+
+    def ring(self) -> None:
+        self.has_rung = True
+        self.listener()
+
+
 @dataclass(frozen=True)
 class Wait:
-    """Waits until a descriptor is ready, or only for `seconds`. It may end early."""
+    """Waits for a descriptor, for a bell, or only for `seconds`. It may end early."""
 
     seconds: float
     descriptor: int | None = None
     is_write: bool = False
+    bell: Bell | None = None
 
     def block(self) -> bool:
         """Returns whether the descriptor is ready."""
@@ -89,12 +102,6 @@ def start_thread(run: Callable[[], None]) -> None:
 
 
 def pass_signal(error: BaseException) -> None:
-    """Raises an exception again if it comes from a signal handler: it is no failure of the call.
-
-    Python calls a handler with the frame that it has interrupted.
-    """
-    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    for interrupted, handler in pairwise(frames):
-        for value in list(handler.f_locals.values()):
-            if any(each is interrupted for each in (value if type(value) is tuple else [value])):
-                raise error
+    """Raises an exception again if it comes from a signal handler: it is no failure of the call."""
+    if comes_from_signal(error):
+        raise error
