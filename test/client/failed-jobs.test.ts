@@ -38,3 +38,24 @@ for (const [name, status, isAwaited] of [
     );
   });
 }
+
+test("A node that cannot name the next attempt still counts the failure", async (context) => {
+  const printed = context.mock.method(console, "warn", () => {}).mock;
+  const reports: unknown[] = [];
+  const send = async ({ method, body }: HttpRequest) => {
+    const report = method === "PATCH" ? Buffer.from(body ?? []).toString() : "";
+    const isRefused = report.includes("final");
+    reports.push(...(report === "" ? [] : [JSON.parse(report)]));
+    return {
+      status: isRefused ? 400 : 200,
+      header: () => null,
+      bytes: async () => Buffer.from(JSON.stringify(isRefused ? { code: "bad_request" } : taken)),
+    };
+  };
+  const transport = Object.assign(new FetchTransport(), { send });
+  await using client = new FlotillaClient(new Caller(transport, { endpoints: "http://n1" }));
+  const job = await client.take("q/");
+  assert.equal((await job.fail("bad", { final: true })).state, "waiting");
+  assert.deepEqual(reports, [{ error: "bad", final: true }, { error: "bad" }]);
+  assert.match(String(printed.calls[0]?.arguments[0]), /q\/1 fails in the usual way/);
+});

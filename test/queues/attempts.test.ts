@@ -152,6 +152,24 @@ test("A job", { concurrency: true }, async (context) => {
       );
       assert.deepEqual(left, ["delayed 1"]);
     },
+    async "with a large value reaches its function whole"() {
+      await client.enqueue("large/", new Uint8Array(1_100_000));
+      const sizes: number[] = [];
+      await client.work("large/", { untilEmpty: true }, async ({ entry }) => {
+        sizes.push(entry.value.length);
+      });
+      assert.deepEqual(sizes, [1_100_000]);
+    },
+    async "of a leader begins again if a fenced write shows that the leadership is lost"() {
+      const reported: unknown[] = [];
+      const onError = (error: unknown) => reported.push((error as NotDoneError).code);
+      await client.elect("leader", { ttl: "1h", onError }, async (fence) => {
+        const path = `/v1/locks/leader?owner=${fence.owner}`;
+        await (reported.length === 0 ? fetch(`${urls[0]}${path}`, { method: "DELETE" }) : null);
+        await client.put("led", "1", { fence });
+      });
+      assert.deepEqual(reported, ["lock_lost"]);
+    },
     async "of the command costs an attempt if it hangs, even if it then ends with 0"() {
       await client.enqueue("slow/", "job");
       const options = "--job-timeout 300ms --attempts 1 --failed slow-dead/ --until-empty";
