@@ -1,12 +1,11 @@
 import type { Caller } from "./caller.ts";
-import { answerWith } from "./calls/miss.ts";
 import type { PutOptions } from "./calls/options.ts";
 import { afterChange, hasCode } from "./errors.ts";
 import { isStreamed } from "./large/source.ts";
 import { Setbacks } from "./setbacks.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "./time.ts";
 import { encodeValue, keyBytes, type Value } from "./values.ts";
-import { groupPath, ttlText } from "./wire.ts";
+import { groupPath, parseDocument, ttlText } from "./wire.ts";
 
 /** How to renew and to end an announcement. */
 interface Upkeep {
@@ -146,7 +145,7 @@ export async function announceAll(
   const renew = async (): Promise<void> => {
     await caller.endpoints.discover();
     const sentMs = now();
-    const { created } = answerWith(await send("PUT", ttlMs), "created");
+    const { created } = parseDocument((await send("PUT", ttlMs)).body);
     // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
     // have created it, and its answer was lost.
     if (created === true || now() >= aliveUntilMs) {

@@ -105,7 +105,8 @@ export function answerWith(
 ): Document {
   try {
     const document = parseDocument(body);
-    if (member in document) {
+    // A key that is not UTF-8 is in `key64`.
+    if (member in document || `${member}64` in document) {
       return document;
     }
   } catch {
