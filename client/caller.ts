@@ -105,6 +105,8 @@ export interface ApiRequest {
    * never want it. So the request has one attempt, whose failure says nothing about the node.
    */
   readonly isAhead?: boolean;
+  /** Runs after each attempt whose outcome is unknown. Resolves to the request for the next one. */
+  readonly afterLoss?: () => Promise<ApiRequest>;
 }
 
 /** A successful answer. */
@@ -159,13 +161,14 @@ export class Caller {
   readonly endpoints: Endpoints;
   readonly transport: Transport;
   readonly largeBytesMax: number;
+  /** Whether concurrent calls may share requests. */
+  readonly combines: boolean;
   /** Receives the failure after which a call or a transfer tries again. */
   onRetry: ((failure: Failure) => void) | null = null;
   readonly #timeout: Duration;
   readonly #token: FlotillaOptions["token"];
   readonly #closing = new AbortController();
   readonly #combiner: Combiner;
-  readonly #combines: boolean;
   readonly #gates = new Gates();
   readonly #session = new Session();
   /** Work that `close` waits for. */
@@ -183,7 +186,7 @@ export class Caller {
     this.#timeout = timeout;
     this.#token = token;
     this.#combiner = new Combiner(transport, this.closing);
-    this.#combines = combine;
+    this.combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
     this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path), options.zone);
   }
@@ -236,7 +239,7 @@ export class Caller {
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
     const rounds = new Rounds(this.endpoints, waitEndMs !== null);
     const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
-    let mayCombine = this.#combines && request.mayCombine === true;
+    let mayCombine = this.combines && request.mayCombine === true;
     let hasKey = false;
     let isUnknown = false;
     let failure: Failure | null = null;
@@ -276,15 +279,15 @@ export class Caller {
         return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
       }
       isUnknown ||= outcome.applied === "unknown" && mayChange(request);
+      request = outcome.applied === "no" ? request : ((await request.afterLoss?.()) ?? request);
       throwIfEnded();
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
       const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
-      const mayRetry =
-        outcome.isRetryable && !request.isAhead && (!isWrite || hasKey || !isUnknown);
-      if (!mayRetry || now() + pauseMs >= lastStartMs(0)) {
+      const mayRetry = !request.isAhead && (!isWrite || hasKey || !isUnknown);
+      if (!outcome.isRetryable || !mayRetry || now() + pauseMs >= lastStartMs(0)) {
         throw errorOf(failure);
       }
       this.onRetry?.(failure);

@@ -43,8 +43,17 @@ export interface Ask {
   readonly waitMs: number;
   /** Whether this is the last request, even if it does not get the claim. */
   readonly isLast: boolean;
+  /** The end of the whole wait, on the clock of `now`. */
+  readonly endMs: number;
   /** Options of the call. */
   readonly call: { readonly timeout: number; readonly signal: AbortSignal };
+}
+
+/** The answer to an `Ask`. */
+export interface Grant {
+  readonly claim: Claim;
+  /** When the request has left, if it has waited in the client. */
+  readonly sentMs?: number;
 }
 
 /** Longest wait of one request. A longer wait needs several requests. */
@@ -73,7 +82,7 @@ export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
  * @param undo runs after a failure. It gives back what may have been granted, and resolves to
  *   whether a node has confirmed that.
  */
-export async function waitForClaim<Result extends { readonly claim: Claim }>(
+export async function waitForClaim<Result extends Grant>(
   caller: Caller,
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
@@ -99,7 +108,7 @@ export async function waitForClaim<Result extends { readonly claim: Claim }>(
   }
 }
 
-async function waitAndReport<Result extends { readonly claim: Claim }>(
+async function waitAndReport<Result extends Grant>(
   caller: Caller,
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
@@ -141,7 +150,7 @@ async function checkNodes(
   }
 }
 
-async function askUntilGranted<Result extends { readonly claim: Claim }>(
+async function askUntilGranted<Result extends Grant>(
   caller: Caller,
   options: ClaimOptions & Persistence,
   ask: (how: Ask) => Promise<Result>,
@@ -162,13 +171,14 @@ async function askUntilGranted<Result extends { readonly claim: Claim }>(
     const isLast = sentMs + waitMs >= endMs - 1;
     try {
       const call = { timeout: isFirstContact ? caller.timeoutMs : answerMsMax, signal };
-      const result = await ask({ waitMs, isLast, call });
+      const result = await ask({ waitMs, isLast, endMs, call });
       // After a wait, the client does not know how long ago the claim was granted. Renew the claim,
       // so that its remaining time is known.
-      const hasWaited = now() - sentMs > ttlMs / 3;
+      const sinceMs = result.sentMs ?? sentMs;
+      const hasWaited = now() - sinceMs > ttlMs / 3;
       const validUntilMs = hasWaited
         ? await renew(caller, result.claim, ttlMs, answerMsMax)
-        : sentMs + ttlMs;
+        : sinceMs + ttlMs;
       return { ...result, validUntilMs };
     } catch (error) {
       // The reason of a signal can be any error, also one that would be waited out.
@@ -253,10 +263,14 @@ export async function leave(
 }
 
 /**
- * Releases the claims of an owner below a prefix, whose names were lost with their answers.
+ * Releases the claims of some owners below a prefix, whose names were lost with their answers.
  * Resolves like `leave`.
  */
-export async function leaveAll(caller: Caller, prefix: string, owner: string): Promise<boolean> {
+export async function leaveAll(
+  caller: Caller,
+  prefix: string,
+  owners: ReadonlySet<string>,
+): Promise<boolean> {
   const endMs = now() + leaveMsMin;
   const how = {
     kind: "repeatable",
@@ -272,11 +286,13 @@ export async function leaveAll(caller: Caller, prefix: string, owner: string): P
       .call({ method: "GET", path, ...how }, { timeout: Math.max(0, endMs - now()) })
       .then(({ body }) => parseDocument(body))
       .catch((_error: unknown) => null);
-    const own = listOf(page?.["items"]).filter((item) => holderOf(item)?.owner === owner);
     const left = await Promise.all(
-      own
-        .map(keyOf)
-        .map((name) => leave(caller, { name: textOf(name), nameBytes: name, owner }, leaveMsMin)),
+      listOf(page?.["items"]).flatMap((item) => {
+        const owner = holderOf(item)?.owner ?? "";
+        const name = keyOf(item);
+        const claim = { name: textOf(name), nameBytes: name, owner };
+        return owners.has(owner) ? [leave(caller, claim, leaveMsMin)] : [];
+      }),
     );
     isConfirmed &&= page !== null && left.every(Boolean);
     cursor = page?.["more"] === true ? text(page["next_cursor"]) : undefined;

@@ -65,6 +65,14 @@ export function after(ms: number, run: () => void): Timer {
   };
 }
 
+/** Resolves after `ms`. The wait does not keep the program from ending. */
+export function inBackground(ms: number): Promise<void> {
+  return new Promise((resolve) => {
+    const timer: { unref?: () => void } = Object(setTimeout(resolve, ms));
+    timer.unref?.();
+  });
+}
+
 /**
  * Calls `run` after the program has handled the input that it already has. Browsers get no timer,
  * because they delay the timers of hidden pages by up to a minute. Nor do tests with fake timers.

@@ -13,13 +13,12 @@ import {
   type ClaimOptions,
   type Persistence,
 } from "../claim.ts";
-import { randomName } from "../encoding.ts";
 import { afterChange, hasCode, NotDoneError } from "../errors.ts";
 import { load } from "../large/load.ts";
 import type { Duration } from "../time.ts";
 import { ttlText } from "../wire.ts";
 import { Job } from "./job.ts";
-import { sendTake } from "./requests.ts";
+import { QueueRequests, type Take, type Taken } from "./requests.ts";
 
 /** Options of `take` and `work`. */
 export interface TakeOptions extends ClaimOptions, LoadOptions {
@@ -70,16 +69,11 @@ async function claimOrLeave(caller: Caller, prefix: string, options: TakeOptions
   if (!hasRetries(options)) {
     checkSeparator(caller, prefix, "queue");
   }
-  // A repetition must be the same request, so it needs the same owner.
-  const once = options.idempotencyKey;
-  const owner = `client-${once ? once.slice(0, 200) : randomName()}`;
   const ttlMs = ttlOf(options);
-  const { entry, claim, isReplayed, ...granted } = await waitForClaim(
+  const { entry, claim, isReplayed, ...granted } = await waitForJob(
     caller,
+    { prefix, ttlMs, policy },
     options,
-    (ask) => sendTake(caller, { prefix, owner, ttlMs, policy, idempotencyKey: once }, ask),
-    // A node may have granted a job whose answer has not arrived. It would stay taken.
-    async (_error, mayHold) => !mayHold || leaveAll(caller, prefix, owner),
   );
   // The claim may be much older than this call.
   const validUntilMs = isReplayed
@@ -115,4 +109,36 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
       ? afterChange(error)
       : error;
   }
+}
+
+/** Waits for a job. If it fails, it gives back what a node may have granted. */
+function waitForJob(caller: Caller, wanted: Take, options: TakeOptions) {
+  const requests = QueueRequests.of(caller);
+  const once = options.idempotencyKey;
+  if (once) {
+    const owner = `client-${once.slice(0, 200)}`;
+    return waitForClaim(
+      caller,
+      options,
+      (ask) => requests.takeOnce(wanted, owner, once, ask),
+      async (_error, mayHold) => !mayHold || leaveAll(caller, wanted.prefix, new Set([owner])),
+    );
+  }
+  /** A job that was granted, and has not reached the program, for example for a failed renewal. */
+  let held: Taken | null = null;
+  const giveBack = async (): Promise<boolean> => {
+    const claim = held?.claim;
+    held = null;
+    return claim === undefined || leave(caller, claim, leaveMsMin);
+  };
+  return waitForClaim(
+    caller,
+    options,
+    async (ask) => {
+      await giveBack();
+      held = await requests.take(wanted, ask);
+      return held;
+    },
+    async () => (await giveBack()) && !requests.mayHaveLost(wanted.prefix),
+  );
 }

@@ -26,7 +26,7 @@ export interface WorkOptions extends Omit<TakeOptions, "idempotencyKey"> {
   readonly onError?: ((error: unknown, job?: Job) => unknown) | undefined;
 }
 
-/** Each job that may run needs a waiting request. */
+/** Each job that may run needs a waiting request, if the takes cannot be combined. */
 export const concurrencyMax = 1000;
 
 /** Takes and runs jobs until it is told to end, or until an error that no wait can heal. */

@@ -376,6 +376,8 @@ export interface ForwardRequest {
    * requests of the sending node itself. `server/routing/client-rights.ts` defines the format.
    */
   readonly client: string;
+  /** For `choose`: the most keys that the sender wants, if several. Older nodes choose one. */
+  readonly count?: number | undefined;
 }
 
 /** The answer to a forwarded request. */

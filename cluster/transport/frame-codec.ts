@@ -81,6 +81,7 @@ interface WireRequest extends Omit<ForwardRequest, "id" | "kind" | "epoch"> {
   readonly id: Uint64;
   readonly kind: number;
   readonly epoch: Uint64;
+  readonly count: number;
 }
 
 interface WireResponse {
@@ -188,6 +189,7 @@ function toRequest(wire: WireRequest): ForwardRequest {
     payload: toBytes(wire.payload),
     trace: wire.trace,
     client: wire.client,
+    ...(wire.count > 0 && { count: wire.count }),
   };
 }
 

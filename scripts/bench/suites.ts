@@ -80,7 +80,8 @@ export const suites: Readonly<Record<string, Suite>> = {
     program: "many-keys.ts",
   },
   queues: {
-    about: "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N]",
+    about:
+      "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N --release DIR]",
     program: "queues.ts",
   },
   ring: { about: "hash, ring lookup, placement", program: "ring.ts" },

@@ -228,18 +228,25 @@ export class Attempts {
     return attempt.type === "uncertain" ? retryAnywhere : attempt;
   }
 
-  /** Asks the given node, which may be this one, for the next key of a queue; see `FreeKeys`. */
-  async chooseKey(
+  /** Asks the given node, which may be this one, for the next keys of a queue; see `FreeKeys`. */
+  async chooseKeys(
     routed: RoutedRequest,
     to: NodeId,
     prefix: Uint8Array,
+    count: number,
   ): Promise<AttemptOutcome<Uint8Array>> {
     const { nodeId, freeKeys } = this.#options;
     if (to !== nodeId) {
-      const attempt = await this.#forward(routed, to, "choose", prefix);
+      const attempt = await this.#forward(
+        routed,
+        to,
+        "choose",
+        prefix,
+        count > 1 ? count : undefined,
+      );
       return attempt.type === "uncertain" ? retryAnywhere : attempt;
     }
-    const value = await freeKeys.choose(routed.shard, prefix, routed.context.deadlineMs);
+    const value = await freeKeys.choose(routed.shard, prefix, routed.context.deadlineMs, count);
     return value === null ? retryAnywhere : { type: "done", value, servedBy: nodeId };
   }
 
@@ -259,6 +266,7 @@ export class Attempts {
     to: NodeId,
     kind: "read" | "write" | "choose",
     payload: Uint8Array,
+    count?: number,
   ): Promise<AttemptOutcome<Uint8Array> & { readonly stalenessMs?: number | undefined }> {
     const { forwarder, multiRaft, clock, work, tracing } = this.#options;
     const { shard, context } = routed;
@@ -277,7 +285,7 @@ export class Attempts {
     const epoch = this.#options.epoch();
     const client = this.#options.rights.describe(context.principal);
     const call = { shard, kind, epoch, payload, timeoutMs, trace, client };
-    const outcome = await forwarder.call(to, call);
+    const outcome = await forwarder.call(to, count === undefined ? call : { ...call, count });
     const result = outcome.type === "lost" ? outcome.reason : outcome.response.status;
     context.timings.add("forward", startedMs, clock());
     work?.onForward(to, result);

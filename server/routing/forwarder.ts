@@ -26,6 +26,7 @@ export interface ForwardCall {
   readonly timeoutMs: number;
   readonly trace: string;
   readonly client: string;
+  readonly count?: number | undefined;
 }
 
 interface Pending {

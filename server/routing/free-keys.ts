@@ -1,9 +1,12 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
+import { bytes as bytesField, list } from "../../storage/codec/fields.ts";
+import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
 import { endOfPrefix, latin1Of } from "../../storage/disk/key-ranges.ts";
 import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { ServiceError } from "../base/api/errors.ts";
+import { firstTaken, takenKeysMax } from "../base/api/take-limits.ts";
 import { Slots } from "../base/runtime/slots.ts";
 import { KeysLost } from "./damage.ts";
 import type { LocalReads } from "./local-reads.ts";
@@ -19,16 +22,17 @@ export interface FreeKeysOptions {
 
 /** The result of a search for one taker. */
 export interface Choice {
-  /** Null if no key is free. */
-  readonly key: Uint8Array | null;
+  /** In the order of the queue. Empty if no key is free. */
+  readonly keys: readonly Uint8Array[];
   /** If no key is free: the last move that had changed the arcs of the shard. */
   readonly lastMove: number;
   /** If no key is free: whether one may become free without a change that watches report. */
   readonly isUnsettled: boolean;
 }
 
-/** A request for a key. `choose` gets null if no quorum confirms that this node leads. */
+/** A request for keys. `choose` gets null if no quorum confirms that this node leads. */
 interface Taker {
+  readonly count: number;
   readonly deadlineMs: number;
   readonly choose: (choice: Choice | null) => void;
   readonly fail: (error: unknown) => void;
@@ -45,7 +49,8 @@ const reservedMs = 1000;
  */
 const searchesMax = 4;
 /** Maximum number of keys that one search returns. */
-const takersPerSearch = 100;
+const keysPerSearch = 2 * takenKeysMax;
+const keyList = list(bytesField);
 
 /**
  * Chooses the keys that takers of queues claim next. The leader of a shard chooses for all nodes.
@@ -71,22 +76,28 @@ export class FreeKeys {
   }
 
   /**
-   * Resolves to the first key with this prefix that is neither locked nor chosen for another taker.
-   * The choice takes into account all writes that were acknowledged before the call. It is encoded
-   * for `decodeChoice`. Resolves to null if this node does not lead the shard.
+   * Resolves to the first keys with this prefix that are neither locked nor chosen for another
+   * taker. The choice takes into account all writes that were acknowledged before the call. It is
+   * encoded for `decodeChoice`. Resolves to null if this node does not lead the shard.
    */
-  async choose(shard: ShardId, prefix: Uint8Array, deadlineMs: number): Promise<Uint8Array | null> {
+  async choose(
+    shard: ShardId,
+    prefix: Uint8Array,
+    deadlineMs: number,
+    count = 1,
+  ): Promise<Uint8Array | null> {
     if (!this.#options.leads(shard)) {
       return null;
     }
     const choice = await new Promise<Choice | null>((choose, fail) => {
       const name = `${shard} ${latin1Of(prefix)}`;
       const waiting = this.#takers.get(name);
+      const taker = { count: Math.min(count, takenKeysMax), deadlineMs, choose, fail };
       if (waiting === undefined) {
-        this.#takers.set(name, [{ deadlineMs, choose, fail }]);
+        this.#takers.set(name, [taker]);
         void this.#serve(name, shard, prefix);
       } else {
-        waiting.push({ deadlineMs, choose, fail });
+        waiting.push(taker);
       }
     });
     return choice === null || !this.#options.leads(shard) ? null : encodeChoice(choice);
@@ -96,14 +107,16 @@ export class FreeKeys {
   async #serve(name: string, shard: ShardId, prefix: Uint8Array): Promise<void> {
     const takers = this.#takers.get(name) ?? [];
     while (takers.length > 0) {
-      const served = takers.splice(0, takersPerSearch);
+      let wanted = 0;
+      const tooMany = takers.findIndex(({ count }) => (wanted += count) > keysPerSearch);
+      const served = takers.splice(0, tooMany < 0 ? takers.length : tooMany);
       const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
         const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
-        const found = await this.#search(shard, prefix, served.length, { deadlineMs, lastMove });
+        const found = await this.#search(shard, prefix, served, { deadlineMs, lastMove });
         served.forEach(({ choose }, at) =>
           choose(
-            found && { key: found.keys[at] ?? null, lastMove, isUnsettled: found.isUnsettled },
+            found && { keys: found.shares[at] ?? [], lastMove, isUnsettled: found.isUnsettled },
           ),
         );
       } catch (error) {
@@ -114,15 +127,15 @@ export class FreeKeys {
   }
 
   /**
-   * Reserves the next free keys. Resolves to null if no quorum confirms that this node leads, if
-   * its replica is damaged, or if another arc move than `lastMove` has changed the shard.
+   * Reserves the next free keys for each taker. Resolves to null if no quorum confirms that this
+   * node leads, if its replica is damaged, or if a move after `lastMove` has changed the shard.
    */
   async #search(
     shard: ShardId,
     prefix: Uint8Array,
-    limit: number,
+    takers: readonly Taker[],
     { deadlineMs, lastMove }: { readonly deadlineMs: number; readonly lastMove: number },
-  ): Promise<{ readonly keys: readonly Uint8Array[]; readonly isUnsettled: boolean } | null> {
+  ): Promise<{ readonly shares: readonly Uint8Array[][]; readonly isUnsettled: boolean } | null> {
     const { localReads, machine, clock } = this.#options;
     try {
       let isCurrent = await localReads.confirm(shard, deadlineMs);
@@ -145,6 +158,7 @@ export class FreeKeys {
         passed += Number(isReserved);
         return !isReserved;
       };
+      const limit = takers.reduce((sum, { count }) => sum + count, 0);
       const free = await this.#searches.run(() =>
         from.freeKeys(prefix, limit, isOpen, () => passed++),
       );
@@ -152,8 +166,12 @@ export class FreeKeys {
       if (!this.#options.leads(shard) || machine(shard)?.ownership.lastMove !== lastMove) {
         return null;
       }
-      free.forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
-      return { keys: free.map(({ key }) => key), isUnsettled: passed + free.length > 0 };
+      const shares = sharesOf(free, takers, (key) => from.storedBytesOf(key));
+      shares.flat().forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
+      return {
+        shares: shares.map((share) => share.map(({ key }) => key)),
+        isUnsettled: passed + free.length > 0,
+      };
     } catch (error) {
       if (error instanceof DamagedRead && !localReads.hasOtherVoters(shard)) {
         throw new KeysLost(shard, error);
@@ -177,19 +195,40 @@ export class FreeKeys {
   }
 }
 
+/** Divides keys among takers, in order. The first key of a taker may have any size. */
+function sharesOf(
+  free: readonly FreeKey[],
+  takers: readonly Taker[],
+  bytesOf: (key: Uint8Array) => number,
+): readonly (readonly FreeKey[])[] {
+  let start = 0;
+  return takers.map(({ count }) => {
+    const wanted = free.slice(start, start + count);
+    const share = count === 1 ? wanted : firstTaken(wanted, ({ key }) => bytesOf(key));
+    start += share.length;
+    return share;
+  });
+}
+
 /**
- * Encodes a choice as 1 and the key, or as 0 and the digits of the last move, if there was one. A
- * space follows them if the queue is settled. Earlier releases ignore it, and never send it.
+ * Encodes a choice as 1 and its key, as 2 and several keys, or as 0 and the digits of the last
+ * move, if there was one. A space follows them if the queue is settled. Earlier releases ignore it,
+ * and never send it.
  */
-function encodeChoice({ key, lastMove, isUnsettled }: Choice): Uint8Array {
+function encodeChoice({ keys, lastMove, isUnsettled }: Choice): Uint8Array {
+  if (keys.length > 1) {
+    return Buffer.concat([Uint8Array.of(2), encodeWith(keyList.write, keys)]);
+  }
   const digits = Buffer.from(`${lastMove === 0 ? "" : lastMove}${isUnsettled ? "" : " "}`);
-  return Buffer.concat([Uint8Array.of(key === null ? 0 : 1), key ?? digits]);
+  return Buffer.concat([Uint8Array.of(keys.length), keys[0] ?? digits]);
 }
 
 /** Decodes the result of `FreeKeys.choose`. */
 export function decodeChoice(bytes: Uint8Array): Choice {
   const rest = bytes.subarray(1);
-  return bytes[0] === 1
-    ? { key: rest, lastMove: 0, isUnsettled: false }
-    : { key: null, lastMove: Number(latin1Of(rest)), isUnsettled: rest.at(-1) !== 0x20 };
+  if (bytes[0] === 0) {
+    return { keys: [], lastMove: Number(latin1Of(rest)), isUnsettled: rest.at(-1) !== 0x20 };
+  }
+  const keys = bytes[0] === 1 ? [rest] : decodeWith(keyList.read, rest);
+  return { keys, lastMove: 0, isUnsettled: false };
 }

@@ -226,7 +226,7 @@ export class RequestServer {
   async #choose(from: NodeId, request: ForwardRequest): Promise<void> {
     const { freeKeys, clock } = this.#options;
     const deadlineMs = clock() + request.timeoutMs;
-    const choice = await freeKeys.choose(request.shard, request.payload, deadlineMs);
+    const choice = await freeKeys.choose(request.shard, request.payload, deadlineMs, request.count);
     this.#respond(from, request, choice === null ? "not_leader" : "ok", choice ?? nothing);
   }
 

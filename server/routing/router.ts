@@ -367,24 +367,24 @@ export class Router {
     return { ...value, shard: routed.shard, servedBy };
   }
 
-  /** Returns the next key of a queue, chosen by the leader of the shard. Null: no key is free. */
-  async chooseKey(
+  /** Returns up to `count` next keys of a queue, chosen by the leader of the shard. */
+  async chooseKeys(
     shard: ShardId,
-    prefix: Uint8Array,
+    { prefix, count }: { readonly prefix: Uint8Array; readonly count: number },
     context: RequestContext,
     onUnsettled?: () => void,
-  ): Promise<Uint8Array | null> {
+  ): Promise<readonly Uint8Array[]> {
     const routed = routedTo(shard, null, context);
     for (;;) {
       const { value } = await this.#retries.run(routed, (leader) =>
-        this.#attempts.chooseKey(routed, leader, prefix),
+        this.#attempts.chooseKeys(routed, leader, prefix, count),
       );
-      const { key, lastMove, isUnsettled } = decodeChoice(value);
+      const { keys, lastMove, isUnsettled } = decodeChoice(value);
       if (isUnsettled) {
         onUnsettled?.();
       }
-      if (key !== null || this.#leadOf(shard, lastMove) === 0) {
-        return key;
+      if (keys.length > 0 || this.#leadOf(shard, lastMove) === 0) {
+        return keys;
       }
       await this.#retries.follow(routed, []);
     }

@@ -26,6 +26,7 @@ import { applyReadable } from "../state/shard-features.ts";
 import { SnapshotReceiver } from "../snapshot/receiver.ts";
 import type { RowCheck } from "../state/row-check.ts";
 import { StateStore } from "../state/state-store.ts";
+import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, StoredBytes } from "./stored-bytes.ts";
 import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
@@ -301,6 +302,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   /** Returns the first keys of a queue that can be taken; see `Queues`. */
   freeKeys(...search: Parameters<Queues["freeKeys"]>): Promise<readonly FreeKey[]> {
     return this.#tables.queues.freeKeys(...search);
+  }
+
+  /** Returns the size of the row of a key, or 0 if it has none. */
+  storedBytesOf(key: Uint8Array): number {
+    return this.#state.lengthOf(stateTable.keys, key);
   }
 
   /**

@@ -26,7 +26,7 @@ async function leader(): Promise<{
   });
   const choose = async (): Promise<string | null> => {
     const choice = await freeKeys.choose(shard, bytes("q/"), Infinity);
-    return choice === null ? "not the leader" : textOf(decodeChoice(choice).key);
+    return choice === null ? "not the leader" : textOf(decodeChoice(choice).keys[0] ?? null);
   };
   return { harness, state, choose };
 }
@@ -43,6 +43,27 @@ test("concurrent takers get different keys in order", async () => {
   const { choose } = await leader();
   const choices = await Promise.all([choose(), choose(), choose(), choose()]);
   assert.deepEqual(choices, ["q/1", "q/2", "q/3", null]);
+});
+
+test("one search serves takers of several keys, each up to the size of an answer", async () => {
+  const harness = await ShardHarness.create();
+  const sizes = [1, 1, 1, 200_000, 200_000, 1];
+  harness.run(...sizes.map((size, at) => make.put(`q/${at}`, "x".repeat(size))));
+  let searches = 0;
+  const freeKeys = new FreeKeys({
+    leads: () => true,
+    localReads: { confirm: async () => ++searches > 0, outwait },
+    machine: () => harness.machine,
+    clock: () => 0,
+  });
+  const choices = await Promise.all(
+    [2, 100, 50, 1].map((count) => freeKeys.choose(shard, bytes("q/"), Infinity, count)),
+  );
+  assert.deepEqual(
+    choices.map((choice) => decodeChoice(choice).keys.map(textOf)),
+    [["q/0", "q/1"], ["q/2", "q/3"], ["q/4", "q/5"], []],
+  );
+  assert.equal(searches, 2);
 });
 
 test("a key that is not claimed in time is chosen again, and a rewritten key at once", async () => {

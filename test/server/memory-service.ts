@@ -86,7 +86,7 @@ export class MemoryService implements ClusterService {
       router: {
         lastMove: 0,
         shardsOf: (prefix) => this.shardsOf(prefix),
-        chooseKey: (shard, prefix) => this.#chooseKey(shard, prefix),
+        chooseKeys: (shard, { prefix, count }) => this.#chooseKeys(shard, prefix, count),
         execute: (...command) => this.execute(...command),
         query: (...query) => this.query(...query),
       },
@@ -227,10 +227,10 @@ export class MemoryService implements ClusterService {
     return { value: result.outcome, shard, servedBy: nodeId, stalenessMs: 0 };
   }
 
-  /** Returns the first free key of a queue. Does not reserve the key for the request. */
-  async #chooseKey(shard: ShardId, prefix: Uint8Array): Promise<Uint8Array | null> {
-    const [free] = await this.#shard(shard).machine.freeKeys(prefix, 1, () => true);
-    return free?.key ?? null;
+  /** Returns the first free keys of a queue. Does not reserve them for the request. */
+  async #chooseKeys(shard: ShardId, prefix: Uint8Array, count: number): Promise<Uint8Array[]> {
+    const free = await this.#shard(shard).machine.freeKeys(prefix, count, () => true);
+    return free.map(({ key }) => key);
   }
 
   query(

@@ -52,6 +52,52 @@ describe("Queues over HTTP", () => {
     assert.equal((await finish(first)).json()["code"], "lock_lost");
   });
 
+  test("a take with a count gets the first free keys, and does not wait for more", async () => {
+    const keysOf = async (query: string) =>
+      (await take(query)).json<{ items: Job[] }>().items.map(({ key }) => key);
+    for (const key of ["{q}/2", "{q}/1", "{q}/3"]) {
+      await put(key);
+    }
+    assert.deepEqual(await keysOf("count=2"), ["{q}/1", "{q}/2"]);
+    assert.deepEqual(await keysOf("count=100&wait=30s"), ["{q}/3"]);
+    assert.equal((await take("count=2")).json()["code"], "queue_empty");
+    const woken = keysOf("count=5&wait=30s");
+    await waiting(1);
+    await put("{q}/4");
+    assert.deepEqual(await woken, ["{q}/4"]);
+  });
+
+  test("a take refuses a count that is out of range or has an Idempotency-Key", async () => {
+    await put("{q}/1");
+    const headers = { "idempotency-key": "k" };
+    const named = server.request({ method: "POST", url: "/v1/queues/%7Bq%7D/?count=2", headers });
+    for (const answer of await Promise.all([take("count=0"), take("count=101"), named])) {
+      assert.equal(answer.json()["code"], "bad_request");
+    }
+    assert.equal((await take()).statusCode, 200);
+  });
+
+  test("the answer to a take has a bounded size, and the other keys stay free", async () => {
+    for (const [at, bytes] of [300_000, 100_000, 100_000, 100_000].entries()) {
+      await put(`{q}/${at}`, "x".repeat(bytes));
+    }
+    for (const length of [1, 2, 1]) {
+      assert.equal((await take("count=4")).json()["items"].length, length);
+    }
+  });
+
+  test("a take with a count buries a job without attempts, and returns the others", async () => {
+    const policy = "attempts=1&failed={q}dead/";
+    await put("{q}/1");
+    await take(`ttl=5s&${policy}`);
+    await put("{q}/2");
+    server.service.advance(6000);
+    const { items } = (await take(`count=5&${policy}`)).json();
+    assert.partialDeepStrictEqual(items, [{ key: "{q}/2", attempt: 1 }]);
+    assert.equal(items.length, 1);
+    assert.equal((await server.request({ url: "/v1/kv/{q}dead/1" })).statusCode, 200);
+  });
+
   test("a key returns to the queue when its claim expires, and its former owner cannot delete it", async () => {
     await put("{q}/1");
     const late = (await take("ttl=5s")).json<Job>();

@@ -26,7 +26,7 @@ function taker(changes: Partial<Router>) {
     lastMove: 0,
     shardsOf: () => [ShardId(1)],
     query: () => assert.fail("nothing is read"),
-    chooseKey: () => Promise.resolve(key),
+    chooseKeys: () => Promise.resolve([key]),
     execute: () => served({ result: taken }),
     ...changes,
   };
@@ -43,6 +43,7 @@ function taker(changes: Partial<Router>) {
   const never = new AbortController().signal;
   const request = {
     prefix: Buffer.from("q/"),
+    count: 1,
     owner: "worker",
     ttlMs: 1000,
     waitMs: 0,
@@ -55,9 +56,9 @@ function taker(changes: Partial<Router>) {
 }
 
 test("a waiting take reports a claim with an unknown outcome, instead of an empty queue", async () => {
-  const choices = [null, key];
+  const choices = [[], [key]];
   const take = taker({
-    chooseKey: () => Promise.resolve(choices.shift() ?? null),
+    chooseKeys: () => Promise.resolve(choices.shift() ?? []),
     execute: () => Promise.reject(new ServiceError("outcome_unknown", "no answer")),
   });
   await assert.rejects(take({ waitMs: 20 }), { code: "outcome_unknown" });
@@ -66,14 +67,14 @@ test("a waiting take reports a claim with an unknown outcome, instead of an empt
 test("a wait ends with an error only if its last search has failed", async () => {
   const failingUntil = (last: number) => {
     let searches = 0;
-    const chooseKey = () =>
+    const chooseKeys = () =>
       ++searches > 1 && searches <= last
         ? Promise.reject(new ServiceError("no_leader", "for a test"))
-        : Promise.resolve(null);
-    return taker({ chooseKey })({ waitMs: 20 });
+        : Promise.resolve([]);
+    return taker({ chooseKeys })({ waitMs: 20 });
   };
   await assert.rejects(failingUntil(Infinity), { code: "no_leader" });
-  assert.equal(await failingUntil(2), null);
+  assert.deepEqual(await failingUntil(2), []);
 });
 
 test("a take tries again if it has missed a key, and reads a record that its claim lacks", async () => {
@@ -82,7 +83,7 @@ test("a take tries again if it has missed a key, and reads a record that its cla
     execute: () => served({ result: results.shift() }),
     query: () => served({ type: "get", record }),
   });
-  assert.deepEqual(await take(), {
+  assert.deepEqual((await take())[0], {
     key,
     record,
     token,
@@ -102,17 +103,39 @@ test("the node gives a key back if its client has left during the claim", async 
       return served({ result: taken });
     },
   });
-  assert.equal(await take({ gone: client.signal }), null);
+  assert.deepEqual(await take({ gone: client.signal }), []);
   assert.deepEqual(sent[1], ["node", { type: "lock_release", lock: key, owner: "worker", token }]);
+});
+
+test("a take of several keys passes a refused one, but gives all back if one is in doubt", async () => {
+  const other = Buffer.from("q/2");
+  for (const code of ["overloaded", "outcome_unknown"] as const) {
+    const sent: string[] = [];
+    const taking = taker({
+      chooseKeys: () => Promise.resolve([key, other]),
+      execute: (name, { type }) => {
+        sent.push(type);
+        return name === other
+          ? Promise.reject(new ServiceError(code, "for a test"))
+          : served({ result: taken });
+      },
+    })({ count: 2 });
+    if (code === "overloaded") {
+      assert.equal((await taking).length, 1);
+    } else {
+      await assert.rejects(taking, { code });
+    }
+    assert.equal(sent.includes("lock_release"), code === "outcome_unknown");
+  }
 });
 
 test("takes begin at each shard in turn, so that no shard's keys starve", async () => {
   const asked = new Set<ShardId>();
   const take = taker({
     shardsOf: () => [ShardId(1), ShardId(2)],
-    chooseKey: (shard) => {
+    chooseKeys: (shard) => {
       asked.add(shard);
-      return Promise.resolve(key);
+      return Promise.resolve([key]);
     },
   });
   await take();
@@ -147,9 +170,9 @@ test("each of several concurrent takes asks every shard once before it finds no 
   const asked = new Map<Uint8Array, ShardId[]>();
   const take = taker({
     shardsOf: eightShards,
-    chooseKey: (shard, prefix) => {
+    chooseKeys: (shard, { prefix }) => {
       asked.get(prefix)?.push(shard);
-      return Promise.resolve(null);
+      return Promise.resolve([]);
     },
   });
   const prefixes = ["a/", "b/", "c/"].map((name) => Buffer.from(name));
@@ -169,11 +192,11 @@ test("a program that takes from several queues in turn gets keys of all shards",
     const asked = new Set<ShardId>();
     const take = taker({
       shardsOf: eightShards,
-      chooseKey: (shard, prefix) => {
+      chooseKeys: (shard, { prefix }) => {
         if (prefix === first) {
           asked.add(shard);
         }
-        return Promise.resolve(key);
+        return Promise.resolve([key]);
       },
     });
     for (let turn = 0; turn < 32 * queues; turn++) {

@@ -165,6 +165,25 @@ test("idle workers use nothing of a limit, but jobs and short waits do", async (
   assert.equal(await operationsLeft(), 9);
 });
 
+test("a take gets no more jobs than the limit allows, and their finishes are free", async (context) => {
+  const { shop, other, access, as } = await scene(context, 3);
+  await other("POST", "batch", { operations: puts(5) });
+  const { items } = (await shop("POST", "queues/{t}?count=5&wait=1s")).json();
+  assert.equal(items.length, 3);
+  assert.equal((await shop("POST", "queues/{t}?count=5")).statusCode, 429);
+  const finishes = items
+    .map(({ key, token }) => `{"method":"DELETE","path":"/v1/queues/${key}?token=${token}"}\n`)
+    .join("");
+  const statusesFor = async (user: string) => {
+    const { body } = await as(user)("POST", "combined", finishes, asText);
+    return [...body.matchAll(/"part":\d,"status":(\d+)/g)].map(([, status]) => Number(status));
+  };
+  access.grant("reader", [["", "read"]]);
+  assert.equal((await as("reader")("POST", "queues/{t}?count=5")).statusCode, 403);
+  assert.deepEqual(await statusesFor("reader"), [403, 403, 403]);
+  assert.deepEqual(await statusesFor("shop"), [200, 200, 200]);
+});
+
 test("a user over its limit renews its announced keys, but not without bound", async (context) => {
   const { shop, pass } = await scene(context, 1);
   await shop("PUT", "kv/a?ttl=1m", "here");

@@ -1,16 +1,20 @@
 import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
+import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { Flotilla } from "../../../client/index.ts";
 import { runProgram } from "../../lib/program.ts";
 import { type JobQueue, withBullMq } from "../bullmq.ts";
-import { settle } from "../measure.ts";
+import { printRatios, settle } from "../measure.ts";
 import { withFlotilla } from "../store.ts";
 import { median, ms, rate, timeOf } from "../table.ts";
 
-/** Measures jobs per second beside BullMQ, and takes behind delayed jobs. Needs `redis-server`. */
+/**
+ * Measures jobs per second beside BullMQ and another checkout, and takes behind delayed jobs. Needs
+ * `redis-server`.
+ */
 
 const { values } = parseArgs({
   options: {
@@ -18,11 +22,16 @@ const { values } = parseArgs({
     jobs: { type: "string", default: "3000" },
     concurrency: { type: "string", default: "64" },
     nodes: { type: "string", default: "3" },
+    release: { type: "string" },
     rounds: { type: "string", default: "3" },
   },
 });
-const [delayed, jobs] = [Number(values.delayed), Number(values.jobs)];
-const [concurrency, rounds] = [Number(values.concurrency), Number(values.rounds)];
+const delayed = Number(values.delayed);
+const jobs = Number(values.jobs);
+const concurrency = Number(values.concurrency);
+const rounds = Number(values.rounds);
+const cluster = { nodes: Number(values.nodes), shards: 8 };
+const checkout = values.release === undefined ? undefined : resolve(values.release);
 const text = "x".repeat(100);
 const policy = { attempts: 5, backoff: "1s", failed: "failed/" } as const;
 const takesPerRound = 50;
@@ -76,6 +85,29 @@ async function compareRates(queues: Readonly<Record<string, JobQueue>>): Promise
     const medians = [0, 1, 2].map((at) => median(took.slice(1).map((each) => each[at] ?? NaN)));
     console.log(`| ${name} | ${medians.map((each) => rate((1000 * jobs) / each)).join(" | ")} |`);
   }
+  if (checkout !== undefined) {
+    const [own = [], other = []] = rows.map(({ took }) => took.slice(1).map((each) => each[2]));
+    const ratios = own.map((tookMs = NaN, round) => (other[round] ?? NaN) / tookMs);
+    console.log();
+    printRatios("add and work", ratios, checkout);
+  }
+}
+
+/** Calls `use` with the queue of `--release`, if any: its own client on its own nodes. */
+async function withRelease(
+  directory: string,
+  use: (queues: Readonly<Record<string, JobQueue>>) => Promise<void>,
+): Promise<void> {
+  if (checkout === undefined) {
+    return use({});
+  }
+  const url = pathToFileURL(join(checkout, "client", "index.ts"));
+  const released = (await import(url.href)) as { Flotilla: typeof Flotilla };
+  await withFlotilla({ ...cluster, directory, checkout }, async ({ urls }) => {
+    await using client = new released.Flotilla({ endpoints: [...urls], timeout: "60s" });
+    await use({ [checkout]: queueOf(client) });
+    assert.equal(await client.count({ prefix: "jobs/" }), 0);
+  });
 }
 
 /** Their names sort before those of enqueued jobs. */
@@ -108,7 +140,8 @@ async function compareTakes(
   times: number,
   isDelayed: boolean,
 ): Promise<void> {
-  const [alone, behind] = [new Array<number>(), new Array<number>()];
+  const alone: number[] = [];
+  const behind: number[] = [];
   for (let round = 0; round < times; round++) {
     alone.push(await timeOfTake(client, "alone/", isDelayed));
     behind.push(await timeOfTake(client, "behind/", isDelayed));
@@ -121,13 +154,16 @@ async function compareTakes(
 
 await runProgram(async () => {
   const directory = await mkdtemp(join(tmpdir(), "flotilla-queues-"));
-  await withFlotilla({ directory, nodes: Number(values.nodes), shards: 8 }, async (store) => {
+  await withFlotilla({ ...cluster, directory }, async (store) => {
     await using client = new Flotilla({ endpoints: [...store.urls], timeout: "60s" });
     await withBullMq(join(directory, "bullmq"), (bullMq) =>
-      compareRates({
-        [`Flotilla, nodes: ${values.nodes}`]: queueOf(client),
-        "BullMQ, one Redis": bullMq,
-      }),
+      withRelease(join(directory, "release"), (released) =>
+        compareRates({
+          [`Flotilla, nodes: ${values.nodes}`]: queueOf(client),
+          ...released,
+          "BullMQ, one Redis": bullMq,
+        }),
+      ),
     );
     assert.equal(await client.count({ prefix: "jobs/" }), 0);
     await addDelayed(client);

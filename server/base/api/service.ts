@@ -85,10 +85,12 @@ export interface QueuePolicy {
   readonly limit: { readonly attempts: number; readonly failed: Uint8Array } | null;
 }
 
-/** A client's request for the next key of a queue. */
+/** A client's request for the next keys of a queue. */
 export interface TakeRequest extends WaitSignals {
   /** All keys of the queue begin with this. */
   readonly prefix: Uint8Array;
+  /** Most keys to take. It must be 1 with `choices`. */
+  readonly count: number;
   /** Text that tells other clients who has taken the key. */
   readonly owner: string;
   /** Time for which the client has the key, unless it renews the claim. */

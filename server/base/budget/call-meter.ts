@@ -2,7 +2,7 @@ import { lookAgainMs, type UserMeter } from "./usage.ts";
 
 /** Delay of a free call's error in a flood. Clients give a renewal at least 250 ms. */
 const failureDelayMs = 200;
-/** Time that a take must have waited in vain to cost nothing. The clients wait twice as long. */
+/** Time that a take must have waited in vain to cost nothing. The clients wait longer. */
 const idleMsMin = 5000;
 
 /**
@@ -53,6 +53,11 @@ export class CallMeter {
     this.#user = user;
     this.#isFree = payment === "free";
     this.#unpaidSinceMs = payment === "unless_idle" ? user.nowMs : null;
+  }
+
+  /** The operations that the call can have now without debt, including its first one. */
+  get operationsMax(): number {
+    return Math.max(1, this.#user.spareOperations + Number(this.#unpaidSinceMs === null));
   }
 
   /** Charges further operations of the call. */

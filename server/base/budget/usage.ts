@@ -100,6 +100,11 @@ export class UserMeter {
     return !this.#fill() || (this.#operations.level >= 1 && this.#bytes.level >= 0);
   }
 
+  /** The number of operations that the limit allows now. */
+  get spareOperations(): number {
+    return this.#fill() ? Math.max(0, Math.floor(this.#operations.level)) : Infinity;
+  }
+
   /** Charges one operation if the limit allows it. */
   take(): boolean {
     const isAllowed = this.isWithinLimit;

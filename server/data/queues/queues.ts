@@ -8,6 +8,7 @@ import type { TakenKey, TakeRequest, WaitSignals } from "../../base/api/service.
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
+import type { Gathering } from "../keyspace/gathering.ts";
 import type { Guarded } from "../keyspace/guard.ts";
 import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
@@ -24,6 +25,9 @@ export interface QueueServiceOptions {
   readonly takes: Pick<TakeRequests, "take">;
   readonly work?: Pick<WorkObserver, "onJob"> | null;
 }
+
+/** What a client asks of a take. */
+type Wanted = Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">;
 
 /**
  * Adds, takes, finishes and fails jobs, for every protocol. The keyspace checks the rights for
@@ -67,10 +71,30 @@ export class QueueService {
 
   /** Takes the next key of a queue. Returns null if none has become free within `waitMs`. */
   async take(
-    request: Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">,
+    request: Omit<Wanted, "count">,
     call: Call,
     idempotency: IdempotencyKey | null = null,
   ): Promise<TakenKey | null> {
+    const [taken = null] = await this.#take({ ...request, count: 1 }, call, idempotency);
+    return taken;
+  }
+
+  /**
+   * Like `take`, for up to `count` keys. Each key costs one operation, and the user's limit cuts
+   * their number.
+   */
+  async takeSeveral(request: Wanted, call: Call): Promise<readonly TakenKey[]> {
+    const count = Math.min(request.count, call.meter?.operationsMax ?? Infinity);
+    const taken = await this.#take({ ...request, count }, call, null);
+    call.meter?.countOperations(Math.max(0, taken.length - 1));
+    return taken;
+  }
+
+  async #take(
+    request: Wanted,
+    call: Call,
+    idempotency: IdempotencyKey | null,
+  ): Promise<readonly TakenKey[]> {
     checkedKey(request.prefix, this.#keyspace.limits);
     await this.#checks.started(call.context());
     requireFeature(this.#checks.map, "queues", "taking a key from a queue");
@@ -88,11 +112,10 @@ export class QueueService {
       waiting,
       (gone, present) => this.#takes.take({ ...waiting, gone }, present),
     );
-    if (taken !== null) {
-      const { map } = this.#checks;
-      const revision =
-        taken.token > taken.record.modRevision ? taken.token : taken.record.modRevision;
-      call.saw({ shard: map.shardOf(taken.key), lastMove: map.lastMove, value: { revision } });
+    const { map } = this.#checks;
+    for (const { key, token, record } of taken) {
+      const revision = token > record.modRevision ? token : record.modRevision;
+      call.saw({ shard: map.shardOf(key), lastMove: map.lastMove, value: { revision } });
       this.#work?.onJob("taken");
     }
     return taken;
@@ -125,10 +148,11 @@ export class QueueService {
     token: Revision,
     call: Call,
     idempotency: IdempotencyKey | null = null,
+    gathering?: Gathering,
   ): Promise<Executed<"delete">> {
     const fence = { lock: key, token };
     const request = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
-    return this.#keyspace.execute(request, call, idempotency);
+    return (gathering ?? this.#keyspace).execute(request, call, idempotency);
   }
 
   async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {

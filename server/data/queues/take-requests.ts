@@ -8,7 +8,8 @@ import {
   type TakenKey,
   type TakeRequest,
 } from "../../base/api/service.ts";
-import { afterWrite } from "../../base/api/writes.ts";
+import { firstTaken } from "../../base/api/take-limits.ts";
+import { afterWrite, isRefusal } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
@@ -18,7 +19,7 @@ import { policyFor } from "./policy.ts";
 /** The parts of a node that `TakeRequests` uses. */
 export interface TakeRequestsOptions {
   readonly node: {
-    readonly router: Pick<Router, "chooseKey" | "execute" | "query" | "shardsOf" | "lastMove">;
+    readonly router: Pick<Router, "chooseKeys" | "execute" | "query" | "shardsOf" | "lastMove">;
     readonly watches: Pick<WatchService, "watch">;
   };
   /** Returns the time in milliseconds on a monotonic clock. */
@@ -37,8 +38,8 @@ const releaseMs = 500;
 const turnStep = (Math.sqrt(5) - 1) / 2;
 
 /**
- * Takes keys from queues for clients. The leader of a shard chooses a key, then a command claims
- * it.
+ * Takes keys from queues for clients. The leader of a shard chooses keys, then commands claim
+ * them.
  *
  * Requests that find no key wait. All waiting requests for a queue share one watch. A change wakes
  * the first of them, and each request that succeeds wakes two others.
@@ -55,13 +56,13 @@ export class TakeRequests {
   }
 
   /**
-   * Takes the next key of a queue. Returns null if no key was free until the end of the wait.
-   * Throws the errors of `Router.execute` and of `beforeWait`.
+   * Takes the next keys of a queue, all from one shard. Returns none if no key was free until the
+   * end of the wait. Throws the errors of `Router.execute` and of `beforeWait`.
    */
-  async take(request: TakeRequest, context: RequestContext): Promise<TakenKey | null> {
+  async take(request: TakeRequest, context: RequestContext): Promise<readonly TakenKey[]> {
     const endMs = this.#options.clock() + request.waitMs;
     const first = await this.#attempt(request, context);
-    if (first !== null || request.waitMs === 0) {
+    if (first.length > 0 || request.waitMs === 0) {
       return first;
     }
     request.beforeWait();
@@ -72,13 +73,13 @@ export class TakeRequests {
     request: TakeRequest,
     context: RequestContext,
     endMs: number,
-  ): Promise<TakenKey | null> {
+  ): Promise<readonly TakenKey[]> {
     const { clock } = this.#options;
     const timeoutMs = context.deadlineMs - clock();
     const over = AbortSignal.any([request.gone, request.closing]);
     const line = this.#lineOf(request.prefix);
     const place = line.join();
-    let taken: TakenKey | null = null;
+    let taken: readonly TakenKey[] = [];
     let refusal: ServiceError | null = null;
     try {
       while (!over.aborted && clock() < endMs) {
@@ -90,13 +91,13 @@ export class TakeRequests {
           line.wakeLater();
           refusal = serviceErrorOf(error);
         }
-        if (taken !== null) {
+        if (taken.length > 0) {
           return taken;
         }
         await place.sleep(endMs - clock(), over);
       }
     } finally {
-      place.leave(taken !== null);
+      place.leave(taken.length > 0);
     }
     if (refusal !== null) {
       throw refusal;
@@ -107,36 +108,44 @@ export class TakeRequests {
     const last = choices
       ? await this.#claimOnce(null, request, choices, { ...context, deadlineMs })
       : null;
-    return last?.record.job?.deadLetter ? null : last;
+    return last === null || isExhausted(last) ? [] : [last];
   }
 
-  /** Tries to take a key, and buries the jobs without attempts that it meets. */
+  /** Tries to take keys, and buries the jobs without attempts that it meets. */
   async #attempt(
     request: TakeRequest,
     context: RequestContext,
     onUnsettled?: () => void,
-  ): Promise<TakenKey | null> {
+  ): Promise<readonly TakenKey[]> {
     for (;;) {
       const taken = await this.#claim(request, context, onUnsettled);
-      if (!taken?.record.job?.deadLetter) {
+      const exhausted = taken.filter(isExhausted);
+      if (exhausted.length === 0) {
         return taken;
       }
-      await request.bury?.(taken);
+      // A burial can outlast the other claims, which nobody renews yet.
+      await this.#release(
+        taken.filter((each) => !isExhausted(each)),
+        context,
+      );
+      for (const each of exhausted) {
+        await request.bury?.(each);
+      }
       request.choices?.next();
     }
   }
 
-  /** Tries to claim a key from each shard of the queue in turn. */
+  /** Tries to claim keys from each shard of the queue in turn, until one has some. */
   async #claim(
     request: TakeRequest,
     context: RequestContext,
     onUnsettled?: () => void,
-  ): Promise<TakenKey | null> {
+  ): Promise<readonly TakenKey[]> {
     const { router } = this.#options.node;
     const { choices } = request;
     const earlier = choices ? await this.#claimOnce(null, request, choices, context) : null;
     if (earlier !== null) {
-      return earlier;
+      return [earlier];
     }
     const { lastMove } = router;
     const shards = router.shardsOf(request.prefix);
@@ -144,12 +153,12 @@ export class TakeRequests {
     const first = Math.floor(this.#turn * shards.length);
     for (const shard of [...shards.slice(first), ...shards.slice(0, first)]) {
       const taken = await this.#takeFrom(shard, request, context, onUnsettled);
-      if (taken !== null) {
+      if (taken.length > 0) {
         return taken;
       }
     }
     // A key may have moved to a shard that had already answered.
-    return router.lastMove === lastMove ? null : this.#claim(request, context, onUnsettled);
+    return router.lastMove === lastMove ? [] : this.#claim(request, context, onUnsettled);
   }
 
   async #takeFrom(
@@ -157,43 +166,79 @@ export class TakeRequests {
     request: TakeRequest,
     context: RequestContext,
     onUnsettled?: () => void,
-  ): Promise<TakenKey | null> {
-    const { prefix, owner, ttlMs, gone, choices } = request;
+  ): Promise<readonly TakenKey[]> {
+    const { gone, choices } = request;
     const { router } = this.#options.node;
     while (!gone.aborted) {
-      const key = await router.chooseKey(shard, prefix, context, onUnsettled);
-      if (key === null) {
-        return null;
+      const keys = await router.chooseKeys(shard, request, context, onUnsettled);
+      const [first] = keys;
+      if (first === undefined) {
+        return [];
       }
-      if (choices) {
-        const taken = await this.#claimOnce(key, request, choices, context);
-        if (taken !== null) {
-          return taken;
-        }
-        continue;
+      const taken = choices
+        ? [await this.#claimOnce(first, request, choices, context)].filter((it) => it !== null)
+        : await this.#claimAll(keys, request, context);
+      if (taken.length > 0) {
+        return taken;
       }
-      // Wait for the result even if the client disconnects, because its token is needed to release
-      // the key.
-      const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
-      const { value } = await router.execute(key, claim, { ...context, signal: null }, null);
-      const { result } = value;
-      if (result.type !== "taken") {
-        continue;
-      }
-      const { token } = result;
-      const release: Command = { type: "lock_release", lock: key, owner, token };
-      const record =
-        result.record ??
-        (await this.#read(key, context).catch(async (error: unknown) => {
-          await this.#release(key, release, context);
-          throw error;
-        }));
-      if (record !== null && !gone.aborted) {
-        return { key, record, token, ttlMs, owner, replayed: false };
-      }
-      await this.#release(key, release, context);
     }
-    return null;
+    return [];
+  }
+
+  /** Claims keys. Each claim is either returned, released, or reported as an unknown outcome. */
+  async #claimAll(
+    keys: readonly Uint8Array[],
+    request: TakeRequest,
+    context: RequestContext,
+  ): Promise<readonly TakenKey[]> {
+    const errors: unknown[] = [];
+    const results = await Promise.all(
+      keys.map((key) =>
+        this.#claimKey(key, request, context).catch((error: unknown) => void errors.push(error)),
+      ),
+    );
+    const claimed = results.filter((each) => each !== undefined);
+    const doubts = errors.filter((error) => !isRefusal(error));
+    // Values may have grown since the choice.
+    const kept =
+      doubts.length > 0 || request.gone.aborted
+        ? []
+        : firstTaken(claimed, ({ record }) => record.value.length);
+    await this.#release(claimed.slice(kept.length), context);
+    if (kept.length === 0 && errors.length > 0) {
+      throw doubts[0] ?? errors[0];
+    }
+    return kept;
+  }
+
+  /** Resolves to undefined if the key is not free any more. */
+  async #claimKey(
+    key: Uint8Array,
+    request: TakeRequest,
+    context: RequestContext,
+  ): Promise<TakenKey | undefined> {
+    const { owner, ttlMs } = request;
+    const { router } = this.#options.node;
+    // Wait for the result even if the client disconnects, because its token is needed to release
+    // the key.
+    const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
+    const { value } = await router.execute(key, claim, { ...context, signal: null }, null);
+    const { result } = value;
+    if (result.type !== "taken") {
+      return undefined;
+    }
+    const { token } = result;
+    const record =
+      result.record ??
+      (await this.#read(key, context).catch(async (error: unknown) => {
+        await this.#release([{ key, owner, token }], context);
+        throw error;
+      }));
+    if (record === null) {
+      await this.#release([{ key, owner, token }], context);
+      return undefined;
+    }
+    return { key, record, token, ttlMs, owner, replayed: false };
   }
 
   /**
@@ -213,7 +258,8 @@ export class TakeRequests {
     if (key === undefined) {
       return null;
     }
-    const [owner, { ttlMs }] = [Buffer.from(name).toString(), request];
+    const owner = Buffer.from(name).toString();
+    const { ttlMs } = request;
     const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
     const { result, replayed } = (await choices.execute(claim, context)).value;
     if (result.type !== "taken") {
@@ -233,14 +279,20 @@ export class TakeRequests {
     return { key, record, token, ttlMs, owner, replayed };
   }
 
-  /** Ends a claim in the name of this node, because the client may have lost its rights. */
-  async #release(key: Uint8Array, release: Command, context: RequestContext): Promise<void> {
+  /** Ends claims in the name of this node, because the client may have lost its rights. */
+  async #release(
+    claims: readonly Pick<TakenKey, "key" | "owner" | "token">[],
+    context: RequestContext,
+  ): Promise<void> {
     const { node, clock } = this.#options;
     const own = ownContext(Math.max(context.deadlineMs, clock() + releaseMs), {
       requestId: context.requestId,
       trace: context.trace,
     });
-    await node.router.execute(key, release, own, null).catch((error: unknown) => {
+    const releases = claims.map(({ key, owner, token }) =>
+      node.router.execute(key, { type: "lock_release", lock: key, owner, token }, own, null),
+    );
+    await Promise.all(releases).catch((error: unknown) => {
       throw afterWrite("a key is claimed until its time to live ends", error);
     });
   }
@@ -291,6 +343,10 @@ export class TakeRequests {
       await pause(timers, followAgainMs);
     }
   }
+}
+
+function isExhausted({ record }: TakenKey): boolean {
+  return Boolean(record.job?.deadLetter);
 }
 
 /**

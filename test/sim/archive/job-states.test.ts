@@ -82,7 +82,7 @@ test("a waiting worker does not poll, and gets a due job within a second", async
   await add(cluster, "q/running");
   await take(cluster);
   const dueMs = await addAll(cluster, 20_000);
-  const searches = context.mock.method(cluster.node("n1").router, "chooseKey");
+  const searches = context.mock.method(cluster.node("n1").router, "chooseKeys");
   assert.equal(await take(cluster, 15_000), null);
   assert.ok(searches.mock.callCount() <= 8, `${searches.mock.callCount()} searches`);
   await startBetween(cluster, dueMs, dueMs + 1000);
@@ -92,7 +92,7 @@ test("a waiting worker gets a job whose chooser has not claimed it", async () =>
   const cluster = await startAt(1, () => ({ shards: 1 }));
   await add(cluster, "q/1");
   await on(cluster, "n1", ({ router }, context) =>
-    router.chooseKey(ShardId(1), bytes("q/"), context),
+    router.chooseKeys(ShardId(1), { prefix: bytes("q/"), count: 1 }, context),
   );
   assert.ok(await take(cluster, 5000));
 });

@@ -145,19 +145,38 @@ export class QueueService implements Part {
     job.isAcknowledged = answer !== null;
   }
 
-  /** Works on one job. In the end, workers no longer die, and only bad jobs fail. */
+  /** Takes one or several jobs, and works on them. */
   async #take(isEnding: boolean): Promise<void> {
-    const { time } = this.#stage;
     const random = this.#random;
     const request = {
       ...{ prefix: bytes(this.#queue), owner: this.#name(), waitMs: random.pick([0, 0, 60]) },
       ttlMs: isEnding ? 1000 : random.pick([150, 600]),
       policy: { backoffMs, limit: { attempts, failed: bytes(this.#failed) } },
     };
+    if (random.chance(0.3)) {
+      const count = random.pick([2, 5]);
+      const ending = await this.#send(async ({ queues }, call) =>
+        (await queues.takeSeveral({ ...request, count }, call)).map((it) => this.#started(it)),
+      );
+      const all = ending.type === "done" ? ending.value : [];
+      const keys = all.map((it) => it && text(it.key));
+      const isOrdered = String(keys) === String([...new Set(keys)].sort());
+      check(isOrdered && keys.length <= count, "order of a queue", () => `${keys} of ${count}`);
+      this.#stage.count("jobs", "taken together", keys.length > 1 ? keys.length : 0);
+      await Promise.all(all.map((each) => this.#run(each, isEnding)));
+      return;
+    }
     const taken = await this.#repeat(
       async ({ queues }, call, once) => this.#started(await queues.take(request, call, once)),
       ({ key, token }) => [text(key), token],
     );
+    await this.#run(taken, isEnding);
+  }
+
+  /** Works on one job. In the end, workers no longer die, and only bad jobs fail. */
+  async #run(taken: TakenKey | null, isEnding: boolean): Promise<void> {
+    const { time } = this.#stage;
+    const random = this.#random;
     const job = taken && this.#jobs.get(text(taken.record.value));
     if (!job || (!isEnding && random.chance(0.15))) {
       return;

@@ -77,8 +77,11 @@ function headOf(line: string, index: number) {
   if (method === undefined) {
     throw malformed(index, `method must be one of ${methods.join(", ")}`);
   }
-  if (typeof path !== "string" || !/^\/v1\/kv[/?][\x21\x22\x24-\x7e]*$/.test(path)) {
+  if (typeof path !== "string" || !/^\/v1\/(kv|queues)[/?][\x21\x22\x24-\x7e]*$/.test(path)) {
     throw malformed(index, "path must name a key below /v1/kv, and be percent-encoded");
+  }
+  if (method !== "DELETE" && isForQueue(path)) {
+    throw malformed(index, "below /v1/queues, a part can only finish a job, with DELETE");
   }
   if (typeof length !== "number" || !Number.isSafeInteger(length) || length < 0) {
     throw malformed(index, "body_bytes must be a whole number");
@@ -87,6 +90,11 @@ function headOf(line: string, index: number) {
     throw malformed(index, `headers must be text for some of ${[...partHeaders].join(", ")}`);
   }
   return { method, url: path, headers, length };
+}
+
+/** Returns whether the path of a part is that of a job, and not of a plain key. */
+export function isForQueue(path: string): boolean {
+  return path.startsWith("/v1/queues");
 }
 
 function objectIn(line: string): Readonly<Record<string, unknown>> | null {

@@ -12,7 +12,7 @@ import type { HeaderList } from "../kit/responses.ts";
 import type { KeyHandler } from "../kv/handlers.ts";
 import type { KeyReply, HttpKeyRequest } from "../kv/key-request.ts";
 import type { AnswerStream } from "./answer-stream.ts";
-import { answerHead, type RequestFrame } from "./frames.ts";
+import { answerHead, isForQueue, type RequestFrame } from "./frames.ts";
 
 /** The combined request to which a part belongs. */
 export interface Whole {
@@ -54,7 +54,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
   /** Admits the part and calls its handler. An error becomes the answer to this part alone. */
   run(handle: KeyHandler): void {
     const bytes = this.body?.length ?? 0;
-    const refusal = this.exchange.admit(bytes) ?? chargePart(this.exchange, this.raw);
+    const refusal = this.exchange.admit(bytes) ?? chargePart(this.exchange, this.raw, this.#route);
     if (refusal !== null) {
       this.#fail(refusal);
       return;
@@ -98,7 +98,14 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
     const { exchange, answers } = this.#whole;
     const bytes = typeof body === "string" ? Buffer.byteLength(body) : body.length;
     answers.add(this.exchange, answerHead(this.#index, status, headers, bytes), body);
-    const route = this.raw.url.startsWith("/v1/kv/") ? "/v1/kv/*" : "/v1/kv";
-    exchange.reportPart(this.exchange, this.method, route, status);
+    exchange.reportPart(this.exchange, this.method, this.#route, status);
+  }
+
+  get #route(): string {
+    const { url } = this.raw;
+    if (isForQueue(url)) {
+      return url.startsWith("/v1/queues/") ? "/v1/queues/*" : "/v1/queues";
+    }
+    return url.startsWith("/v1/kv/") ? "/v1/kv/*" : "/v1/kv";
   }
 }

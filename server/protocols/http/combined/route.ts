@@ -4,10 +4,19 @@ import { readBody } from "../forms/body-reader.ts";
 import { namesKey } from "../forms/keys.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf, refuseQuery } from "../forms/query.ts";
+import { chargeFailure } from "../kit/charges.ts";
 import { commonProblems, problem, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 import { bareRoute, keyHandlers } from "../kv/handlers.ts";
+import { finishHandler } from "../queues/routes.ts";
 import { AnswerStream } from "./answer-stream.ts";
-import { combinedBytesMax, combinedType, partHeaders, partsMax, readFrames } from "./frames.ts";
+import {
+  combinedBytesMax,
+  combinedType,
+  isForQueue,
+  partHeaders,
+  partsMax,
+  readFrames,
+} from "./frames.ts";
 import { CombinedPart } from "./part.ts";
 
 /** Number of parts that begin before other clients may have a slice of the time. */
@@ -16,7 +25,7 @@ const partsPerSlice = 128;
 const docs: RouteDocs = {
   id: "runCombined",
   summary: "Send several requests for single keys together",
-  description: `For client libraries. The body has up to ${partsMax} parts and ${combinedBytesMax} bytes. A part is a line of JSON with \`method\`, \`path\`, and optionally \`headers\` and \`body_bytes\`; a body follows with a line feed after it. Each part is a request to /v1/kv for one key, with its own result, rights and Idempotency-Key. See docs/clients.md.`,
+  description: `For client libraries. The body has up to ${partsMax} parts and ${combinedBytesMax} bytes. A part is a line of JSON with \`method\`, \`path\`, and optionally \`headers\` and \`body_bytes\`; a body follows with a line feed after it. Each part is a request to /v1/kv for one key, or a DELETE of a job in /v1/queues, with its own result, rights and Idempotency-Key. See docs/clients.md.`,
   tags: ["many"],
   body: '{"method":"GET","path":"/v1/kv/greeting"}\n',
   responses: {
@@ -44,6 +53,7 @@ const bodyLimit = {
  */
 export const combinedRoutes: Routes = (app, kit) => {
   const handlers = keyHandlers(kit);
+  const finish = finishHandler(kit);
   app.removeAllContentTypeParsers();
   app.addContentTypeParser(/^/, (request, _payload, done) => readBody(request, bodyLimit, done));
   app.post("/v1/combined", { config: { access: "user", docs } }, async (request, reply) => {
@@ -65,6 +75,12 @@ export const combinedRoutes: Routes = (app, kit) => {
         await exchange.nextSlice();
       }
       new CombinedPart(whole, frame, index).run((part, answer) => {
+        if (isForQueue(frame.url)) {
+          return finish(part, answer).catch(async (error: unknown) => {
+            await chargeFailure(part.exchange, error);
+            throw error;
+          });
+        }
         checkTarget(frame.url);
         return handlers[frame.method](part, answer);
       });

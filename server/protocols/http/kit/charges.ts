@@ -80,9 +80,9 @@ export function charge(
 }
 
 /** Like `charge`, for a part of a combined request. It never waits. */
-export function chargePart(call: Call, head: Head): ServiceError | null {
+export function chargePart(call: Call, head: Head, route: string): ServiceError | null {
   const meter = call.userMeter;
-  return meter === null || chargeCall(call, meter, paymentOf(meter, head, "/v1/kv"))
+  return meter === null || chargeCall(call, meter, paymentOf(meter, head, route))
     ? null
     : meter.refusal();
 }

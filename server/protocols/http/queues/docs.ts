@@ -41,6 +41,16 @@ export function enqueueDocs(form: AnyQueryForm): RouteDocs {
   };
 }
 
+const takenSchema = Type.Object({
+  ...keySchema,
+  record: recordSchema,
+  owner: Type.String(),
+  token: Type.Counter("Fencing token: grows with every claim."),
+  ttl_ms: Type.Integer(),
+  attempt: Type.Integer({ description: "1 for the first attempt." }),
+  last_error: Type.Optional(Type.String("The error of the previous attempt.")),
+});
+
 /** Describes POST /v1/queues/{prefix} for OpenAPI. */
 export function takeDocs(form: AnyQueryForm): RouteDocs {
   return {
@@ -48,23 +58,15 @@ export function takeDocs(form: AnyQueryForm): RouteDocs {
     summary: "Take the next key of a queue",
     example: { key: "jobs/" },
     description:
-      "A queue is all keys that begin with the path. The first one that nobody has is yours for `ttl`. Delete it with its token when you are done; otherwise it returns to the queue. The claim is the lock with the name of the key: renew it with PUT /v1/locks/{key}, and give the key back with DELETE /v1/locks/{key}.",
+      "A queue is all keys that begin with the path. The first one that nobody has is yours for `ttl`. Delete it with its token when you are done; otherwise it returns to the queue. The claim is the lock with the name of the key: renew it with PUT /v1/locks/{key}, and give the key back with DELETE /v1/locks/{key}. With `count`, the answer comes as soon as one key is free, and can have fewer keys than the queue.",
     tags,
     query: form,
     headers: idempotencyHeader,
     responses: {
       ...failures,
       200: json(
-        "The key, with its value.",
-        Type.Object({
-          ...keySchema,
-          record: recordSchema,
-          owner: Type.String(),
-          token: Type.Counter("Fencing token: grows with every claim."),
-          ttl_ms: Type.Integer(),
-          attempt: Type.Integer({ description: "1 for the first attempt." }),
-          last_error: Type.Optional(Type.String("The error of the previous attempt.")),
-        }),
+        "The key, with its value. With `count`, one or more of them in `items`.",
+        Type.Union([takenSchema, Type.Object({ items: Type.Array(takenSchema) })]),
       ),
       404: problem("`queue_empty`: no key is free."),
     },

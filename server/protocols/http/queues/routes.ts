@@ -28,7 +28,11 @@ import {
 import { finishDocs, takeDocs } from "./docs.ts";
 import { jobStateRoutes, tokenParameter } from "./jobs.ts";
 import { delayMsMax } from "../../../../storage/commands/job-state.ts";
-import { type QueuePolicy } from "../../../base/api/service.ts";
+import type { QueuePolicy, TakenKey } from "../../../base/api/service.ts";
+import { takenKeysMax } from "../../../base/api/take-limits.ts";
+import { sendChange } from "../kv/answers.ts";
+import type { KeyHandler } from "../kv/handlers.ts";
+import { type HttpKeyRequest, type KeyReply, SingleReply } from "../kv/key-request.ts";
 
 const bareRoute = "/v1/queues";
 const ownerCharactersMax = 256;
@@ -45,13 +49,15 @@ const backoffMs = 1000;
 export const queueRoutes: Routes = (app, kit) => {
   jobStateRoutes(app, kit);
   const forms = queueForms(kit);
-  const [take, finish] = [takeDocs(forms.take), finishDocs(forms.finish)];
+  const take = takeDocs(forms.take);
+  const finish = finishDocs(forms.finish);
+  const onFinish = finishHandler(kit);
   const add = (url: string, docs: readonly [take: RouteDocs, finish: RouteDocs]): void => {
     app.post(url, { config: { access: "user", docs: docs[0] } }, (request, reply) =>
       onTake(kit, forms, request, reply),
     );
     app.delete(url, { config: { access: "user", docs: docs[1] } }, (request, reply) =>
-      onFinish(kit, forms, request, reply),
+      onFinish(request, new SingleReply(reply)),
     );
   };
   add(`${bareRoute}/*`, [take, finish]);
@@ -78,6 +84,12 @@ function queueForms(kit: RouteKit) {
       ttl: durationParameter("Time for which the key is claimed. Default: 1m.", durationMaxMs),
       wait: durationParameter("Wait this long for a key.", requestTimeoutMaxMs),
       owner,
+      count: numberParameter({
+        description: "Take up to this many keys. The answer then has them in `items`.",
+        otherwise: null,
+        min: 1,
+        max: takenKeysMax,
+      }),
       attempts: numberParameter({
         description: "Number of attempts after which a job moves to `failed`.",
         otherwise: null,
@@ -115,28 +127,36 @@ async function onTake(
   const owner = query.owner ?? clientOf({ remoteAddress: call.client });
   const waitMs = query.wait ?? 0;
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  const taken = await kit.queues.take(
-    { prefix, owner, ttlMs, waitMs, policy: policyOf(query) },
-    call,
-    idempotency,
-  );
-  if (taken === null) {
+  if (query.count !== null && idempotency !== null) {
+    throw new ServiceError("bad_request", "a take with an Idempotency-Key cannot have a count");
+  }
+  const wanted = { prefix, owner, ttlMs, waitMs, policy: policyOf(query) };
+  const taken =
+    query.count === null
+      ? [await kit.queues.take(wanted, call, idempotency)].filter((each) => each !== null)
+      : await kit.queues.takeSeveral({ ...wanted, count: query.count }, call);
+  const items = taken.map((each) => jsonTaken(request, each));
+  const [first] = items;
+  if (first === undefined) {
     throw new ServiceError(
       "queue_empty",
       "no key with this prefix is free; ?wait=30s waits for one",
     );
   }
-  const { key, record, token } = taken;
-  const body = {
+  const headers = taken[0]?.replayed ? ["Flotilla-Replayed", "true"] : [];
+  sendJson(reply, request.exchange, 200, query.count === null ? first : { items }, headers);
+}
+
+function jsonTaken(request: FastifyRequest, { key, record, owner, token, ttlMs }: TakenKey) {
+  return {
     ...jsonKey(key),
     record: guardedRecord(request, jsonRecord(record)),
-    owner: taken.owner,
+    owner,
     token: String(token),
     ttl_ms: ttlMs,
     attempt: (record.job?.attempts ?? 0) + 1,
     ...(record.job?.attempts ? { last_error: record.job.error } : {}),
   };
-  sendJson(reply, request.exchange, 200, body, taken.replayed ? ["Flotilla-Replayed", "true"] : []);
 }
 
 function policyOf(query: ReturnType<QueueForms["take"]["parse"]>): QueuePolicy | undefined {
@@ -152,11 +172,17 @@ function policyOf(query: ReturnType<QueueForms["take"]["parse"]>): QueuePolicy |
     : { backoffMs: backoff ?? backoffMs, limit };
 }
 
-async function onFinish(
+/** Returns the handler that finishes a job, whether the request arrives alone or combined. */
+export function finishHandler(kit: RouteKit): KeyHandler {
+  const forms = queueForms(kit);
+  return (request, reply) => finishJob(kit, forms, request, reply);
+}
+
+async function finishJob(
   kit: RouteKit,
   forms: QueueForms,
-  request: FastifyRequest,
-  reply: FastifyReply,
+  request: HttpKeyRequest,
+  reply: KeyReply,
 ): Promise<void> {
   const { key, query } = parseTarget(request.raw.url, bareRoute, forms.finish);
   refuseBody(request.body, "DELETE");
@@ -175,9 +201,10 @@ async function onFinish(
       ? await kit.keyspace.tokenOfHolder(key, owner, call)
       : revisionOf(query.token, "token");
   const idempotency = idempotencyOf(request, new Uint8Array(0));
-  const served = await kit.queues.finish(key, token, call, idempotency);
+  // Writes that share a command also share its deadline. It has left before a token is looked up.
+  const gathering = query.timeout === null && query.token !== null ? request.gathering : undefined;
+  const served = await kit.queues.finish(key, token, call, idempotency, gathering);
   const { deleted, rewritten, revision } = served.value.result;
-  const body = { ...jsonKey(key), deleted, rewritten, revision: String(revision) };
-  const headers = served.value.replayed ? ["Flotilla-Replayed", "true"] : [];
-  sendJson(reply, request.exchange, 200, body, headers);
+  const body = JSON.stringify({ ...jsonKey(key), deleted, rewritten, revision: String(revision) });
+  sendChange(request, reply, served, { status: 200, etag: null, body });
 }
