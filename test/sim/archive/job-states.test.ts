@@ -200,3 +200,25 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   await startBetween(standby, earliestMs, earliestMs + 18_000);
   assert.equal((await fail(standby, "r/")).job.deadLetter?.toString(), "failed/2");
 });
+
+test("one node has the figures of a queue, also after that node has crashed", async () => {
+  const cluster = await startAt(3, () => ({ shards: 2, queueMetrics: ["q/"] }));
+  await addAll(cluster, 0);
+  await add(cluster, "q/later", 3_600_000);
+  await take(cluster);
+  const reportsOf = (ids: readonly string[]) =>
+    ids.flatMap((id) =>
+      cluster.node(id).queueCensus.figures.map(({ jobs, oldestMs }) => ({
+        id,
+        figures: [...Object.values(jobs).map(({ value }) => value), oldestMs.accuracy],
+      })),
+    );
+  const ids = ["n1", "n2", "n3"];
+  await cluster.pass(6000);
+  const [first, ...others] = reportsOf(ids);
+  assert.deepEqual([first?.figures.slice(0, 3), others], [[7, 1, 1], []]);
+  cluster.machine(first?.id ?? "").end("killed");
+  await cluster.pass(12_000);
+  const after = reportsOf(ids.filter((id) => id !== first?.id)).map(({ figures }) => figures);
+  assert.deepEqual(after, [[7, 1, 1, "at_least"]]);
+});
