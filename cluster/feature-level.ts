@@ -150,6 +150,10 @@ export const featureLevels = {
   batch_answers: 7,
   /** A leader replaces a replica that reports rows which do not match its digest. */
   wrong_replicas: 7,
+  /** A delay can end at a time of day, and outlast a put. A worker can name a job's next start. */
+  job_starts: 7,
+  /** A job whose claim has expired runs apart from other such jobs. */
+  suspects: 7,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

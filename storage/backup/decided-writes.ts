@@ -1,8 +1,9 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { TransactionOperation } from "../commands/commands.ts";
 import type { Commit } from "../commands/step-commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
-import { type BranchOperation, isRewritten, withHolders } from "../machine/claims.ts";
+import { type BranchOperation, isSpared, withHolders } from "../machine/claims.ts";
 import type { FrozenShard } from "../machine/frozen-shard.ts";
 import { decodeStoredRecord } from "../machine/key-table.ts";
 import { decodeStoredLock } from "../machine/lock-row.ts";
@@ -68,17 +69,18 @@ export class DecidedWrites {
 
 /** Like `withHolders`, with the claims of a frozen shard. */
 async function withClaims(
-  { state }: FrozenShard,
+  { state, level }: FrozenShard,
   branch: readonly TransactionOperation[],
 ): Promise<readonly BranchOperation[]> {
-  const operations: BranchOperation[] = [];
-  for (const operation of withHolders(branch, () => true)) {
-    const { key, spares } = operation;
-    const lock = spares === true ? await state.get(stateTable.locks, key) : null;
-    const row = lock && (await state.get(stateTable.keys, key));
-    const isSpared =
-      lock !== null && isRewritten(decodeStoredLock(lock).terms, row && decodeStoredRecord(row));
-    operations.push({ ...operation, spares: isSpared });
+  const rows = new Map<string, { lock: Uint8Array | null; row: Uint8Array | null }>();
+  for (const { key } of withHolders(branch, () => true).filter(({ spares }) => spares)) {
+    const lock = await state.get(stateTable.locks, key);
+    rows.set(latin1Of(key), { lock, row: lock && (await state.get(stateTable.keys, key)) });
   }
-  return operations;
+  return withHolders(branch, (key, isPostponed) => {
+    const { lock, row } = rows.get(latin1Of(key)) ?? {};
+    const terms = lock ? decodeStoredLock(lock).terms : undefined;
+    const record = row ? decodeStoredRecord(row) : null;
+    return isSpared(terms, record, hasFeature(level, "job_starts") && isPostponed);
+  });
 }

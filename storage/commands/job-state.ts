@@ -1,19 +1,31 @@
+import type { Feature } from "../../cluster/feature-level.ts";
 import * as field from "../codec/fields.ts";
 import type { ByteReader, ByteWriter } from "../codec/wire-codec.ts";
 
-/** The delay and the failures of a key in a queue. Needs the feature `job_states`. */
-export interface QueueJobState {
-  /** Number of failed attempts. */
-  readonly attempts: number;
-  /** The error of the last failed attempt. */
-  readonly error: string;
+/** Says when a take can get a key. */
+export interface JobStart {
   /**
    * Time for which no take gets the key, or 0. A stored record has the whole delay until it ends.
    * Queries and backups have the rest of it, and at least 1.
    */
   readonly delayMs: number;
+  /**
+   * If set, the delay ends at this time of day, in milliseconds since 1970, and `delayMs` is only
+   * an estimate. Needs the feature `job_starts`.
+   */
+  readonly atMs?: number;
+}
+
+/** The delay and the failures of a key in a queue. Needs the feature `job_states`. */
+export interface QueueJobState extends JobStart {
+  /** Number of failed attempts. */
+  readonly attempts: number;
+  /** The error of the last failed attempt. */
+  readonly error: string;
   /** Set if the job has no attempt left: the name of its dead letter, to which it must move. */
   readonly deadLetter: Uint8Array | null;
+  /** Set if the job may have killed its last worker. Needs the feature `suspects`. */
+  readonly isSuspect?: true;
 }
 
 /** A record, or a change of one, that may have the state of a job. */
@@ -59,23 +71,91 @@ export function isDelayed(record: MaybeJob | null): boolean {
   return (record?.job?.delayMs ?? 0) > 0;
 }
 
-/** Returns the state of a record. If it has a delay, `left` says how much of it remains. */
-export function jobWithRest(
-  { job }: MaybeJob,
-  left: (delayMs: number) => number,
-): QueueJobState | undefined {
-  return job?.delayMs ? { ...job, delayMs: Math.max(1, left(job.delayMs)) } : job;
+/** Returns the state of a job with another start. */
+export function withStart(
+  { atMs: _, ...job }: QueueJobState,
+  { delayMs, atMs }: JobStart = newJob,
+): QueueJobState {
+  return atMs === undefined ? { ...job, delayMs } : { ...job, delayMs, atMs };
 }
 
-const { bytes, optional, struct, text, uint } = field;
+/** Returns a state, or undefined if it says nothing, so that the key needs none. */
+export function unlessNew(job: QueueJobState | undefined): QueueJobState | undefined {
+  return job && (job.attempts + job.delayMs > 0 || job.deadLetter || job.isSuspect)
+    ? job
+    : undefined;
+}
 
-/** The binary form of a `QueueJobState`. */
-export const jobStateField: field.Field<QueueJobState> = struct<QueueJobState>({
-  attempts: uint,
-  error: text,
-  delayMs: uint,
-  deadLetter: optional(bytes),
-});
+/**
+ * Returns the state of a record for queries and backups. If it has a delay, `left` says how much of
+ * it remains. A suspicion stays in its cluster, so that earlier releases can read the backups.
+ */
+export function jobWithRest(
+  record: MaybeJob,
+  left: (delayMs: number) => number,
+): QueueJobState | undefined {
+  if (record.job === undefined) {
+    return undefined;
+  }
+  const { isSuspect: _, ...job } = record.job;
+  return job.delayMs > 0 ? { ...job, delayMs: Math.max(1, left(job.delayMs)) } : unlessNew(job);
+}
+
+/** Returns the feature that a command needs to carry the state of a job. */
+export function featureOfJob({ atMs, isSuspect }: QueueJobState): Feature {
+  return isSuspect ? "suspects" : atMs === undefined ? "job_states" : "job_starts";
+}
+
+const { bytes, optional, struct, uint } = field;
+
+/** The bits that announce the optional parts of a state. */
+const parts = { deadLetter: 1, atMs: 2, isSuspect: 4, all: 7 } as const;
+
+/** The binary form of a `QueueJobState`. Without `atMs` and `isSuspect`, it is that of level 6. */
+export const jobStateField: field.Field<QueueJobState> = new field.Field(
+  (writer, { attempts, error, delayMs, deadLetter, atMs, isSuspect }) => {
+    writer.varuint(attempts);
+    writer.string(error);
+    writer.varuint(delayMs);
+    writer.u8(
+      (deadLetter === null ? 0 : parts.deadLetter) |
+        (atMs === undefined ? 0 : parts.atMs) |
+        (isSuspect ? parts.isSuspect : 0),
+    );
+    if (deadLetter !== null) {
+      writer.bytes(deadLetter);
+    }
+    if (atMs !== undefined) {
+      writer.varuint(atMs);
+    }
+  },
+  (reader) => {
+    const first = { attempts: reader.varuint(), error: reader.string(), delayMs: reader.varuint() };
+    const present = reader.u8();
+    if (present > parts.all) {
+      field.refuse("malformed", `the state of a job has the parts ${present}`);
+    }
+    return {
+      ...first,
+      deadLetter: present & parts.deadLetter ? reader.bytes() : null,
+      ...(present & parts.atMs ? { atMs: reader.varuint() } : {}),
+      ...(present & parts.isSuspect ? { isSuspect: true as const } : {}),
+    };
+  },
+);
+
+/** The binary form of a `JobStart`. */
+export const jobStartField: field.Field<JobStart> = new field.Field<JobStart>(
+  (writer, { delayMs, atMs }) => {
+    writer.varuint(delayMs);
+    field.nullable.write(writer, atMs ?? null);
+  },
+  (reader) => {
+    const delayMs = reader.varuint();
+    const atMs = field.nullable.read(reader);
+    return atMs === null ? { delayMs } : { delayMs, atMs };
+  },
+);
 
 /** The binary form of a `RetryPolicy`. */
 export const policyField: field.Field<RetryPolicy> = struct<RetryPolicy>({

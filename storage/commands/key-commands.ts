@@ -87,6 +87,8 @@ export interface PutCommand extends KeyChange, MaybeLarge, MaybeJob {
   readonly contentType: string;
   readonly ttlMs: TtlChange;
   readonly wantPrevious: boolean;
+  /** If set, a delayed job keeps its state and its delay. Needs the feature `job_starts`. */
+  readonly keepsDelay?: true;
 }
 
 /** Removes a key. The result has `deleted: false` if the key did not exist. */

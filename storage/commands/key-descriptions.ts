@@ -36,7 +36,7 @@ import {
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { readManifest, withManifest, writeManifest } from "./manifest.ts";
-import { isDelayed, readJobState, withJob, writeJobState } from "./job-state.ts";
+import { featureOfJob, isDelayed, readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /* The binary forms and the rows of the commands in key-commands.ts. */
 
@@ -116,12 +116,18 @@ const integer = new Field<bigint>(
   },
 );
 
+/** Announces `keepsDelay` in front of a job state, a manifest or a content type. */
+const keptDelayMark = 0xfd;
+
 /* The most frequent commands are written out, because that is faster; see README.md. */
 
 const put = new Field<PutCommand>(
   (writer, command) => {
     writer.bytes(command.key);
     writer.bytes(command.value);
+    if (command.keepsDelay) {
+      writer.u8(keptDelayMark);
+    }
     writeJobState(writer, command);
     writeManifest(writer, command);
     contentTypeField.write(writer, command.contentType);
@@ -133,7 +139,8 @@ const put = new Field<PutCommand>(
   (reader) => {
     const key = reader.bytes();
     const value = reader.bytes();
-    return withJob(
+    const keepsDelay = reader.skips(keptDelayMark);
+    const command = withJob(
       readJobState(reader),
       withManifest<PutCommand>(readManifest(reader), {
         type: "put",
@@ -146,6 +153,7 @@ const put = new Field<PutCommand>(
         fence: fence.read(reader),
       }),
     );
+    return keepsDelay ? { ...command, keepsDelay } : command;
   },
 );
 
@@ -280,8 +288,13 @@ export const singleDescriptions: Descriptions<SingleCommand> = {
     ...onKey,
     ...operationForms.put,
     grows: always,
-    feature: (command) =>
-      command.job ? "job_states" : command.large ? "large_values" : onKey.feature(command),
+    feature: (command) => {
+      if (command.keepsDelay) {
+        return "job_starts";
+      }
+      const { job, large } = command;
+      return job ? featureOfJob(job) : large ? "large_values" : onKey.feature(command);
+    },
     deadline: (command, shard) =>
       isDelayed(command) && !shard.hasDeadline("delay", command.key)
         ? "key"

@@ -12,7 +12,14 @@ import {
 } from "./description.ts";
 import type { KeyRecord, LockParty } from "./key-commands.ts";
 import { optionalRecord, party } from "./record-codec.ts";
-import { type QueueJobState, jobStateField, policyField, type RetryPolicy } from "./job-state.ts";
+import {
+  type QueueJobState,
+  type JobStart,
+  jobStartField,
+  jobStateField,
+  policyField,
+  type RetryPolicy,
+} from "./job-state.ts";
 
 /**
  * Maximum length of a lock's value, in bytes. A lock and its queue are one row, and every request
@@ -92,7 +99,8 @@ export interface LockReleaseCommand {
  * byte order. A claim is the lock with the name of the key. So it has a token and a time to live,
  * and it can be renewed and released like any lock.
  *
- * Returns `taken`. Returns `take_missed` if the key does not exist, is locked or is delayed.
+ * Returns `taken`. Returns `take_missed` if the key does not exist, is locked or is delayed, and
+ * `take_apart` for a suspect, unless the command has a lane.
  *
  * When the key is deleted with the claim's token as the fence, the claim ends, too. If the claim
  * ends in another way, the key returns to the queue with a new revision, so that watches report it.
@@ -104,6 +112,16 @@ export interface TakeCommand {
   readonly ttlMs: number;
   /** Applies if the attempt fails, or if the claim expires. Needs the feature `job_states`. */
   readonly policy?: RetryPolicy | undefined;
+  /** Set if the sender has found this lane free; see `sharesLane`. Needs the feature `suspects`. */
+  readonly lane?: string | undefined;
+}
+
+/** The lane of a suspect that runs apart from all others. */
+export const allLanes = "*";
+
+/** Returns whether two suspects of a queue must not run at the same time. */
+export function sharesLane(a: string, b: string): boolean {
+  return a === b || a === allLanes || b === allLanes;
 }
 
 /**
@@ -115,6 +133,18 @@ export interface FailCommand {
   readonly key: Uint8Array;
   readonly token: Revision;
   readonly error: string;
+  /** Needs the feature `job_starts`. */
+  readonly plan?: FailurePlan | undefined;
+}
+
+/** What follows a failure, besides the policy of its claim. */
+export interface FailurePlan {
+  /** Whether no attempt follows. The result is `no_dead_letter` if the claim names none. */
+  readonly isFinal: boolean;
+  /** Replaces the backoff. */
+  readonly start: JobStart | null;
+  /** The rest of the key's time to live, which only a clock can tell. */
+  readonly lifeMs: number | null;
 }
 
 /** The commands on locks and claims. */
@@ -130,8 +160,8 @@ export interface LockResultTypes {
   lock_acquire: "lock_held" | "lock_queued" | "lock_busy" | "value_too_large";
   lock_keep_alive: "lock_held" | "lock_queued" | "lock_lost";
   lock_release: "lock_released" | "lock_lost";
-  take: "taken" | "take_missed";
-  fail: "failed" | "lock_lost" | "not_found";
+  take: "taken" | "take_missed" | "take_apart";
+  fail: "failed" | "no_dead_letter" | "lock_lost" | "not_found";
 }
 
 /** The results that only these commands have. */
@@ -153,6 +183,9 @@ export type LockResult =
       readonly record: KeyRecord | null;
     }
   | { readonly type: "failed"; readonly job: QueueJobState; readonly createRevision: Revision }
+  | { readonly type: "no_dead_letter" }
+  /** The key is a suspect. `isLast` says whether its next attempt is its last one. */
+  | { readonly type: "take_apart"; readonly isLast: boolean }
   /** The key is no longer free. Other keys of the queue may still be free. */
   | { readonly type: "take_missed" };
 
@@ -166,6 +199,17 @@ export interface LockView {
 const { bytes, revision, text, uint } = field;
 const optionalToken = field.checked(field.nullable, (to) => (to === null ? null : Revision(to)));
 const takeFields = { key: bytes, owner: text, ttlMs: uint };
+const optionalPolicy = field.optional(policyField);
+const maybePolicy = new field.Field<RetryPolicy | undefined>(
+  (writer, policy) => optionalPolicy.write(writer, policy ?? null),
+  (reader) => optionalPolicy.read(reader) ?? undefined,
+);
+const failFields = { key: bytes, token: revision, error: text };
+const planField = field.struct<FailurePlan>({
+  isFinal: field.bool,
+  start: field.optional(jobStartField),
+  lifeMs: field.nullable,
+});
 const acquireFields = { lock: bytes, owner: text, value: bytes, ttlMs: uint, wait: field.bool };
 
 /** The binary form of a `LockView`. */
@@ -236,12 +280,22 @@ export const lockDescriptions: Descriptions<LockCommand> = {
     fields: takeFields as field.Fields<Omit<TakeCommand, "type">>,
     later: {
       code: 83,
-      isNeeded: ({ policy }) => policy !== undefined,
-      fields: { ...takeFields, policy: policyField as field.Field<RetryPolicy | undefined> },
+      isNeeded: ({ policy, lane }) => policy !== undefined || lane !== undefined,
+      fields: { ...takeFields, policy: policyField } as field.Fields<Omit<TakeCommand, "type">>,
+      later: {
+        code: 84,
+        isNeeded: ({ lane }) => lane !== undefined,
+        fields: {
+          ...takeFields,
+          policy: maybePolicy,
+          lane: text as field.Field<string | undefined>,
+        },
+      },
     },
     targets: ({ key }) => [key],
     hasResource: true,
-    feature: ({ policy }) => (policy === undefined ? "queues" : "job_states"),
+    feature: ({ policy, lane }) =>
+      lane !== undefined ? "suspects" : policy === undefined ? "queues" : "job_states",
     // A claim is a new row. But a key has at most one, and workers free space by emptying queues.
     grows: never,
     deadline: () => "lock_holder",
@@ -252,11 +306,16 @@ export const lockDescriptions: Descriptions<LockCommand> = {
   fail: {
     ...plain,
     code: 82,
-    fields: { key: bytes, token: revision, error: text },
+    fields: failFields as field.Fields<Omit<FailCommand, "type">>,
+    later: {
+      code: 85,
+      isNeeded: ({ plan }) => plan !== undefined,
+      fields: { ...failFields, plan: planField as field.Field<FailurePlan | undefined> },
+    },
     targets: ({ key }) => [key],
     fences: ({ key, token }) => [{ lock: key, token }],
     hasResource: true,
-    feature: () => "job_states",
+    feature: ({ plan }) => (plan === undefined ? "job_states" : "job_starts"),
     grows: never,
     // The delay replaces the deadline of the claim.
     deadline: nothing,
@@ -275,4 +334,6 @@ export const lockResultForms: field.Forms<LockResult> = {
   taken: { code: 20, fields: { token: revision, ttlMs: uint, record: optionalRecord } },
   take_missed: { code: 21, fields: {} },
   failed: { code: 82, fields: { job: jobStateField, createRevision: revision } },
+  no_dead_letter: { code: 84, fields: {} },
+  take_apart: { code: 85, fields: { isLast: field.bool } },
 };

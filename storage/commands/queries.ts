@@ -73,6 +73,8 @@ export interface LocksQuery {
   readonly prefix: Uint8Array;
   readonly start: Uint8Array | null;
   readonly limit: number;
+  /** Selects the claims of suspects that share this lane. Needs the feature `suspects`. */
+  readonly lane?: string;
 }
 
 /** A record with its remaining time to live. */

@@ -57,6 +57,8 @@ const scanMode = new Field<ScanQuery["mode"]>(
  *
  * Nodes send both to each other, but never store them.
  */
+type LocksFields = field.Fields<Omit<Extract<Query, { type: "locks" }>, "type">>;
+
 const queries = field.union<Query>("query", {
   get: { code: 1, fields: { key: bytes } },
   // 2 was the code of a get_many without a limit.
@@ -82,14 +84,24 @@ const queries = field.union<Query>("query", {
   lock: { code: 4, fields: { lock: bytes } },
   locks: {
     code: 5,
-    fields: { prefix: bytes, start: field.absent(), limit: uint },
+    fields: { prefix: bytes, start: field.absent(), limit: uint } as LocksFields,
     later: {
       code: 7,
-      isNeeded: ({ start }) => start !== null,
+      isNeeded: ({ start, lane }) => start !== null || lane !== undefined,
       fields: {
         prefix: bytes,
         start: new Field<Uint8Array | null>((to, start) => start && to.bytes(start), bytes.read),
         limit: uint,
+      } as LocksFields,
+      later: {
+        code: 84,
+        isNeeded: ({ lane }) => lane !== undefined,
+        fields: {
+          prefix: bytes,
+          start: optional(bytes),
+          limit: uint,
+          lane: field.text,
+        } as LocksFields,
       },
     },
   },

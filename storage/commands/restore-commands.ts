@@ -1,3 +1,4 @@
+import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
 import { hash } from "node:crypto";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
@@ -13,7 +14,15 @@ import {
   withManifest,
   writeManifest,
 } from "./manifest.ts";
-import { isDelayed, type MaybeJob, readJobState, withJob, writeJobState } from "./job-state.ts";
+import {
+  featureOfJob,
+  isDelayed,
+  jobWithRest,
+  type MaybeJob,
+  readJobState,
+  withJob,
+  writeJobState,
+} from "./job-state.ts";
 
 /**
  * The stages of a data shard during one attempt of a restore, in their order.
@@ -218,8 +227,13 @@ export function digestOfKey(
 }
 
 /** Returns the state of a job without its remaining time. Other keys have no such facts. */
-export function factsOfJob({ job }: MaybeJob): readonly unknown[] {
-  return job ? [job.attempts, job.error, job.delayMs > 0, [...(job.deadLetter ?? [])]] : [];
+export function factsOfJob(record: MaybeJob): readonly unknown[] {
+  const job = jobWithRest(record, () => 1);
+  if (job === undefined) {
+    return [];
+  }
+  const facts = [job.attempts, job.error, job.delayMs > 0, [...(job.deadLetter ?? [])]];
+  return job.atMs === undefined ? facts : [...facts, job.atMs];
 }
 
 /**
@@ -402,11 +416,13 @@ export const restoreDescriptions: Descriptions<RestoreCommand> = {
     // A small load would otherwise slow down its own restore.
     share: () => "heavy",
     feature: (command) =>
-      command.keys.some(({ job }) => job)
-        ? "job_states"
-        : mends(command)
-          ? "mended_values"
-          : "restore",
+      command.keys.reduce<Feature>(
+        (newest, { job }) =>
+          job && featureLevels[featureOfJob(job)] >= featureLevels[newest]
+            ? featureOfJob(job)
+            : newest,
+        mends(command) ? "mended_values" : "restore",
+      ),
     grows: always,
     deadline: ({ groups, keys }, shard) =>
       keys.some((each) => (each.time !== null || isDelayed(each)) && !shard.hasKey(each.key))

@@ -14,16 +14,40 @@ export function isRewritten(terms: ClaimTerms | undefined, record: KeyRecord | n
   return terms !== undefined && record !== null && record.modRevision !== terms.revision;
 }
 
-/** An operation of a branch. `spares` marks a holder's deletion of a rewritten job. */
+/**
+ * Returns whether a write by the holder asks for another run of its job: true for a put that names
+ * a start, false for one that ends a delay. Returns undefined if the write leaves that as it is.
+ */
+export function postpones(write: TransactionOperation): boolean | undefined {
+  if (write.type !== "put" || write.keepsDelay) {
+    return undefined;
+  }
+  return write.job !== undefined && (write.job.delayMs > 0 || write.job.attempts === 0);
+}
+
+/** Returns whether a job stays when its holder deletes it, because it is to run again. */
+export function isSpared(
+  terms: ClaimTerms | undefined,
+  record: KeyRecord | null,
+  isPostponed: boolean | undefined = terms?.isPostponed,
+): boolean {
+  return (
+    isRewritten(terms, record) || (terms !== undefined && record !== null && isPostponed === true)
+  );
+}
+
+/** An operation of a branch. `spares` marks a holder's deletion of a job that stays. */
 export type BranchOperation = TransactionOperation & { readonly spares?: boolean };
 
 /**
  * A branch has its fence only once. Returns the branch with that fence on each write of the key
  * that has the name of the lock.
+ *
+ * @param isKeySpared gets the result of `postpones` for the earlier writes of the branch
  */
 export function withHolders(
   branch: readonly TransactionOperation[],
-  isKeyRewritten: (key: Uint8Array) => boolean,
+  isKeySpared: (key: Uint8Array, isPostponed: boolean | undefined) => boolean,
 ): readonly BranchOperation[] {
   let fences: Map<string, Fence> | undefined;
   for (const each of branch) {
@@ -31,16 +55,18 @@ export function withHolders(
       (fences ??= new Map()).set(latin1Of(each.fence.lock), each.fence);
     }
   }
-  return fences === undefined
-    ? branch
-    : branch.map((each) => {
-        const fence = fences.get(latin1Of(each.key));
-        return each.type === "get" || fence === undefined
-          ? each
-          : {
-              ...each,
-              fence: each.fence ?? fence,
-              spares: each.type === "delete" && isKeyRewritten(each.key),
-            };
-      });
+  if (fences === undefined) {
+    return branch;
+  }
+  const postponed = new Map<string, boolean | undefined>();
+  return branch.map((each) => {
+    const name = latin1Of(each.key);
+    const fence = fences.get(name);
+    if (each.type === "get" || fence === undefined) {
+      return each;
+    }
+    postponed.set(name, postpones(each) ?? postponed.get(name));
+    const spares = each.type === "delete" && isKeySpared(each.key, postponed.get(name));
+    return { ...each, fence: each.fence ?? fence, spares };
+  });
 }

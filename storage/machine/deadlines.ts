@@ -24,6 +24,8 @@ export interface DeadlineId {
 export interface DeadlineOptions {
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
+  /** Returns the time of day, for delays that end at one. The default is `Date.now`. */
+  readonly wallClock?: () => number;
   /**
    * Time between two advances of the expiry clock, and maximum time until a record's checkpoint. A
    * record with a short time to live gets one after each quarter of it, but at most once a second.
@@ -74,6 +76,9 @@ const checkpointBytesMax = 1024 * 1024;
 /** Records that the rate has excluded come earlier next time, so others are excluded then. */
 const skippedStepShare = 0.8;
 
+/** Number of checkpoints that a long delay gets on a standby. */
+const standbyCheckpoints = 100;
+
 /** Time for which a checkpoint waits while another command of the expiry clock is under way. */
 const clockBusyMs = 200;
 
@@ -116,6 +121,11 @@ export class Deadlines {
   readonly #heap = new DeadlineHeap<Deadline>();
   /** The deadlines in the time of the expiry clock. They wake only to expire. */
   readonly #onClock = new DeadlineHeap<Deadline>();
+  /** The delays that end at a time of day. They wake only to end. */
+  readonly #onWall = new DeadlineHeap<Deadline>();
+  /** The delays that still lack their checkpoint in the present round of a standby. */
+  #unrecorded: Iterator<Deadline, undefined> | null = null;
+  #recordedMs = -Infinity;
   #bytes = 0;
   #groups = 0;
   /** Bytes that checkpoints of locks and groups may rewrite now. Negative after a large row. */
@@ -130,7 +140,7 @@ export class Deadlines {
   }
 
   get size(): number {
-    return this.#heap.size + this.#onClock.size;
+    return this.#heap.size + this.#onClock.size + this.#onWall.size;
   }
 
   /** Estimated memory of all deadlines. */
@@ -146,9 +156,9 @@ export class Deadlines {
     return this.#find(of) !== undefined;
   }
 
-  /** Starts the time to live now, even if there is a deadline already. */
-  set(of: DeadlineId, ttlMs: number, revision: Revision): void {
-    this.#put(of, ttlMs, { remainingMs: ttlMs, clockMs: null }, revision);
+  /** Starts the time to live now, even if there is a deadline already; see `StoredTime.atMs`. */
+  set(of: DeadlineId, ttlMs: number, revision: Revision, atMs?: number): void {
+    this.#put(of, ttlMs, { remainingMs: ttlMs, clockMs: null, atMs }, revision);
   }
 
   /**
@@ -222,6 +232,7 @@ export class Deadlines {
     this.#others.clear();
     this.#heap.clear();
     this.#onClock.clear();
+    this.#onWall.clear();
     this.expiryClock.reload();
     this.#bytes = 0;
     this.#groups = 0;
@@ -247,14 +258,15 @@ export class Deadlines {
     const { plain, onClock } = round;
     const advances = (): boolean => isClockDue || (onClock?.length ?? 0) > 0;
     const commands: Uint8Array[] = [];
+    const wallOffsetMs = this.#wallOffsetMs(nowMs);
     let bytesLeft = dueBytesMax;
     for (let wakes = 0; wakes < wakesMax && bytesLeft > 0; wakes++) {
-      const first = this.#firstAwake(nowMs);
+      const first = this.#firstAwake(nowMs, wallOffsetMs);
       const room = limit - commands.length - Number(plain.length > 0) - Number(advances());
       if (first === undefined || room <= 0) {
         break;
       }
-      const offsetMs = this.#offsetOf(first);
+      const offsetMs = this.#onWall.has(first) ? wallOffsetMs : this.#offsetOf(first);
       if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
         this.#heapOf(first).move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
       } else if (nowMs + offsetMs < first.atMs) {
@@ -280,6 +292,42 @@ export class Deadlines {
     return commands;
   }
 
+  /**
+   * Returns a checkpoint of some delays, for a standby. Nothing expires there, but delays run, and
+   * would begin again after a restart. Successive calls go through all delays.
+   */
+  delayCheckpoints(): readonly Uint8Array[] {
+    const { clock, checkpointIntervalMs, checkpointRecordsMax } = this.#options;
+    const nowMs = clock();
+    if (
+      nowMs - this.#recordedMs <
+      (this.#unrecorded ? checkpointStepMinMs : checkpointIntervalMs)
+    ) {
+      return [];
+    }
+    this.#recordedMs = nowMs;
+    this.#unrecorded ??= this.#others.values();
+    const remaining: Checkpoint[] = [];
+    for (let seen = 0; this.#unrecorded !== null && seen < checkpointRecordsMax; seen++) {
+      const { value: each } = this.#unrecorded.next();
+      if (each === undefined) {
+        this.#unrecorded = null;
+      } else if (each.kind === "delay" && this.#heap.has(each) && each.wakeMs <= nowMs) {
+        const remainingMs = this.#remaining(each, nowMs);
+        remaining.push({ ...publicId(each), deadlineRevision: each.revision, remainingMs });
+        // A standby has no expiry clock, so a long delay gets its checkpoints less often.
+        this.#heap.move(
+          each,
+          Math.max(
+            each.wakeMs,
+            Math.min(each.atMs, Math.ceil(nowMs + each.ttlMs / standbyCheckpoints)),
+          ),
+        );
+      }
+    }
+    return remaining.length > 0 ? [encode({ type: "ttl_checkpoint", remaining })] : [];
+  }
+
   /** Lets nothing expire for a moment, because clients could not renew some records. */
   beginGrace(): void {
     this.#graceEndMs = this.#options.clock() + this.#options.graceMs;
@@ -296,11 +344,14 @@ export class Deadlines {
   }
 
   /** Returns the deadline that has waited longest for an action, if any waits. */
-  #firstAwake(nowMs: number): Deadline | undefined {
+  #firstAwake(nowMs: number, wallOffsetMs: number): Deadline | undefined {
     const plainMs = this.#heap.first?.wakeMs ?? Infinity;
     const onClockMs = (this.#onClock.first?.wakeMs ?? Infinity) - this.expiryClock.offsetMs;
-    const heap = plainMs <= onClockMs ? this.#heap : this.#onClock;
-    return Math.min(plainMs, onClockMs) <= nowMs ? heap.first : undefined;
+    const onWallMs = (this.#onWall.first?.wakeMs ?? Infinity) - wallOffsetMs;
+    const firstMs = Math.min(plainMs, onClockMs, onWallMs);
+    const heap =
+      firstMs === plainMs ? this.#heap : firstMs === onClockMs ? this.#onClock : this.#onWall;
+    return firstMs <= nowMs ? heap.first : undefined;
   }
 
   /** Adds the checkpoint of a deadline to a round if there is room, and plans the next attempt. */
@@ -339,7 +390,7 @@ export class Deadlines {
 
   #put(of: DeadlineId, ttlMs: number, time: StoredTime, revision: Revision): void {
     const { remainingMs, clockMs } = time;
-    const atMs = Math.ceil((clockMs ?? this.#options.clock()) + remainingMs);
+    const atMs = time.atMs ?? Math.ceil((clockMs ?? this.#options.clock()) + remainingMs);
     let deadline = this.#find(of);
     if (deadline === undefined) {
       const { kind, owner } = of;
@@ -362,15 +413,25 @@ export class Deadlines {
       deadline.ttlMs = ttlMs;
       deadline.atMs = atMs;
     }
-    deadline.wakeMs = clockMs === null ? this.#wakeMs(deadline) : atMs;
-    (clockMs === null ? this.#heap : this.#onClock).add(deadline);
+    const heap =
+      time.atMs !== undefined ? this.#onWall : clockMs === null ? this.#heap : this.#onClock;
+    deadline.wakeMs = heap === this.#heap ? this.#wakeMs(deadline) : atMs;
+    heap.add(deadline);
   }
 
   #heapOf(deadline: Deadline): DeadlineHeap<Deadline> {
+    if (this.#onWall.has(deadline)) {
+      return this.#onWall;
+    }
     return this.#onClock.has(deadline) ? this.#onClock : this.#heap;
   }
 
-  /** Returns the time of a deadline's clock minus the monotonic time. */
+  /** Returns the time of day minus the monotonic time. It changes when the clock is set. */
+  #wallOffsetMs(nowMs: number): number {
+    return Math.floor((this.#options.wallClock ?? Date.now)()) - Math.ceil(nowMs);
+  }
+
+  /** Returns the time of a deadline's clock minus the monotonic time, except for a time of day. */
   #offsetOf(deadline: Deadline): number {
     return this.#onClock.has(deadline) ? this.expiryClock.offsetMs : 0;
   }
@@ -394,6 +455,9 @@ export class Deadlines {
 
   /** Returns the remaining milliseconds, rounded up so that nothing expires early. */
   #remaining(deadline: Deadline, nowMs: number): number {
+    if (this.#onWall.has(deadline)) {
+      return Math.max(0, deadline.atMs - this.#wallOffsetMs(nowMs) - Math.ceil(nowMs));
+    }
     const leftMs = Math.ceil(deadline.atMs - this.#offsetOf(deadline) - nowMs);
     return Math.max(0, Math.min(deadline.ttlMs, leftMs));
   }

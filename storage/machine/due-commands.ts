@@ -50,10 +50,12 @@ export class DueCommands {
     return [...first, ...due];
   }
 
-  /** Returns only the command that lets kept answers expire, if it is due. */
-  ofAnswers(): readonly Uint8Array[] {
-    const command = this.#parts.idempotency.due();
-    return command === null ? [] : [encode(command, this.#parts.features.level)];
+  /** Returns the commands of a standby: kept answers expire there, and delays run. */
+  ofStandby(): readonly Uint8Array[] {
+    const { idempotency, features, deadlines } = this.#parts;
+    const command = idempotency.due();
+    const answers = command === null ? [] : [encode(command, features.level)];
+    return [...answers, ...deadlines.delayCheckpoints()];
   }
 
   /**

@@ -1,3 +1,4 @@
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ownership } from "../arcs/ownership.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -11,6 +12,7 @@ export interface FrozenShard {
   readonly prepared: readonly PreparedPart[];
   /** The stored time of the expiry clock. */
   readonly clockMs: number;
+  readonly level: FeatureLevel;
 }
 
 /** The tables that a backup scans. */
@@ -24,11 +26,18 @@ const scanned: readonly number[] = [
 ];
 
 /** Freezes the rows of a shard whose tables are flushed. Reads nothing from the disk. */
-export function freezeShard({ store, arcs, ledger, deadlines }: ShardTables): FrozenShard {
+export function freezeShard({
+  store,
+  arcs,
+  ledger,
+  deadlines,
+  features,
+}: ShardTables): FrozenShard {
   return {
     state: store.freeze(scanned),
     ownership: arcs.ownership,
     prepared: [...ledger.parts.values()],
     clockMs: deadlines.expiryClock.storedMs,
+    level: features.level,
   };
 }

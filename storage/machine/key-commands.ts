@@ -27,8 +27,8 @@ import type { TtlGroups } from "./ttl-groups.ts";
 import { updated, type ValueRefusal } from "./value-changes.ts";
 import type { MaybeLarge } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
-import { isDelayed } from "../commands/job-state.ts";
-import { isByHolder, isRewritten } from "./claims.ts";
+import { isDelayed, type QueueJobState, unlessNew, withStart } from "../commands/job-state.ts";
+import { isByHolder, isRewritten, isSpared, postpones } from "./claims.ts";
 
 /**
  * The tables that can refuse a write: `locks` if the write's fence is out of date, `groups` if the
@@ -92,7 +92,7 @@ export class KeyCommands {
       return refusal;
     }
     const { locks } = this.#guards;
-    if (isByHolder(command) && isRewritten(locks.termsOf(command.key), found.record)) {
+    if (isByHolder(command) && isSpared(locks.termsOf(command.key), found.record)) {
       locks.endClaim(command.key, command.fence, true);
       return { ...spared, revision: this.#revision() };
     }
@@ -158,9 +158,14 @@ export class KeyCommands {
     return true;
   }
 
-  #write(found: FoundKey, command: WriteConditions, change: KeyChange): StoredRecord {
+  #write(
+    found: FoundKey,
+    command: PutCommand | IncrementCommand | AppendCommand,
+    change: KeyChange,
+  ): StoredRecord {
     if (isByHolder(command)) {
-      this.#guards.locks.wrote(found.key, found.record?.modRevision, change.revision);
+      const before = found.record?.modRevision;
+      this.#guards.locks.wrote(found.key, before, change.revision, postpones(command));
     }
     return this.#keys.put(found, change);
   }
@@ -181,7 +186,7 @@ export class KeyCommands {
   }
 }
 
-/** The result of a holder's deletion of a job that somebody else has written. */
+/** The result of a holder's deletion of a job that is to run again. */
 export const spared = { type: "delete", deleted: false, previous: null, rewritten: true } as const;
 
 /** The parts of a write that can be the reason to refuse the write. */
@@ -226,9 +231,16 @@ export function changeOf(
   guards: Joining,
 ): KeyChange {
   const { value, contentType, large } = command;
-  const kept = isByHolder(command) ? found.record?.job : undefined;
-  const job = kept ? { ...kept, delayMs: command.job?.delayMs ?? 0 } : command.job;
+  const job = jobAfter(found.record, command);
   return { value, contentType, large, job, ttlMs: ttlOf(found, command, guards), revision };
+}
+
+function jobAfter(record: StoredRecord | null, command: PutCommand): QueueJobState | undefined {
+  if (command.keepsDelay && isDelayed(record)) {
+    return record?.job;
+  }
+  const kept = isByHolder(command) ? record?.job : undefined;
+  return kept ? withStart(kept, command.job) : unlessNew(command.job);
 }
 
 /** Returns the new content of a key after an increment or append. A new key gets a content type. */

@@ -45,6 +45,7 @@ import type { ShardRestore } from "./shard-restore.ts";
 import type { Transactions } from "./transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
+import { sharesLane } from "../commands/lock-commands.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
 
 /** The parts of a shard's state machine that queries use. */
@@ -334,23 +335,31 @@ export class KeyQueries {
     return { ...record, deadlineRevision: group ?? Revision(0) };
   }
 
-  async #listLocks({ prefix, start, limit }: LocksQuery): Promise<QueryResult> {
+  async #listLocks({ prefix, start, limit, lane }: LocksQuery): Promise<QueryResult> {
     const asOf = this.#asOf();
     this.#locks.flush();
     const locks: NamedLock[] = [];
     let bytesBeforeLast = 0;
     const end = endOfPrefix(prefix);
-    await this.#eachRow({ table: stateTable.locks, start: start ?? prefix, end, limit }, (row) => {
-      if (this.#locks.ended.has(decodeHolder(row.body))) {
-        return true;
-      }
-      const fits = locks.length < limit && (start === null || bytesBeforeLast < lockListBytes);
-      if (fits) {
-        bytesBeforeLast += locksBytes(locks.slice(-1));
-        locks.push({ name: row.key, lock: lockView(decodeStoredLock(row.body)) });
-      }
-      return fits;
-    });
+    await this.#eachRow(
+      {
+        table: stateTable.locks,
+        start: start ?? prefix,
+        end,
+        limit: lane === undefined ? limit : Infinity,
+      },
+      (row) => {
+        if (this.#locks.ended.has(decodeHolder(row.body)) || !isInLane(row.body, lane)) {
+          return true;
+        }
+        const fits = locks.length < limit && (start === null || bytesBeforeLast < lockListBytes);
+        if (fits) {
+          bytesBeforeLast += locksBytes(locks.slice(-1));
+          locks.push({ name: row.key, lock: lockView(decodeStoredLock(row.body)) });
+        }
+        return fits;
+      },
+    );
     return { type: "locks", locks, ...asOf };
   }
 
@@ -482,3 +491,12 @@ const rowsPerStep = 1024;
 /** Number of keys that a count reads at a time. Other requests run between these steps. */
 const countedPerStep = 1024;
 const noBytes = new Uint8Array(0);
+
+/** Returns whether the row of a lock matches the `lane` of a query. */
+function isInLane(body: Uint8Array, lane: string | undefined): boolean {
+  if (lane === undefined) {
+    return true;
+  }
+  const own = decodeStoredLock(body).terms?.lane;
+  return own !== undefined && sharesLane(own, lane);
+}

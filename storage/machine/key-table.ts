@@ -31,6 +31,7 @@ import type { StoredFeed } from "../feed/feed.ts";
 import type { Uploads } from "../large/uploads.ts";
 import {
   isDelayed,
+  type JobStart,
   jobWithRest,
   type MaybeJob,
   readJobState,
@@ -62,6 +63,8 @@ export interface KeyChange extends MaybeLarge, MaybeJob {
   /** The new time to live; see `TtlChange`. `groupId`: the key expires with this TTL group. */
   readonly ttlMs: number | "keep" | null | { readonly groupId: Revision };
   readonly revision: Revision;
+  /** Whether the delay goes on, although `job` is another object. */
+  readonly keepsDelay?: boolean;
   /** The version if the key is new. Only a restore sets it. */
   readonly firstVersion?: number;
 }
@@ -126,8 +129,8 @@ export class KeyTable {
       this.#setDeadline(found.key, previous, record);
       this.#leaveGroup(found.key, previous, record);
     }
-    if (record.job !== previous?.job) {
-      this.#setDelay(found, record.job?.delayMs ?? 0, revision);
+    if (record.job !== previous?.job && change.keepsDelay !== true) {
+      this.#setDelay(found, record.job, revision);
     }
     this.#report(found, { kind: "put", key: found.key, record, previous, revision }, record);
     return record;
@@ -149,7 +152,7 @@ export class KeyTable {
     if (hasOwnDeadline(previous)) {
       this.#removeDeadline(key);
     }
-    this.#setDelay(found, 0, revision);
+    this.#setDelay(found, undefined, revision);
     this.#leaveGroup(key, previous, null);
     this.#report(found, { kind, key, record: null, previous, revision }, null);
   }
@@ -169,9 +172,12 @@ export class KeyTable {
       const id = groupOf(record);
       const group = id === null ? null : groupWith(id);
       // A write that keeps a delay must not prolong it in a restore.
-      const job =
-        record && jobWithRest(record, (whole) => storedDelayOf(this.#store, key) ?? whole);
-      const fed = job ? { ...record, job } : record;
+      const fed = record?.job
+        ? {
+            ...record,
+            job: jobWithRest(record, (whole) => this.storedRestOf(key, "delay") ?? whole),
+          }
+        : record;
       feed.add({ type: "key", key, revision, kind, home: this.#home, group, record: fed });
     }
   }
@@ -200,6 +206,12 @@ export class KeyTable {
    */
   remainingMs(key: Uint8Array, ttlMs: number, kind: KeyTime = "key"): number {
     return this.#deadlines.remainingMs(deadlineId(key, kind)) ?? ttlMs;
+  }
+
+  /** Returns the rest of a key's own time as the state records it, which is never too short. */
+  storedRestOf(key: Uint8Array, kind: KeyTime): number | null {
+    const body = this.#store.get(tableOf(kind), key);
+    return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(this.#store));
   }
 
   /** Returns whether a key has the delay that began at this revision. */
@@ -241,18 +253,29 @@ export class KeyTable {
     }
   }
 
-  #setDelay({ key, record: previous }: FoundKey, delayMs: number, revision: Revision): void {
-    if (delayMs > 0) {
-      this.#addDeadline(key, "delay", delayMs, revision);
+  #setDelay(
+    { key, record: previous }: FoundKey,
+    start: JobStart | undefined,
+    revision: Revision,
+  ): void {
+    if (start !== undefined && start.delayMs > 0) {
+      this.#addDeadline(key, "delay", start.delayMs, revision, start.atMs);
     } else if (isDelayed(previous)) {
       this.#removeDeadline(key, "delay");
     }
   }
 
-  #addDeadline(key: Uint8Array, kind: KeyTime, ttlMs: number, revision: Revision): void {
+  #addDeadline(
+    key: Uint8Array,
+    kind: KeyTime,
+    ttlMs: number,
+    revision: Revision,
+    atMs?: number,
+  ): void {
     const row = this.#store.find(tableOf(kind), key);
-    this.#store.put(row, writeKeyDeadline, { ttlMs, remainingMs: ttlMs, clockMs: null, revision });
-    this.#deadlines.set(deadlineId(key, kind), ttlMs, revision);
+    const deadline = { ttlMs, remainingMs: ttlMs, clockMs: null, revision, atMs };
+    this.#store.put(row, writeKeyDeadline, deadline);
+    this.#deadlines.set(deadlineId(key, kind), ttlMs, revision, atMs);
   }
 
   #removeDeadline(key: Uint8Array, kind: KeyTime = "key"): void {
@@ -312,12 +335,6 @@ export type KeyTime = "key" | "delay";
 /** Returns the table of such deadlines. */
 export function tableOf(kind: KeyTime): number {
   return kind === "key" ? stateTable.deadlines : stateTable.delays;
-}
-
-/** Returns the rest of a key's delay as a state has recorded it, which is never too short. */
-function storedDelayOf(state: StateStore, key: Uint8Array): number | null {
-  const body = state.get(stateTable.delays, key);
-  return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(state));
 }
 
 function deadlineId(key: Uint8Array, kind: KeyTime): DeadlineId {
@@ -389,8 +406,15 @@ export interface KeyDeadline extends StoredTime {
   readonly ttlMs: number;
 }
 
-/** Writes version u8, deadline revision, ttl and remaining time. */
+/** Announces a time of day in front of a deadline. */
+const timeOfDayMark = 3;
+
+/** Writes any time of day, version u8, deadline revision, ttl and remaining time. */
 export function writeKeyDeadline(writer: ByteWriter, deadline: KeyDeadline): void {
+  if (deadline.atMs !== undefined) {
+    writer.u8(timeOfDayMark);
+    writer.varuint(deadline.atMs);
+  }
   writer.u8(versionFor(deadline));
   writer.varuint(deadline.revision);
   writer.varuint(deadline.ttlMs);
@@ -403,11 +427,13 @@ export function decodeKeyDeadline(body: Uint8Array): KeyDeadline {
 }
 
 function readKeyDeadline(reader: ByteReader): KeyDeadline {
+  const timeOfDay = reader.skips(timeOfDayMark) && { atMs: reader.varuint() };
   const hasClock = readHasClock(reader, "the deadline of a key");
   return {
     revision: Revision(reader.varuint()),
     ttlMs: reader.varuint(),
     remainingMs: reader.varuint(),
     clockMs: hasClock ? reader.varuint() : null,
+    ...timeOfDay,
   };
 }

@@ -252,7 +252,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     }
     const { isClosed } = this.#tables.restore.gate;
     if (this.isLoading || isClosed || this.#options.isTimeStopped?.() === true) {
-      return this.#options.isStandby?.() === true ? this.#due.ofAnswers() : [];
+      return this.#options.isStandby?.() === true ? this.#due.ofStandby() : [];
     }
     return this.#due.take(limit);
   }

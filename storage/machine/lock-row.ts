@@ -1,5 +1,5 @@
 import { Revision } from "../../cluster/types.ts";
-import { nullable, optional, revision, struct } from "../codec/fields.ts";
+import { bool, nullable, optional, revision, struct, text } from "../codec/fields.ts";
 import {
   ByteReader,
   type ByteWriter,
@@ -46,6 +46,10 @@ export interface ClaimTerms {
   /** The revision of the key when it was taken, or after its holder has last written it. */
   readonly revision: Revision;
   readonly policy: RetryPolicy | null;
+  /** Set if the job was taken as a suspect. Needs the feature `suspects`. */
+  readonly lane?: string | undefined;
+  /** Whether the holder has put the job again for a later run. Needs the feature `job_starts`. */
+  readonly isPostponed?: boolean | undefined;
 }
 
 /**
@@ -59,7 +63,13 @@ const clockVersion = 4;
 const clockClaimVersion = 5;
 /** Version 6 is version 5, followed by the terms. */
 const termsVersion = 6;
-const termsField = struct<ClaimTerms>({ revision, policy: optional(policyField) });
+const termsField = struct<Pick<ClaimTerms, "revision" | "policy">>({
+  revision,
+  policy: optional(policyField),
+});
+/** Version 7 is version 6, followed by the terms of level 7. */
+const laneVersion = 7;
+const laneField = struct({ lane: optional(text), isPostponed: bool });
 
 /**
  * Writes version u8, holder, and the list of waiting clients. The holder and each client have
@@ -75,7 +85,10 @@ export function writeStoredLock(
     terms !== undefined || [lock.holder, ...lock.waiters].some(({ clockMs }) => clockMs !== null);
   const writePlain = version === 1 && !lock.isClaim ? writeFirstParty : writeStoredParty;
   const writeParty = hasClock ? writeClockParty : writePlain;
-  if (hasClock) {
+  const isLatest = terms?.lane !== undefined || terms?.isPostponed === true;
+  if (isLatest) {
+    writer.u8(laneVersion);
+  } else if (hasClock) {
     writer.u8(terms ? termsVersion : lock.isClaim ? clockClaimVersion : clockVersion);
   } else {
     writer.u8(lock.isClaim ? claimVersion : version);
@@ -84,6 +97,9 @@ export function writeStoredLock(
   writeList(writer, lock.waiters, writeParty);
   if (terms !== undefined) {
     termsField.write(writer, terms);
+  }
+  if (isLatest) {
+    laneField.write(writer, { lane: terms.lane ?? null, isPostponed: terms.isPostponed === true });
   }
 }
 
@@ -94,7 +110,15 @@ export function decodeStoredLock(body: Uint8Array): StoredLock {
     const readParty = partyReader(version);
     const isClaim = version === claimVersion || version >= clockClaimVersion;
     const lock = { holder: readParty(reader), waiters: readList(reader, readParty), isClaim };
-    return version === termsVersion ? { ...lock, terms: termsField.read(reader) } : lock;
+    if (version < termsVersion) {
+      return lock;
+    }
+    const terms = termsField.read(reader);
+    if (version === termsVersion) {
+      return { ...lock, terms };
+    }
+    const { lane, isPostponed } = laneField.read(reader);
+    return { ...lock, terms: { ...terms, lane: lane ?? undefined, isPostponed } };
   }, body);
 }
 
@@ -114,6 +138,7 @@ function partyReader(version: number): (reader: ByteReader) => StoredParty {
     case clockVersion:
     case clockClaimVersion:
     case termsVersion:
+    case laneVersion:
       return readClockParty;
     default:
       throw new CodecError("unsupported_version", `the record of a lock has version ${version}`);

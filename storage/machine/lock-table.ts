@@ -60,8 +60,10 @@ export interface LockTableOptions {
   readonly onWakeup: (lock: Uint8Array, owner: string) => void;
   /** Called when the claim of a key ends, unless it ends because the key was deleted. */
   readonly onClaimLost: (key: Uint8Array) => void;
-  /** Called before a claim with terms expires. */
-  readonly onClaimExpired: (key: Uint8Array, terms: ClaimTerms) => void;
+  /** Called before a claim with terms expires. Returns true if `onClaimLost` need not follow. */
+  readonly onClaimExpired: (key: Uint8Array, terms: ClaimTerms) => boolean;
+  /** Called before the claim of a job ends that its holder has postponed, and then finished. */
+  readonly onPostponed: (key: Uint8Array, terms: ClaimTerms) => void;
 }
 
 /**
@@ -128,13 +130,28 @@ export class LockTable {
     return this.#find(key).lock?.terms;
   }
 
-  /** Notes that the holder of a claim has written its key. A rewritten key stays rewritten. */
-  wrote(key: Uint8Array, before: Revision | undefined, revision: Revision): void {
+  /**
+   * Notes that the holder of a claim has written its key. A rewritten key stays rewritten.
+   *
+   * @param postpones the result of `postpones` for the write
+   */
+  wrote(
+    key: Uint8Array,
+    before: Revision | undefined,
+    revision: Revision,
+    postpones?: boolean,
+  ): void {
     const found = this.#find(key);
     const terms = found.lock?.terms;
     if (found.lock && terms && terms.revision === (before ?? terms.revision)) {
-      this.#put(found, { ...found.lock, terms: { ...terms, revision } });
+      const isPostponed = this.mayPostpone && (postpones ?? terms.isPostponed);
+      this.#put(found, { ...found.lock, terms: { ...terms, revision, isPostponed } });
     }
+  }
+
+  /** Whether the holder of a claim can put its job again for a later run. */
+  get mayPostpone(): boolean {
+    return this.#options.features.has("job_starts");
   }
 
   /**
@@ -145,6 +162,9 @@ export class LockTable {
     if (fence !== null && Buffer.compare(fence.lock, key) === 0) {
       const found = this.#find(key);
       if (found.lock?.isClaim === true) {
+        if (returns && found.lock.terms?.isPostponed === true) {
+          this.#options.onPostponed(key, found.lock.terms);
+        }
         this.#nextHolder(found, { ...found.lock, isClaim: returns });
       }
     }
@@ -213,10 +233,13 @@ export class LockTable {
     if (found.lock === null || party?.deadlineRevision !== revision) {
       this.#options.deadlines.removeStale({ kind, key: name, owner }, revision);
     } else if (kind === "lock_holder") {
-      if (found.lock.terms !== undefined) {
-        this.#options.onClaimExpired(name, found.lock.terms);
-      }
-      this.#nextHolder(found, this.#withoutSilent(name, found.lock));
+      const { terms } = found.lock;
+      const hasReturned = terms !== undefined && this.#options.onClaimExpired(name, terms);
+      const lock = this.#withoutSilent(name, found.lock);
+      this.#nextHolder(
+        found,
+        hasReturned && lock.waiters.length === 0 ? { ...lock, isClaim: false } : lock,
+      );
     } else {
       this.#leaveQueue(found, found.lock, owner);
     }

@@ -22,6 +22,12 @@ export class QueueStart {
   /** In ascending order. Some may have been deleted or delayed since. */
   readonly keys: string[] = [];
   readonly searches = new Set<Search>();
+  /** The newest claim of a suspect that a search has met, and when it was first met. */
+  lastSuspect: { key: Uint8Array; token: number; seenMs: number } = {
+    key: new Uint8Array(0),
+    token: 0,
+    seenMs: -Infinity,
+  };
   #bytes = 0;
 
   constructor(prefix: string) {

@@ -1,13 +1,20 @@
 import type { Revision } from "../../cluster/types.ts";
 import type { ChangeEvent, ResultOf } from "../commands/commands.ts";
 import type { FailCommand, TakeCommand } from "../commands/lock-commands.ts";
-import { afterFailure, isDelayed, type QueueJobState, newJob } from "../commands/job-state.ts";
+import {
+  isDelayed,
+  type QueueJobState,
+  newJob,
+  unlessNew,
+  withStart,
+} from "../commands/job-state.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { PrefixTree } from "../disk/prefix-tree.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 import { isRewritten } from "./claims.ts";
+import { afterExpiry, afterReport, expiryError } from "./failures.ts";
 import { decodeStoredRecord, type FoundKey, type KeyTable } from "./key-table.ts";
 import type { ClaimTerms } from "./lock-row.ts";
 import { QueueStart } from "./queue-start.ts";
@@ -23,6 +30,8 @@ export interface QueuesOptions {
   readonly owns: (key: Uint8Array) => boolean;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
+  /** Returns monotonic milliseconds. Only searches use it. */
+  readonly clock: () => number;
 }
 
 /** A key that can be taken, and its revision when the search found it. */
@@ -42,6 +51,12 @@ const lockedMin = 16;
 const rowsMax = 1000;
 
 /**
+ * While a suspect has run for less than this, searches offer no other one. Its lane is probably
+ * busy, and an offer that fails would keep it from the taker that frees the lane.
+ */
+const nextSuspectMs = 2000;
+
+/**
  * Queues of keys. A queue is a prefix, and its keys are taken in byte order. The claim of a key is
  * the lock with the same name; see `TakeCommand`.
  *
@@ -59,18 +74,23 @@ export class Queues {
     this.#options = options;
   }
 
-  take({ key, owner, ttlMs, policy }: TakeCommand): ResultOf<"take"> {
+  take({ key, owner, ttlMs, policy, lane }: TakeCommand): ResultOf<"take"> {
     const { keys, locks, features } = this.#options;
     const { record } = keys.find(key);
     if (record === null || isDelayed(record)) {
       return { type: "take_missed" };
     }
-    const terms = { revision: record.modRevision, policy: policy ?? null };
+    const { job } = record;
+    if (job?.isSuspect && lane === undefined && locks.holder(key) === null) {
+      const isLast = job.attempts + 1 >= (policy?.limit?.attempts ?? Infinity);
+      return { type: "take_apart", isLast };
+    }
+    const terms = { revision: record.modRevision, policy: policy ?? null, lane };
     const token = locks.claim(key, owner, ttlMs, features.has("job_states") ? terms : undefined);
     return token === null ? { type: "take_missed" } : { type: "taken", token, ttlMs, record };
   }
 
-  fail({ key, token, error }: FailCommand): ResultOf<"fail"> {
+  fail({ key, token, error, plan }: FailCommand): ResultOf<"fail"> {
     const { keys, locks, store } = this.#options;
     const fence = { lock: key, token };
     const refusal = locks.refusal(fence);
@@ -83,7 +103,13 @@ export class Queues {
       locks.endClaim(key, fence);
       return { type: "not_found" };
     }
-    const failed = this.#failed(found, error, locks.termsOf(key));
+    const terms = locks.termsOf(key);
+    const policy = terms?.policy ?? null;
+    const before = stateToCount(found, terms);
+    if (before !== null && plan?.isFinal === true && !policy?.limit) {
+      return { type: "no_dead_letter" };
+    }
+    const failed = before && afterReport(before, error, policy, plan);
     const job = failed ?? record.job ?? newJob;
     if (failed !== null) {
       this.#rewrite(found, failed);
@@ -95,12 +121,31 @@ export class Queues {
     return { type: "failed", job, createRevision: record.createRevision };
   }
 
-  /** Counts the attempt of a claim that expires, if the claim has a policy. */
-  expired(key: Uint8Array, terms: ClaimTerms): void {
-    const found = terms.policy && this.#options.keys.find(key);
-    const failed = found && this.#failed(found, "the claim expired", terms);
-    if (found && failed) {
-      this.#rewrite(found, failed);
+  /** Judges a job whose claim expires. Returns true if that has reported its return to watches. */
+  expired(key: Uint8Array, terms: ClaimTerms): boolean {
+    const { keys, features } = this.#options;
+    const found = keys.find(key);
+    const before = stateToCount(found, terms);
+    if (before === null) {
+      return false;
+    }
+    if (features.has("suspects")) {
+      const after = afterExpiry(before, terms, keys.storedRestOf(key, "key"));
+      this.#rewrite(found, after, after.attempts === before.attempts);
+      return true;
+    }
+    if (terms.policy !== null) {
+      this.#rewrite(found, afterReport(before, expiryError, terms.policy));
+    }
+    return false;
+  }
+
+  /** Gives a job all its attempts again, because its holder has postponed it, and has succeeded. */
+  postponed(key: Uint8Array, terms: ClaimTerms): void {
+    const found = this.#options.keys.find(key);
+    const job = stateToCount(found, terms);
+    if (job !== null && (job.attempts > 0 || job.isSuspect)) {
+      this.#rewrite(found, unlessNew(withStart(newJob, job)), true);
     }
   }
 
@@ -119,42 +164,27 @@ export class Queues {
     if (keys.hasDelay(key, revision)) {
       const found = keys.find(key);
       const job = found.record?.job;
-      this.#rewrite(found, job?.attempts ? { ...job, delayMs: 0 } : undefined);
+      this.#rewrite(found, unlessNew(job && withStart(job)));
       // The holder of a claim may have set the delay. Its end is no write by somebody else.
       locks.wrote(key, found.record?.modRevision, store.revision);
     }
   }
 
-  /** Returns the state of a job after a failure, or null if the failure does not count. */
-  #failed(
-    { record }: FoundKey,
-    error: string,
-    terms: ClaimTerms | undefined,
-  ): QueueJobState | null {
-    const job = record?.job ?? newJob;
-    if (record === null || job.deadLetter !== null || isRewritten(terms, record)) {
-      return null;
-    }
-    const failed = afterFailure(job, error, terms?.policy ?? null);
-    // The holder may have given the key a delay of its own.
-    return failed.deadLetter
-      ? failed
-      : { ...failed, delayMs: Math.max(failed.delayMs, job.delayMs) };
-  }
-
-  #rewrite(found: FoundKey, job: QueueJobState | undefined): void {
+  #rewrite(found: FoundKey, job: QueueJobState | undefined, keepsDelay = false): void {
     const { keys, nextRevision } = this.#options;
     if (found.record !== null) {
       const { value, contentType, large } = found.record;
-      keys.put(found, { value, contentType, large, job, ttlMs: "keep", revision: nextRevision() });
+      const revision = nextRevision();
+      keys.put(found, { value, contentType, large, job, keepsDelay, ttlMs: "keep", revision });
     }
   }
 
   /**
    * Returns the first keys with a prefix that are neither locked nor delayed and that `isWanted`
-   * accepts, in byte order. Takes into account all changes that were applied before the call.
+   * accepts, in byte order. Takes into account all changes that were applied before the call. At
+   * most one of them is a suspect: the one that has waited longest, so that none can starve others.
    *
-   * @param onLocked called for a key with a lock that is no claim, whose end no watch will report
+   * @param onLocked called for a key that can become free without a write that watches report
    */
   async freeKeys(
     prefix: Uint8Array,
@@ -162,24 +192,33 @@ export class Queues {
     isWanted: (key: FreeKey) => boolean,
     onLocked: () => void = () => {},
   ): Promise<readonly FreeKey[]> {
-    const { keys, locks, owns } = this.#options;
+    const { keys, locks, owns, clock } = this.#options;
+    const start = this.#startOf(prefix);
     const free: FreeKey[] = [];
+    const suspects: FreeKey[] = [];
     /** Returns false if the key has been deleted or delayed. */
     const offer = (key: Uint8Array): boolean => {
-      if (locks.holder(key) !== null) {
-        if (locks.termsOf(key) === undefined) {
+      const holder = locks.holder(key);
+      if (holder !== null) {
+        const terms = locks.termsOf(key);
+        if (terms === undefined) {
           onLocked();
+        } else if (terms.lane !== undefined && holder.token > start.lastSuspect.token) {
+          start.lastSuspect = { key, token: holder.token, seenMs: clock() };
         }
         return true;
       }
       const { record } = keys.find(key, false);
       const found = record && !isDelayed(record) ? { key, revision: record.modRevision } : null;
-      if (found !== null && owns(key) && isWanted(found)) {
-        free.push(found);
+      if (found !== null && owns(key)) {
+        if (record?.job?.isSuspect) {
+          suspects.push(found);
+        } else if (isWanted(found)) {
+          free.push(found);
+        }
       }
       return found !== null;
     };
-    const start = this.#startOf(prefix);
     for (let at = 0; at < start.keys.length && free.length < limit; at++) {
       if (!offer(Buffer.from(start.keys[at] ?? "", "latin1"))) {
         start.remove(at--);
@@ -190,7 +229,16 @@ export class Queues {
         found.some((key) => offer(key) && free.length === limit),
       );
     }
-    return free;
+    if (suspects.length === 0) {
+      return free;
+    }
+    onLocked();
+    const next = suspects.reduce((a, b) => (b.revision < a.revision ? b : a));
+    const { key, token, seenMs } = start.lastSuspect;
+    const isEarly = clock() - seenMs < nextSuspectMs && locks.holder(key)?.token === token;
+    return isEarly || !isWanted(next)
+      ? free
+      : [...free, next].sort((a, b) => Buffer.compare(a.key, b.key)).slice(0, limit);
   }
 
   /** Passes the keys without a delay from the frontier on to `isDone`, until it returns true. */
@@ -261,4 +309,10 @@ export class Queues {
     }
     return start;
   }
+}
+
+/** Returns the state of a claimed job, or null if the end of this claim does not count for it. */
+function stateToCount({ record }: FoundKey, terms: ClaimTerms | undefined): QueueJobState | null {
+  const job = record?.job ?? newJob;
+  return record === null || job.deadLetter !== null || isRewritten(terms, record) ? null : job;
 }

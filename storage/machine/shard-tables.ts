@@ -173,9 +173,10 @@ function dataTablesOf(
     onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
     onClaimLost: (key) => queues.returned(key),
     onClaimExpired: (key, terms) => queues.expired(key, terms),
+    onPostponed: (key, terms) => queues.postponed(key, terms),
   });
   const owns = (key: Uint8Array): boolean => arcs().ownership.owns(key);
-  const queues: Queues = new Queues({ store, keys, locks, features, owns, nextRevision });
+  const queues: Queues = new Queues({ store, keys, locks, features, owns, nextRevision, clock });
   const idempotency = new Idempotency({
     store,
     features,

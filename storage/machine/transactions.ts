@@ -29,7 +29,7 @@ import {
   type StoredRecord,
 } from "./key-table.ts";
 import { type Content, integerOf, updated } from "./value-changes.ts";
-import { type BranchOperation, isByHolder, isRewritten, withHolders } from "./claims.ts";
+import { type BranchOperation, isByHolder, isSpared, postpones, withHolders } from "./claims.ts";
 
 /** The parts of a shard's state machine that transactions use. */
 export interface TransactionsOptions extends KeyCommandsOptions {
@@ -105,7 +105,8 @@ export class Transactions {
     const branch = this.#withHolders(operations);
     const apply = (each: BranchOperation): TransactionOperationResult => {
       if (each.type !== "get" && each.type !== "delete" && isByHolder(each)) {
-        locks.wrote(each.key, keys.find(each.key, false).record?.modRevision, revision());
+        const before = keys.find(each.key, false).record?.modRevision;
+        locks.wrote(each.key, before, revision(), postpones(each));
       }
       return operate(each, this.#options, revision);
     };
@@ -117,8 +118,8 @@ export class Transactions {
 
   #withHolders(operations: readonly TransactionOperation[]): readonly BranchOperation[] {
     const { keys, locks } = this.#options;
-    return withHolders(operations, (key) =>
-      isRewritten(locks.termsOf(key), keys.find(key, false).record),
+    return withHolders(operations, (key, isPostponed) =>
+      isSpared(locks.termsOf(key), keys.find(key, false).record, locks.mayPostpone && isPostponed),
     );
   }
 

@@ -13,6 +13,8 @@ export interface StoredTime {
    * further checkpoints. Null if the record does not follow the clock.
    */
   readonly clockMs: number | null;
+  /** The time of day at which a delay ends. The other members are then only an estimate. */
+  readonly atMs?: number | undefined;
 }
 
 /** Returns the time that a row stores after a checkpoint, or null if the row does not change. */

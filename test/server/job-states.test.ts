@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
+import { MemoryService } from "./memory-service.ts";
 import { startServer, type TestServer } from "./support.ts";
 
 type Answer = Record<string, unknown>;
@@ -88,6 +89,125 @@ describe("Retries, delays and dead letters over HTTP", () => {
     ]);
   });
 
+  const report = ({ key, token }: Answer, body: object) =>
+    send(`PATCH /v1/queues/${String(key)}?token=${String(token)}`, JSON.stringify(body));
+
+  test("a worker fails a job for good, or names its next attempt", async () => {
+    await send("PUT /v1/kv/{q}/1", "job");
+    const first = await take("");
+    const wrong = [
+      { final: true },
+      { delay: "367d" },
+      { at: "2027-02-30T00:00:00Z" },
+      { at: "2027-03-01T09:00:00" },
+      { delay: "keep" },
+      { final: true, delay: "1s" },
+    ];
+    for (const body of wrong) {
+      assert.equal((await report(first, body))["code"], "bad_request", JSON.stringify(body));
+    }
+    assert.equal((await report(first, { delay: "5m" }))["delay_ms"], 300_000);
+    server.service.advance(300_000);
+    const many = "attempts=9&backoff=1h&failed={q}failed/";
+    assert.equal(
+      (await report(await take(many), { at: "2001-01-01T01:00:00+01:00" }))["state"],
+      "waiting",
+    );
+    const last = await report(await take(many), { error: "never", final: true });
+    assert.deepEqual(
+      [last["state"], last["attempts"], last["failed_key"]],
+      ["failed", 3, "{q}failed/1"],
+    );
+
+    const at = new Date(Date.now() + 3_600_000).toISOString();
+    await send("PUT /v1/kv/{q}/2", "job");
+    const named = await report(await take(), { at });
+    assert.deepEqual([named["state"], named["at"]], ["delayed", at]);
+    await send("PUT /v1/kv/{q}/3", "job");
+    assert.equal(
+      (await report(await take("attempts=1&failed={q}failed/"), { at }))["state"],
+      "failed",
+    );
+  });
+
+  test("a job that would expire before its next attempt is not called delayed", async () => {
+    const stateAfter = async (query: string) => {
+      await send("PUT /v1/kv/{q}/1?ttl=10s", "job");
+      server.service.nowMs += 6000;
+      return (await fail(await take(query)))["state"];
+    };
+    assert.equal(await stateAfter("backoff=3s"), "delayed");
+    assert.equal(await stateAfter("backoff=5s"), "expiring");
+    assert.equal(await stateAfter("backoff=5s&attempts=9&failed={q}failed/"), "failed");
+  });
+
+  test("below level 7, the members that it adds are refused", async () => {
+    const old = await startServer(
+      {},
+      { service: Object.assign(await MemoryService.create(), { featureLevel: 6 }) },
+    );
+    await server.close();
+    server = old;
+    const at = new Date(Date.now() + 3_600_000).toISOString();
+    assert.equal((await send(`PUT /v1/queues/q/?at=${at}`))["code"], "upgrade_pending");
+    await send("PUT /v1/kv/{q}/1?ttl=1h", "job");
+    const job = await take();
+    for (const body of [{ final: true }, { delay: "1s" }, { at }]) {
+      assert.equal((await report(job, body))["code"], "bad_request");
+    }
+    assert.equal((await fail(job))["state"], "delayed");
+  });
+
+  test("the jobs of a dead worker return one by one, on all shards and however late", async () => {
+    const names = Array.from({ length: 8 }, (_, at) => `mail/${at}`);
+    assert.ok(new Set(names.map((name) => server.service.shardOf(Buffer.from(name)))).size > 1);
+    const next = (headers = {}) =>
+      send("POST /v1/queues/mail/?ttl=1h&attempts=2&failed=dead/", undefined, headers);
+    for (const name of names) {
+      await send(`PUT /v1/kv/${name}`, "job");
+      await next();
+    }
+    server.service.advance(3_600_000);
+    server.service.advance(3_600_000);
+    for (const round of names) {
+      const answers = await Promise.all([next(), next({ "idempotency-key": round }), next()]);
+      server.service.advance(60_000);
+      const [job, ...others] = [...answers, await next()].filter(({ status }) => status === 200);
+      assert.deepEqual(others, []);
+      if (job?.["key"] === "mail/3") {
+        server.service.advance(3_600_000);
+      } else {
+        await send(`DELETE /v1/queues/${String(job?.["key"])}?token=${String(job?.["token"])}`);
+      }
+    }
+    assert.equal((await next())["code"], "queue_empty");
+    const { items } = await send("GET /v1/kv?prefix=");
+    assert.deepEqual(
+      (items as Answer[]).map(({ key }) => key),
+      ["dead/3"],
+    );
+  });
+
+  test("workers at other addresses run suspects at the same time, except for a last attempt", async () => {
+    for (const [attempts, expected] of [
+      [3, 200],
+      [2, 404],
+    ]) {
+      const url = `/v1/queues/%7B${attempts}%7D/?attempts=${attempts}&failed=dead/`;
+      const from = async (remoteAddress: string) =>
+        (await server.request({ method: "POST", url, remoteAddress })).statusCode;
+      for (const name of ["a", "b"]) {
+        await send(`PUT /v1/kv/%7B${attempts}%7D/${name}`, "job");
+        await from("127.0.0.1");
+      }
+      server.service.advance(60_000);
+      server.service.advance(1000);
+      assert.deepEqual([await from("127.0.0.1"), await from("127.0.0.1")], [200, 404]);
+      server.service.advance(5000);
+      assert.deepEqual([await from("127.0.0.1"), await from("127.0.0.2")], [404, expected]);
+    }
+  });
+
   test("the pages of a queue add up", async () => {
     const success = [{ op: "put", key: "{q}/0", value: "", delay: "1h" }];
     await send("POST /v1/txn", JSON.stringify({ success }));
@@ -132,6 +252,10 @@ describe("Retries, delays and dead letters over HTTP", () => {
       "PUT /v1/queues/q?delay=1s",
       "PUT /v1/kv/q/1?delay=367d",
       "PUT /v1/kv/q/1?delay=1m&ttl=1m",
+      "PUT /v1/kv/q/1?at=tomorrow",
+      "PUT /v1/kv/q/1?at=9999-01-01T00:00:00Z",
+      "PUT /v1/kv/q/1?at=2001-01-01T00:00:00Z&delay=1s",
+      "PUT /v1/queues/q?at=2001-01-01T00:00:00Z",
     ]) {
       assert.equal((await send(line))["status"], 400, line);
     }

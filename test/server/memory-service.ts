@@ -89,6 +89,7 @@ export class MemoryService implements ClusterService {
         chooseKeys: (shard, { prefix, count }) => this.#chooseKeys(shard, prefix, count),
         execute: (...command) => this.execute(...command),
         query: (...query) => this.query(...query),
+        queryShard: (...query) => this.queryShard(...query),
       },
       watches: { watch: (request) => this.watch(request) },
     },

@@ -170,6 +170,7 @@ describe("the API's description", () => {
       "ttl",
       "previous",
       "delay",
+      "at",
       "job_state",
       "prev",
     ]);

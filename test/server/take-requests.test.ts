@@ -26,6 +26,7 @@ function taker(changes: Partial<Router>) {
     lastMove: 0,
     shardsOf: () => [ShardId(1)],
     query: () => assert.fail("nothing is read"),
+    queryShard: () => assert.fail("no job is a suspect"),
     chooseKeys: () => Promise.resolve([key]),
     execute: () => served({ result: taken }),
     ...changes,

@@ -21,7 +21,7 @@ async function free(harness: ShardHarness, limit = 100): Promise<readonly string
   return found.map(({ key }) => Buffer.from(key).toString());
 }
 
-function take(harness: ShardHarness, more: { policy?: RetryPolicy } = { policy }) {
+function take(harness: ShardHarness, more: { policy?: RetryPolicy; lane?: string } = { policy }) {
   const result = harness.run({ type: "take", key, owner: "w", ttlMs: 5000, ...more });
   assert.ok(result.type === "taken");
   const { token } = result;
@@ -61,16 +61,13 @@ describe("A delayed job", () => {
     assert.equal(harness.machine.deadlineCount, 0);
   });
 
-  it("is finished by a holder whose own delay has ended during the claim", async () => {
-    for (const isRewritten of [false, true]) {
-      const harness = await started();
-      const { fence } = take(harness);
-      const job = { ...newJob, delayMs: 1000 };
-      harness.run(make.put("q/1", "new", { job, fence: isRewritten ? null : fence }));
-      harness.lead(1000);
-      harness.run(make.delete("q/1", { fence }));
-      assert.equal(valueOf(harness), isRewritten ? "new" : undefined);
-    }
+  it("stays if others have written it, and its delay has ended during the claim", async () => {
+    const harness = await started();
+    const { fence } = take(harness);
+    harness.run(delayed("q/1", 1000));
+    harness.lead(1000);
+    harness.run(make.delete("q/1", { fence }));
+    assert.equal(valueOf(harness), "job");
   });
 
   it("stays as it is while the shard is closed for writes", async () => {
@@ -138,7 +135,7 @@ describe("A failed job", () => {
     take(harness, {});
     harness.lead(5000);
     assert.equal(jobOf(harness), undefined);
-    const { fail } = take(harness);
+    const { fail } = take(harness, { policy, lane: "a" });
     await harness.persist();
     await harness.restart();
     harness.lead(10_000);

@@ -156,7 +156,7 @@ describe("A queue", () => {
     assert.deepEqual([event?.kind, event?.record?.version], ["put", 2]);
     const late = make.delete("q/1", { fence: { lock: bytes("q/1"), token } });
     assert.equal(harness.run(late).type, "lock_lost");
-    assert.ok(tokenOf(harness.run(take("q/1"))) > token);
+    assert.ok(tokenOf(harness.run({ ...take("q/1"), lane: "a" })) > token);
   });
 
   it("gets a key back when its lock is released, even by a client that waited for it", async () => {

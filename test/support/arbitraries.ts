@@ -54,12 +54,17 @@ const ttlMs: fc.Arbitrary<TtlChange> = fc.oneof(
   fc.record({ group: bytes }),
 );
 
-const jobState = fc.record({
-  attempts: counted,
-  error: text,
-  delayMs: counted,
-  deadLetter: fc.option(bytes),
-});
+const jobState = fc.record(
+  {
+    attempts: counted,
+    error: text,
+    delayMs: counted,
+    deadLetter: fc.option(bytes),
+    atMs: counted,
+    isSuspect: fc.constant(true as const),
+  },
+  { requiredKeys: ["attempts", "error", "delayMs", "deadLetter"] },
+);
 
 const put: fc.Arbitrary<PutCommand> = fc.record({
   type: fc.constant("put"),
@@ -366,6 +371,30 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     }),
   }),
   fc.record({ type: fc.constant("fail" as const), key: bytes, token: revision, error: text }),
+  fc.record({
+    type: fc.constant("take" as const),
+    key: bytes,
+    owner: text,
+    ttlMs: counted,
+    policy: fc.option(fc.record({ backoffMs: counted, limit: fc.constant(null) }), {
+      nil: undefined,
+    }),
+    lane: text,
+  }),
+  fc.record({
+    type: fc.constant("fail" as const),
+    key: bytes,
+    token: revision,
+    error: text,
+    plan: fc.record({
+      isFinal: fc.boolean(),
+      start: fc.option(
+        fc.record({ delayMs: counted, atMs: fc.nat() }, { requiredKeys: ["delayMs"] }),
+      ),
+      lifeMs: fc.option(fc.nat()),
+    }),
+  }),
+  put.map((command) => ({ ...command, keepsDelay: true as const })),
   fc.tuple(put, jobState).map(([command, job]) => ({ ...command, job })),
   fc.record({
     type: fc.constant("acknowledge" as const),
@@ -445,6 +474,7 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
     ttlMs: counted,
     record: fc.option(record),
   }),
+  fc.record({ type: fc.constant("take_apart" as const), isLast: fc.boolean() }),
   fc.record({ type: fc.constant("failed" as const), job: jobState, createRevision: revision }),
   fc.record({ type: fc.constant("lock_held" as const), token: revision, ttlMs: counted }),
   fc.record({ type: fc.constant("lock_queued" as const), position: counted, holder: party }),
@@ -460,6 +490,7 @@ const result: fc.Arbitrary<CommandResult> = fc.oneof(
     type: fc.constantFrom(
       "lock_released" as const,
       "take_missed" as const,
+      "no_dead_letter" as const,
       "not_found" as const,
       "idempotency_mismatch" as const,
       "stale_request" as const,

@@ -34,7 +34,12 @@ import {
 } from "../../../storage/commands/manifest.ts";
 import type { ChunkRecord, UploadRecord } from "../../../storage/backup/large-records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
-import { delayMsMax, jobErrorBytesMax, withJob } from "../../../storage/commands/job-state.ts";
+import {
+  delayMsMax,
+  featureOfJob,
+  jobErrorBytesMax,
+  withJob,
+} from "../../../storage/commands/job-state.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 
 /** The records for one command of a shard. */
@@ -141,7 +146,7 @@ export class RestoreBatches {
     const { job } = record;
     const jobBytes = job ? Buffer.byteLength(job.error) + (job.deadLetter?.length ?? 0) : 0;
     if (job !== undefined) {
-      requireFeature(this.#table, "job_states", "a job with a delay or with failed attempts");
+      requireFeature(this.#table, featureOfJob(job), "a job with a delay or with failed attempts");
       const isLong = jobBytes > jobErrorBytesMax + 2 * this.#limits.keyBytesMax;
       if (isLong || job.delayMs > delayMsMax || job.attempts > countMax) {
         throw malformed("the state of a job is beyond its limits");

@@ -99,6 +99,7 @@ export class Keyspace {
   /** Recognises the watch ids of states that an old copy has undone. */
   readonly ids: IdIssuer;
   readonly #usage: Usage | undefined;
+  readonly #router: KeyspaceOptions["router"];
   readonly #guard: Guard;
   readonly #moments: Moments;
   readonly #clock: () => number;
@@ -111,6 +112,7 @@ export class Keyspace {
     this.limits = options.limits;
     this.ids = options.ids;
     this.#usage = options.usage;
+    this.#router = options.router;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.openGrants = new OpenGrants(options.access, options.timers);
     this.#guard = new Guard({ ...options, openGrants: this.openGrants });
@@ -123,6 +125,14 @@ export class Keyspace {
     this.#restore = options.restore;
     this.#clusterId = options.clusterId;
     this.#leaderAddress = options.leaderAddress;
+  }
+
+  /**
+   * Whether puts and failures may use the feature `job_starts`. A node that has no map yet assumes
+   * so, because a command of too high a level is refused, and not misunderstood.
+   */
+  get hasJobStarts(): boolean {
+    return !this.#router.hasTable || hasFeature(this.#guard.map.featureLevel, "job_starts");
   }
 
   /** Names the history to which the positions of a new watch belong; see `encodePositions`. */

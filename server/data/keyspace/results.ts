@@ -19,6 +19,7 @@ type Refusal = Result<
   | "lock_lost"
   | "no_group"
   | "group_full"
+  | "no_dead_letter"
 >;
 
 /** The results of a command of this type that its shard has not refused. */
@@ -88,6 +89,12 @@ function refusalOf(
         "lock_lost",
         result.holder === null ? "nobody holds the lock" : "the lock has another holder or token",
         { shard, holder: result.holder },
+      );
+    case "no_dead_letter":
+      return new ServiceError(
+        "bad_request",
+        "a job can fail for good only if its take has attempts and failed; nothing was changed",
+        { shard },
       );
     case "no_group":
       return new ServiceError(

@@ -1,7 +1,7 @@
 import type { Revision } from "../../../cluster/types.ts";
-import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
+import { groupTtlMs, type IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { newJob, type QueueJobState } from "../../../storage/commands/job-state.ts";
-import type { FailCommand } from "../../../storage/commands/lock-commands.ts";
+import type { FailCommand, FailurePlan } from "../../../storage/commands/lock-commands.ts";
 import { authorizeQueue } from "../../base/access/authorize.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { TakenKey, TakeRequest, WaitSignals } from "../../base/api/service.ts";
@@ -28,6 +28,17 @@ export interface QueueServiceOptions {
 
 /** What a client asks of a take. */
 type Wanted = Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">;
+
+/** The report of a failed attempt. */
+export type JobFailure = Omit<FailCommand, "plan"> & Partial<Omit<FailurePlan, "lifeMs">>;
+
+/** The answer to such a report. */
+export interface FailedJob {
+  readonly job: QueueJobState;
+  readonly replayed: boolean;
+  /** Whether the job's time to live ends before its next attempt. */
+  readonly expiresFirst: boolean;
+}
 
 /**
  * Adds, takes, finishes and fails jobs, for every protocol. The keyspace checks the rights for
@@ -123,23 +134,40 @@ export class QueueService {
 
   /** Counts a failed attempt. After the last one, `job.deadLetter` is the new name of the job. */
   async fail(
-    command: FailCommand,
+    { isFinal = false, start = null, ...command }: JobFailure,
     call: Call,
     idempotency: IdempotencyKey | null = null,
-  ): Promise<{ readonly job: QueueJobState; readonly replayed: boolean }> {
-    const { result, replayed } = (await this.#keyspace.execute(command, call, idempotency)).value;
+  ): Promise<FailedJob> {
+    const lifeMs = await this.#lifeOf(command.key, call);
+    const hasPlan = isFinal || start !== null || (lifeMs !== null && this.#keyspace.hasJobStarts);
+    const planned = hasPlan ? { ...command, plan: { isFinal, start, lifeMs } } : command;
+    const { result, replayed } = (await this.#keyspace.execute(planned, call, idempotency)).value;
     const { job, createRevision } = result;
     if (!replayed) {
       this.#work?.onJob("failed");
     }
     if (job.deadLetter === null) {
-      return { job, replayed };
+      return { job, replayed, expiresFirst: lifeMs !== null && job.delayMs >= lifeMs };
     }
     const exhausted = { ...command, createRevision, deadLetter: job.deadLetter };
     const deadLetter = await this.#bury(exhausted, call).catch((error: unknown) => {
       throw afterWrite("the job has no attempt left, and a later take will move it", error);
     });
-    return { job: deadLetter === null ? newJob : { ...job, deadLetter }, replayed };
+    return {
+      job: deadLetter === null ? newJob : { ...job, deadLetter },
+      replayed,
+      expiresFirst: false,
+    };
+  }
+
+  /** Returns the rest of a job's own time to live. That of a TTL group is usually renewed. */
+  async #lifeOf(key: Uint8Array, call: Call): Promise<number | null> {
+    const query = { type: "get", key } as const;
+    const { record } = (
+      await call.asNode((own) => this.#keyspace.query(query, { type: "linearizable" }, own))
+    ).value;
+    const lifeMs = record?.ttlMs === groupTtlMs ? null : (record?.expiresInMs ?? null);
+    return lifeMs === null ? null : Math.floor(lifeMs);
   }
 
   /** Deletes a job if its claim still has this token. */

@@ -15,11 +15,15 @@ import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
 import { WaitingLine } from "./waiting-line.ts";
 import { policyFor } from "./policy.ts";
+import { inLane } from "./suspects.ts";
 
 /** The parts of a node that `TakeRequests` uses. */
 export interface TakeRequestsOptions {
   readonly node: {
-    readonly router: Pick<Router, "chooseKeys" | "execute" | "query" | "shardsOf" | "lastMove">;
+    readonly router: Pick<
+      Router,
+      "chooseKeys" | "execute" | "query" | "queryShard" | "shardsOf" | "lastMove"
+    >;
     readonly watches: Pick<WatchService, "watch">;
   };
   /** Returns the time in milliseconds on a monotonic clock. */
@@ -27,6 +31,8 @@ export interface TakeRequestsOptions {
   readonly timers: Timers;
 }
 
+/** A take leaves a shard that offers the same key this often: a suspect whose lane is busy. */
+const offersMax = 3;
 /** Pause before a watch that has ended is started again. */
 const followAgainMs = 100;
 /** Time that the release of a claim has at least, because the take may have used up its own. */
@@ -169,10 +175,17 @@ export class TakeRequests {
   ): Promise<readonly TakenKey[]> {
     const { gone, choices } = request;
     const { router } = this.#options.node;
+    const offers = new Map<string, number>();
     while (!gone.aborted) {
       const keys = await router.chooseKeys(shard, request, context, onUnsettled);
       const [first] = keys;
       if (first === undefined) {
+        return [];
+      }
+      const name = Buffer.from(first).toString("latin1");
+      offers.set(name, (offers.get(name) ?? 0) + 1);
+      if (offers.get(name) === offersMax) {
+        onUnsettled?.();
         return [];
       }
       const taken = choices
@@ -221,10 +234,21 @@ export class TakeRequests {
     const { router } = this.#options.node;
     // Wait for the result even if the client disconnects, because its token is needed to release
     // the key.
-    const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
-    const { value } = await router.execute(key, claim, { ...context, signal: null }, null);
-    const { result } = value;
-    if (result.type !== "taken") {
+    const send = async (lane?: string) => {
+      const claim: Command = { type: "take", key, owner, ttlMs, lane, ...policyFor(key, request) };
+      return (await router.execute(key, claim, { ...context, signal: null }, null)).value.result;
+    };
+    const plain = await send();
+    const result =
+      plain.type === "take_apart"
+        ? await inLane(
+            this.#options,
+            { prefix: request.prefix, key, isLast: plain.isLast },
+            context,
+            send,
+          )
+        : plain;
+    if (result?.type !== "taken") {
       return undefined;
     }
     const { token } = result;
@@ -251,6 +275,7 @@ export class TakeRequests {
     request: TakeRequest,
     choices: Choices,
     context: RequestContext,
+    freeLane?: string,
   ): Promise<TakenKey | null> {
     // The default owner depends on the client's address, which a repetition may not share.
     const kept = await choices.keep(chosen && [chosen, Buffer.from(request.owner)], context);
@@ -260,11 +285,22 @@ export class TakeRequests {
     }
     const owner = Buffer.from(name).toString();
     const { ttlMs } = request;
-    const claim: Command = { type: "take", key, owner, ttlMs, ...policyFor(key, request) };
+    const lane = chosen !== null && Buffer.compare(key, chosen) === 0 ? freeLane : undefined;
+    const claim: Command = { type: "take", key, owner, ttlMs, lane, ...policyFor(key, request) };
     const { result, replayed } = (await choices.execute(claim, context)).value;
     if (result.type !== "taken") {
       choices.next();
-      return this.#claimOnce(null, request, choices, context);
+      // The claim of a suspect is a step of its own. A repetition only follows the steps.
+      const apart =
+        result.type === "take_apart" && chosen !== null
+          ? await inLane(
+              this.#options,
+              { prefix: request.prefix, key, isLast: result.isLast },
+              context,
+              (free) => this.#claimOnce(key, request, choices, context, free),
+            )
+          : null;
+      return apart ?? this.#claimOnce(null, request, choices, context);
     }
     const { token } = result;
     const record =

@@ -315,6 +315,7 @@ export class LocalReplicas implements Replicas {
       limits: stateLimits,
       deadlines: {
         clock,
+        wallClock: this.#options.wallClock,
         checkpointIntervalMs: 10_000,
         checkpointRecordsMax: 1024,
         reofferMs: 2000,

@@ -162,6 +162,20 @@ test("no job starts early after a move to new shards and a failover", async () =
   await startBetween(cluster, dueMs, dueMs + 6000, leader === "n1" ? "n2" : "n1");
 });
 
+test("a time of day passes while all nodes are down, and a delay does not", async () => {
+  const cluster = await startAt(1, () => ({ shards: 1 }));
+  const atMs = cluster.node("n1").env.wallClock() + 20_000;
+  await add(cluster, "q/delay", 20_000);
+  await use(cluster, (keyspace, call) =>
+    keyspace.execute(make.put("q/time", "", { job: { ...newJob, delayMs: 20_000, atMs } }), call),
+  );
+  cluster.machine("n1").end("killed");
+  await cluster.pass(20_000);
+  await cluster.machine("n1").start();
+  assert.equal(String((await take(cluster, 5000))?.key), "q/time");
+  assert.equal(await take(cluster, 10_000), null);
+});
+
 test("backups and a promoted standby have delays, attempts and dead letters", async () => {
   const source = await startAt(1, () => ({ ...continuous, shards: 2, tickMs: 500 }));
   const dueMs = await addAll(source, 60_000);
@@ -185,17 +199,23 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   }
 
   const standby = await startAt(1, () => ({ shards: 3, tickMs: 500 }));
-  const { loop, node } = standby.process("n1");
-  const send = (request: ApiRequest) =>
-    new Promise((resolve) =>
+  const send = (request: ApiRequest) => {
+    const { loop, node } = standby.process("n1");
+    return new Promise((resolve) =>
       loop.enter("io", () => resolve(answer(node, request, standby.context("n1")))),
     );
+  };
+  const { node } = standby.process("n1");
   const world = { time: standby.time, target: source.target, keys: [], send };
   const [follower, earliestMs] = [new StandbyCommand(world, "first"), standby.time.now + leftMs];
   void follower.follow();
   await standby.until(() => (placeOf(node.restorer.mark)?.applied ?? 0) >= point.last, 60_000);
-  await standby.pass(20_000);
+  await standby.pass(22_000);
   follower.kill();
+  // The delays must not begin again.
+  standby.machine("n1").end("stopped");
+  await standby.machine("n1").start();
+  await standby.pass(2000);
   await on(standby, "n1", () => new StandbyCommand(world, "last").promote());
   await startBetween(standby, earliestMs, earliestMs + 18_000);
   assert.equal((await fail(standby, "r/")).job.deadLetter?.toString(), "failed/2");

@@ -3,10 +3,10 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { TakenKey } from "../../../server/base/api/service.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
-import type { QueueService } from "../../../server/data/queues/queues.ts";
+import type { JobFailure, QueueService } from "../../../server/data/queues/queues.ts";
 import { requeue } from "../../../server/data/queues/requeue.ts";
 import type { ChangeEvent, IdempotencyKey } from "../../../storage/commands/commands.ts";
-import { newJob } from "../../../storage/commands/job-state.ts";
+import { isDelayed, newJob } from "../../../storage/commands/job-state.ts";
 import { make } from "../../support/shard-harness.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { Generation } from "../engine/generation.ts";
@@ -26,6 +26,8 @@ interface Job {
   /** The earliest start, by the number of failed attempts. */
   readonly notBeforeMs: number[];
   isAcknowledged: boolean;
+  /** Whether a worker has asked to fail it for good. */
+  mayEndEarly?: boolean;
   /** Whether a worker has got this value, and has asked to finish it. */
   mayFinish: boolean;
   /** Its changes in the logs. */
@@ -40,7 +42,7 @@ type Run<T> = (node: Entrances, call: Call, idempotency: IdempotencyKey) => Prom
  * Jobs with delays, retries and dead letters, jobs that are written again, and requests on prefixes
  * that are repeated. Each value is unique, so the logs show what has become of it.
  */
-export class QueueService implements Part {
+export class Queues implements Part {
   readonly isRenewed = true;
   readonly #stage: Stage;
   readonly #generation: Generation;
@@ -51,6 +53,8 @@ export class QueueService implements Part {
   readonly #jobs = new Map<string, Job>();
   /** Keys that were written after the answer to a deletion of their prefix. */
   readonly #spared: string[] = [];
+  /** The times in which the claims of suspects were certainly held, by key and token. */
+  readonly #suspects = new Map<string, { readonly fromMs: number; untilMs: number }>();
   #names = 0;
 
   constructor(stage: Stage, random: Prng) {
@@ -66,6 +70,7 @@ export class QueueService implements Part {
     this.#loops.repeat(120, () => this.#add(`${this.#queue}0`));
     this.#loops.repeat(40, () => this.#take(false));
     this.#loops.repeat(40, () => this.#take(false));
+    this.#loops.repeat(150, () => this.#writeBack());
     this.#loops.repeat(300, () => this.#requeue());
     this.#loops.repeat(250, () => this.#delete());
   }
@@ -89,7 +94,9 @@ export class QueueService implements Part {
       if (now) {
         now.counts[isDead ? "buried" : "queued"] += 1;
         const failures = record?.job?.attempts ?? 0;
-        check(failures === (isDead ? attempts : 0), "attempts", () => `${text(key)}: ${failures}`);
+        const isRight =
+          failures === (isDead ? attempts : 0) || (isDead && now.mayEndEarly === true);
+        check(isRight, "attempts", () => `${text(key)}: ${failures}`);
       }
       if (before) {
         const end = previous?.job?.deadLetter ? "exhausted" : "finished";
@@ -113,6 +120,12 @@ export class QueueService implements Part {
       check(isOnce && counts.exhausted === counts.buried, "each job ends once", what);
       Object.entries(counts).forEach(([change, times]) => count("jobs", change, times));
     }
+    const held = [...this.#suspects].filter(([, it]) => it.fromMs < it.untilMs);
+    for (const [at, [name, { fromMs }]] of held.entries()) {
+      const other = held.slice(0, at).find(([, it]) => fromMs < it.untilMs);
+      check(other === undefined, "suspects run apart", () => `${name} and ${other?.[0]}`);
+    }
+    count("jobs", "suspect", held.length);
     for (const key of this.#spared) {
       const isThere = chronicle.statesOf(key)[0]?.content === "later";
       check(isThere, "applied once", () => `a repeated deletion has removed ${key}`);
@@ -135,8 +148,12 @@ export class QueueService implements Part {
       counts: { queued: 0, finished: 0, replaced: 0, exhausted: 0, buried: 0, requeued: 0 },
     };
     this.#jobs.set(value, job);
-    const delay = delayMs > 0 && { job: { ...newJob, delayMs } };
+    // In the other seeds, a disaster sets the clocks of some machines.
+    const isTimed = this.#stage.scenario.seed % 4 === 0 && this.#random.chance(0.5);
+    const atMs = Math.ceil(this.#stage.time.now + delayMs);
     const answer = await this.#repeat(async ({ keyspace, queues }, call, once) => {
+      const at = isTimed && keyspace.hasJobStarts && { atMs };
+      const delay = delayMs > 0 && { job: { ...newJob, delayMs, ...at } };
       const [prefix, proposed] = [bytes(this.#queue), bytes(this.#name())];
       const name = key ?? text(await queues.keyOfNewJob(prefix, proposed, call, once));
       const served = await keyspace.execute({ ...make.put(name, value), ...delay }, call, once);
@@ -153,12 +170,14 @@ export class QueueService implements Part {
       ttlMs: isEnding ? 1000 : random.pick([150, 600]),
       policy: { backoffMs, limit: { attempts, failed: bytes(this.#failed) } },
     };
+    const askedMs = this.#stage.time.now;
     if (random.chance(0.3)) {
       const count = random.pick([2, 5]);
       const ending = await this.#send(async ({ queues }, call) =>
         (await queues.takeSeveral({ ...request, count }, call)).map((it) => this.#started(it)),
       );
       const all = ending.type === "done" ? ending.value : [];
+      all.forEach((each) => this.#noteSuspect(each, askedMs));
       const keys = all.map((it) => it && text(it.key));
       const isOrdered = String(keys) === String([...new Set(keys)].sort());
       check(isOrdered && keys.length <= count, "order of a queue", () => `${keys} of ${count}`);
@@ -170,6 +189,7 @@ export class QueueService implements Part {
       async ({ queues }, call, once) => this.#started(await queues.take(request, call, once)),
       ({ key, token }) => [text(key), token],
     );
+    this.#noteSuspect(taken, askedMs);
     await this.#run(taken, isEnding);
   }
 
@@ -183,14 +203,33 @@ export class QueueService implements Part {
     }
     await time.pause(isEnding ? 0 : random.next() * random.pick([10, 10, 200]));
     const { key, token } = taken;
+    const claim = this.#suspects.get(`${text(key)} ${token}`);
+    if (claim !== undefined) {
+      claim.untilMs = Math.min(claim.untilMs, time.now);
+    }
     if (job.isBad || (!isEnding && random.chance(0.2))) {
-      const [sentMs, command] = [time.now, { type: "fail", key, token, error: "bad" } as const];
+      const sentMs = time.now;
+      const plan = random.pick<Partial<JobFailure>>([
+        {},
+        {},
+        { isFinal: true },
+        { start: { delayMs: 300 } },
+      ]);
+      job.mayEndEarly ||= plan.isFinal === true;
       const state = await this.#repeat(
-        async ({ queues }, call, once) => (await queues.fail(command, call, once)).job,
+        async ({ queues, keyspace }, call, once) => {
+          const more = keyspace.hasJobStarts && plan;
+          return (
+            await queues.fail({ type: "fail", key, token, error: "bad", ...more }, call, once)
+          ).job;
+        },
         (it) => it.attempts,
       );
       if (state?.attempts === 1 && state.delayMs > 0) {
-        job.notBeforeMs[1] = this.#after(sentMs, backoffMs);
+        job.notBeforeMs[1] = this.#after(
+          sentMs,
+          Math.min(state.delayMs, plan.start?.delayMs ?? backoffMs),
+        );
       }
       return;
     }
@@ -203,6 +242,32 @@ export class QueueService implements Part {
       async ({ keyspace }, call, once) =>
         (await keyspace.execute(command, call, once)).value.result.type,
     );
+  }
+
+  /** Reads a delayed job and writes it back, which must not start it. */
+  async #writeBack(): Promise<void> {
+    const name = this.#waiting().at(-1) ?? this.#queue;
+    await this.#send(async ({ keyspace }, call) => {
+      const query = { type: "get", key: bytes(name) } as const;
+      const { record } = (await keyspace.query(query, { type: "linearizable" }, call)).value;
+      if (record !== null && isDelayed(record)) {
+        const condition = { type: "revision_in", revisions: [record.modRevision] } as const;
+        await keyspace.execute(
+          make.put(name, text(record.value), { condition, keepsDelay: true }),
+          call,
+        );
+        this.#stage.count("jobs", "written back", 1);
+      }
+    });
+  }
+
+  /** Notes that the claim of a suspect has been asked for at `sentMs`, and is held now. */
+  #noteSuspect(taken: TakenKey | null, sentMs: number): void {
+    if (taken?.record.job?.isSuspect) {
+      const fromMs = this.#stage.time.now;
+      const untilMs = this.#after(sentMs, taken.ttlMs);
+      this.#suspects.set(`${text(taken.key)} ${taken.token}`, { fromMs, untilMs });
+    }
   }
 
   /** Checks a job that a node is about to hand out. */

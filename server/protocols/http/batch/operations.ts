@@ -8,10 +8,16 @@ import { numberDigitsMax } from "../../../../storage/commands/commands.ts";
 import { isHeaderValue } from "../../../data/keyspace/limits.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
-import { parseDuration } from "../../../base/runtime/duration.ts";
-import { copiedJobOf, delayDescription, delayOf, jobStateDescription } from "../forms/delay.ts";
+import {
+  atDescription,
+  delayDescription,
+  delayPattern,
+  jobOfPut,
+  jobStateDescription,
+  startMembersOf,
+} from "../forms/delay.ts";
 import { jobStateSchema } from "../forms/json-values.ts";
-import { durationPattern, parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
+import { parseTtl, ttlForm, ttlPattern } from "../forms/duration.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import { jsonKeyOf, jsonValueOf, revisionOf, valueMembers } from "../forms/json-input.ts";
 
@@ -39,7 +45,8 @@ const putSchema = Type.Object(
     ...valueMembers,
     content_type: Type.Optional(Type.String({ maxLength: 255 })),
     ttl: Type.Optional(Type.String({ pattern: ttlPattern, description: ttlForm })),
-    delay: Type.Optional(Type.String({ pattern: durationPattern, description: delayDescription })),
+    delay: Type.Optional(Type.String({ pattern: delayPattern, description: delayDescription })),
+    at: Type.Optional(Type.String(atDescription)),
     job_state: jobStateSchema(jobStateDescription),
     ...conditionMembers,
   },
@@ -93,11 +100,19 @@ export const operationSchema = Type.Unsafe<
 /** An operation as it is written in JSON. */
 export type JsonOperation = Static<typeof operationSchema>;
 
+/** What the meaning of a put depends on, besides its own members. */
+export interface OperationFacts {
+  /** See `Keyspace.hasJobStarts`. */
+  readonly hasStarts: boolean;
+  /** Returns whether the operation runs only if a key is as its client has read it. */
+  readonly isCompared?: (key: Uint8Array) => boolean;
+}
+
 /**
  * Converts one operation from JSON. `where` is the name of the operation in error messages, such as
  * `success 0`.
  */
-export function operationOf(json: JsonOperation, where: string): Operation {
+export function operationOf(json: JsonOperation, where: string, facts: OperationFacts): Operation {
   const key = jsonKeyOf(json, where);
   switch (json.op) {
     case "get":
@@ -110,20 +125,23 @@ export function operationOf(json: JsonOperation, where: string): Operation {
         fence: null,
         wantPrevious: json.previous ?? false,
       };
-    case "put":
+    case "put": {
+      const ttl = ttlOf(json.ttl, where);
+      const condition = conditionFor(ttl, conditionOf(json, where));
+      const isWriteBack = condition?.type === "revision_in" || facts.isCompared?.(key) === true;
+      const members = { ...startMembersOf(json), job_state: json.job_state ?? null };
       return {
         type: "put",
         key,
         value: jsonValueOf(json, where),
         contentType: contentTypeOf(json, where),
-        ttlMs: ttlOf(json.ttl, where),
-        ...(json.delay !== undefined &&
-          delayOf(parseDuration(json.delay) ?? Infinity, ttlOf(json.ttl, where))),
-        ...(json.job_state !== undefined && copiedJobOf(json.job_state, json.delay !== undefined)),
-        condition: conditionFor(json.ttl === "keep" ? "keep" : null, conditionOf(json, where)),
+        ttlMs: ttl,
+        ...jobOfPut(members, { ttl, isWriteBack, hasStarts: facts.hasStarts }),
+        condition,
         fence: null,
         wantPrevious: json.previous ?? false,
       };
+    }
     case "increment":
       return {
         type: "increment",

@@ -1,4 +1,6 @@
 import type { FastifyRequest } from "fastify";
+import type { Compare } from "../../../../storage/commands/commands.ts";
+import { latin1Of } from "../../../../storage/disk/key-ranges.ts";
 import { type Static, Type } from "../../../../cluster/documents/schema.ts";
 import type { IdempotencyKey } from "../../../../storage/commands/commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
@@ -8,7 +10,12 @@ import type { Operation } from "../../../data/keyspace/operations.ts";
 import { jsonBatchResult, jsonTransaction, valueBytesOf } from "./results.ts";
 import { fenceOf, idempotencyKeyOf, idempotencyOf } from "../forms/conditions.ts";
 import { batchDocs, txnDocs } from "./docs.ts";
-import { type JsonOperation, operationOf, operationSchema } from "./operations.ts";
+import {
+  type JsonOperation,
+  type OperationFacts,
+  operationOf,
+  operationSchema,
+} from "./operations.ts";
 import { bytesParameter, queryForm, switchParameter } from "../forms/query.ts";
 import { sessionHeader } from "../forms/session-token.ts";
 import { sendJson } from "../kit/responses.ts";
@@ -42,7 +49,9 @@ export const manyRoutes: Routes = (app, kit) => {
       const query = form.parseUrl(request);
       refuseConditions(request);
       const batch = {
-        operations: operationsOf(request.body.operations, "operation"),
+        operations: operationsOf(request.body.operations, "operation", {
+          hasStarts: kit.keyspace.hasJobStarts,
+        }),
         consistency: consistencyOf(query, request.headers),
         fence: fenceOf(request.headers),
         idempotency: idempotencyFor(request),
@@ -65,11 +74,13 @@ export const manyRoutes: Routes = (app, kit) => {
       const query = form.parseUrl(request);
       refuseConditions(request);
       const { compare = [], success = [], failure = [] } = request.body;
+      const compares = compare.map((each, at) => compareOf(each, `compare ${at}`));
+      const hasStarts = kit.keyspace.hasJobStarts;
       const transaction = {
         type: "transaction",
-        compares: compare.map((each, at) => compareOf(each, `compare ${at}`)),
-        success: operationsOf(success, "success"),
-        failure: operationsOf(failure, "failure"),
+        compares,
+        success: operationsOf(success, "success", { hasStarts, isCompared: comparedIn(compares) }),
+        failure: operationsOf(failure, "failure", { hasStarts }),
         fence: fenceOf(request.headers),
       } as const;
       const call = callOf(request, query.timeout);
@@ -103,8 +114,28 @@ function deletionOf({ headers }: FastifyRequest): DeletionPart | undefined {
   return { prefix: prefix ?? new Uint8Array(0), hasMore: more };
 }
 
-function operationsOf(json: readonly JsonOperation[], list: string): readonly Operation[] {
-  return json.map((each, at) => operationOf(each, `${list} ${at}`));
+function operationsOf(
+  json: readonly JsonOperation[],
+  list: string,
+  facts: OperationFacts,
+): readonly Operation[] {
+  return json.map((each, at) => operationOf(each, `${list} ${at}`, facts));
+}
+
+/** Returns a function that tells whether comparisons require a key to be as it was read. */
+function comparedIn(compares: readonly Compare[]): (key: Uint8Array) => boolean {
+  const names = new Set(
+    compares
+      .filter(
+        ({ target, operator, operand }) =>
+          operator === "equal" &&
+          operand !== 0 &&
+          target !== "exists" &&
+          target !== "create_revision",
+      )
+      .map(({ key }) => latin1Of(key)),
+  );
+  return (key) => names.has(latin1Of(key));
 }
 
 /**

@@ -1,37 +1,127 @@
-import type { TtlChange } from "../../../../storage/commands/commands.ts";
-import { jobJsonForm, jobOfJson } from "../../../../storage/backup/job-json.ts";
-import { delayMsMax, type MaybeJob, newJob } from "../../../../storage/commands/job-state.ts";
+import { jobJsonForm, jobOfJson, parseTime } from "../../../../storage/backup/job-json.ts";
+import type { PutCommand, TtlChange } from "../../../../storage/commands/commands.ts";
+import {
+  delayMsMax,
+  type JobStart,
+  newJob,
+  unlessNew,
+  withStart,
+} from "../../../../storage/commands/job-state.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
+import { parseDuration } from "../../../base/runtime/duration.ts";
+import { durationForm, durationPattern } from "./duration.ts";
 
 /** Describes the delay of a put. */
-export const delayDescription = "No take gets the key before this time has passed. Up to a year.";
+export const delayDescription =
+  "No take gets the key before this time has passed. Up to a year. `keep` lets a delay go on, which is the default if the put requires a revision.";
+
+/** The pattern of the delay of a put. */
+export const delayPattern = `^keep$|${durationPattern}`;
+
+/** Describes its values in error messages. */
+export const delayForm = `${durationForm}; at most ${delayMsMax}ms; or keep`;
+
+/** Describes the `at` of a put. */
+export const atDescription =
+  "No take gets the key before this time of day, such as 2027-03-01T09:00:00Z. Up to a year ahead.";
+
+/** Describes its values in error messages. */
+export const atForm =
+  "a time with its zone, such as 2027-03-01T09:00:00Z; in a URL, write + as %2B";
 
 /** Describes the `job_state` of a put. */
 export const jobStateDescription =
   "Copies a job: its `job_state` from a list, in place of `delay`.";
 
-/** Returns the part of a put that copies the state of a job. Its delay may outlast its key. */
-export function copiedJobOf(json: unknown, hasDelay: boolean): MaybeJob {
-  const job = jobOfJson(json);
-  if (job === undefined || hasDelay) {
-    const detail = hasDelay ? "does not go with delay" : `must be ${jobJsonForm}`;
-    throw new ServiceError("bad_request", `job_state ${detail}`);
-  }
-  return job.attempts + job.delayMs > 0 ? { job } : {};
+/** What a put says about its job. At most one member may be set. */
+export interface JobMembers {
+  readonly delay: number | "keep" | null;
+  readonly at: number | null;
+  readonly job_state: unknown;
 }
 
-/** Returns the part of a put that gives its key a delay. Throws if no worker could get the key. */
-export function delayOf(delayMs: number | null, ttl: TtlChange): MaybeJob {
-  if (delayMs === null || delayMs === 0) {
-    return {};
+/** The facts about a put on which the meaning of these members depends. */
+export interface PutFacts {
+  readonly ttl: TtlChange;
+  /** Whether the put requires the key to be as its client has read it. */
+  readonly isWriteBack: boolean;
+  /** See `Keyspace.hasJobStarts`. */
+  readonly hasStarts: boolean;
+}
+
+/** Reads the delay of a put. Returns undefined if the text is none. */
+export function parseDelay(text: string): number | "keep" | undefined {
+  const delayMs = parseDuration(text) ?? Infinity;
+  return text === "keep" ? text : delayMs <= delayMsMax ? delayMs : undefined;
+}
+
+/** Reads the members `delay` and `at` of a JSON object. */
+export function startMembersOf(json: {
+  readonly delay?: string;
+  readonly at?: string;
+}): Pick<JobMembers, "delay" | "at"> {
+  const delay = json.delay === undefined ? null : parseDelay(json.delay);
+  const at = json.at === undefined ? null : parseTime(json.at);
+  if (delay === undefined || at === undefined) {
+    const detail = at === undefined ? `at must be ${atForm}` : "a delay is at most 366d";
+    throw new ServiceError("bad_request", detail);
   }
+  return { delay, at };
+}
+
+/** Returns the start of a job at a time of day. A time that has passed gives no delay. */
+export function startAt(atMs: number): JobStart {
+  const delayMs = atMs - Date.now();
   if (delayMs > delayMsMax) {
-    throw new ServiceError("bad_request", "a delay is at most 366d");
+    throw new ServiceError("bad_request", "at can be at most 366d ahead");
+  }
+  return delayMs > 0 ? { delayMs, atMs } : { delayMs: 0 };
+}
+
+/** Returns the part of a put that concerns its job. Throws if no worker could get the key. */
+export function jobOfPut(
+  { delay, at, job_state: copied }: JobMembers,
+  { ttl, isWriteBack, hasStarts }: PutFacts,
+): Pick<PutCommand, "job" | "keepsDelay"> {
+  if (Number(delay !== null) + Number(at !== null) + Number(copied !== null) > 1) {
+    throw new ServiceError("bad_request", "delay, at and job_state do not go with each other");
+  }
+  if (copied !== null) {
+    return copiedJobOf(copied);
+  }
+  if (delay === "keep") {
+    requireStarts(hasStarts, "a delay of keep");
+    return { keepsDelay: true };
+  }
+  const start = at === null ? delay !== null && { delayMs: delay } : startAt(at);
+  if (start === false) {
+    return isWriteBack && hasStarts ? { keepsDelay: true } : {};
   }
   const ttlMs = typeof ttl === "object" && ttl !== null && "initialMs" in ttl ? ttl.initialMs : ttl;
-  if (typeof ttlMs === "number" && ttlMs <= delayMs) {
+  if (typeof ttlMs === "number" && start.delayMs > 0 && ttlMs <= start.delayMs) {
     const detail = "the key would expire before its delay ends; give it a longer ttl, or none";
     throw new ServiceError("bad_request", detail);
   }
-  return { job: { ...newJob, delayMs } };
+  // Even without a delay, the state tells the shard that the job's holder asks for another run.
+  return start.delayMs > 0 || hasStarts ? { job: withStart(newJob, start) } : {};
+}
+
+/**
+ * Throws unless the cluster has the feature `job_starts`. The error is that of earlier releases,
+ * and not `upgrade_pending`, because clients can do without the feature, and must not wait for it.
+ */
+export function requireStarts(hasStarts: boolean, what: string): void {
+  if (!hasStarts) {
+    throw new ServiceError("bad_request", `${what} needs feature level 7: complete the upgrade`);
+  }
+}
+
+/** Returns the part of a put that copies the state of a job. Its delay may outlast its key. */
+function copiedJobOf(json: unknown): Pick<PutCommand, "job"> {
+  const given = jobOfJson(json);
+  if (given === undefined) {
+    throw new ServiceError("bad_request", `job_state must be ${jobJsonForm}`);
+  }
+  const job = unlessNew(given.atMs === undefined ? given : withStart(given, startAt(given.atMs)));
+  return job === undefined ? {} : { job };
 }

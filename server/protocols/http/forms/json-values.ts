@@ -223,6 +223,7 @@ export function jobStateSchema(description: string) {
     attempts: Type.Integer({ description: "Number of failed attempts." }),
     last_error: Type.Optional(Type.String()),
     delay_ms: Type.Optional(Type.Integer({ description: "Time until a take can get the job." })),
+    at: Type.Optional(Type.String("The time of day at which the delay ends, if it follows one.")),
   };
   return Type.Optional(Type.Object(members, { description }));
 }

@@ -14,13 +14,7 @@ import { jsonKey, jsonLarge, jsonValue, type LargeSummary } from "../forms/json-
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../../data/keyspace/operations.ts";
 import type { Executed } from "../../../data/keyspace/results.ts";
-import {
-  durationParameter,
-  queryForm,
-  switchParameter,
-  textParameter,
-  type Parameter,
-} from "../forms/query.ts";
+import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
 import {
@@ -31,8 +25,17 @@ import {
   type RouteKit,
 } from "../kit/route-kit.ts";
 import { oldLength } from "../deprecated/answers.ts";
-import { copiedJobOf, delayDescription, delayOf, jobStateDescription } from "../forms/delay.ts";
-import { delayMsMax } from "../../../../storage/commands/job-state.ts";
+import {
+  atDescription,
+  atForm,
+  delayDescription,
+  delayForm,
+  delayPattern,
+  jobOfPut,
+  jobStateDescription,
+  parseDelay,
+} from "../forms/delay.ts";
+import { parseTime } from "../../../../storage/backup/job-json.ts";
 
 /** Content type of a value if the client sent none. */
 export const defaultContentType = "application/octet-stream";
@@ -62,7 +65,19 @@ export function writeForms(kit: RouteKit) {
       ...common,
       ttl,
       previous,
-      delay: durationParameter(delayDescription, delayMsMax),
+      delay: textParameter({
+        description: delayDescription,
+        allowed: delayForm,
+        pattern: delayPattern,
+        otherwise: null,
+        read: parseDelay,
+      }),
+      at: textParameter({
+        description: atDescription,
+        allowed: atForm,
+        otherwise: null,
+        read: parseTime,
+      }),
       job_state: textParameter({
         description: jobStateDescription,
         allowed: "a JSON object",
@@ -140,22 +155,24 @@ export type WriteOf<Name extends keyof WriteForms> = WriteRequest<
 
 /** Answers PUT: stores the body as the value of the key. */
 export async function put(kit: RouteKit, write: WriteOf<"put">): Promise<void> {
-  sendPut(write, await execute(kit, write, putOf(write)), null);
+  sendPut(write, await execute(kit, write, putOf(kit, write)), null);
 }
 
 /** Returns the command of a PUT. Its value is empty if the body is a stream. */
-export function putOf({ request, key, form }: WriteOf<"put">): PutCommand {
+export function putOf(kit: RouteKit, { request, key, form }: WriteOf<"put">): PutCommand {
+  const ttl = form.ttl ?? null;
+  const condition = conditionFor(form.ttl, conditionOf(request.headers));
+  const isWriteBack = condition?.type === "revision_in";
   return {
     type: "put",
     key,
     value: bodyOf(request),
     contentType: contentTypeOf(request),
-    ttlMs: form.ttl ?? null,
-    condition: conditionFor(form.ttl, conditionOf(request.headers)),
+    ttlMs: ttl,
+    condition,
     fence: fenceOf(request.headers),
     wantPrevious: form.previous,
-    ...delayOf(form.delay, form.ttl ?? null),
-    ...(form.job_state !== null && copiedJobOf(form.job_state, form.delay !== null)),
+    ...jobOfPut(form, { ttl, isWriteBack, hasStarts: kit.keyspace.hasJobStarts }),
   };
 }
 

@@ -36,7 +36,7 @@ export const enqueueRoutes: Routes = (app, kit) => {
   const nextName = jobNames();
   const onPut = async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
     const { key: prefix, query } = parseTarget(request.raw.url, bareRoute, queries);
-    if (query.delay !== null) {
+    if (query.delay !== null || query.at !== null) {
       checkSeparator(prefix, "the prefix of the queue");
     }
     // The put compares the body, which may not have arrived yet.

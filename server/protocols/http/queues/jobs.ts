@@ -1,12 +1,16 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { type Static, Type } from "../../../../cluster/documents/schema.ts";
+import { jobJson } from "../../../../storage/backup/job-json.ts";
 import { jobErrorBytesMax, type QueueJobState } from "../../../../storage/commands/job-state.ts";
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
+import type { JobFailure } from "../../../data/queues/queues.ts";
 import { checkedKey } from "../../../data/keyspace/limits.ts";
 import { listJobs } from "../../../data/queues/job-list.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { cursorParameter, readCursor, writeCursor } from "../forms/cursor.ts";
+import { requireStarts, startAt, startMembersOf } from "../forms/delay.ts";
+import { durationPattern } from "../forms/duration.ts";
 import { revisionOf } from "../forms/json-input.ts";
 import { jsonKey, keySchema } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
@@ -38,6 +42,14 @@ const listedJobs = 100;
 const failBody = Type.Object(
   {
     error: Type.Optional(Type.String(`The reason. Its first ${jobErrorBytesMax} bytes are kept.`)),
+    final: Type.Optional(Type.Boolean("Move the job to the `failed` of its take now.")),
+    delay: Type.Optional(
+      Type.String({
+        pattern: durationPattern,
+        description: "Time until the next attempt, in place of the backoff.",
+      }),
+    ),
+    at: Type.Optional(Type.String("Or its time of day, such as 2027-03-01T09:00:00Z.")),
   },
   { additionalProperties: false },
 );
@@ -129,23 +141,44 @@ async function onFail(
   const text = Buffer.from(request.body.error ?? "");
   // A stream holds back the bytes of a character that was cut.
   const error = new TextDecoder().decode(text.subarray(0, jobErrorBytesMax), { stream: true });
-  const { job, replayed } = await kit.queues.fail(
-    { type: "fail", key, token: revisionOf(query.token, "token"), error },
+  const { job, replayed, expiresFirst } = await kit.queues.fail(
+    {
+      type: "fail",
+      key,
+      token: revisionOf(query.token, "token"),
+      error,
+      ...planOf(kit, request.body),
+    },
     callOf(request, query.timeout),
     idempotencyOf(request, text),
   );
   const letter = job.deadLetter && jsonKey(job.deadLetter);
   const body = {
     ...jsonKey(key),
-    state: letter ? "failed" : job.delayMs > 0 ? "delayed" : "waiting",
+    state: letter ? "failed" : expiresFirst ? "expiring" : job.delayMs > 0 ? "delayed" : "waiting",
     ...jsonJob(job),
     ...(letter && ("key" in letter ? { failed_key: letter.key } : { failed_key64: letter.key64 })),
   };
   sendJson(reply, request.exchange, 200, body, replayed ? ["Flotilla-Replayed", "true"] : []);
 }
 
-function jsonJob({ attempts, delayMs }: QueueJobState) {
-  return { attempts, ...(delayMs > 0 && { delay_ms: delayMs }) };
+/** Returns what a worker asks to follow its failure. */
+function planOf({ keyspace }: RouteKit, body: Fail["Body"]): Partial<JobFailure> {
+  const { delay, at } = startMembersOf(body);
+  const count = Number(body.final === true) + Number(delay !== null) + Number(at !== null);
+  if (count > 1) {
+    throw new ServiceError("bad_request", "final, delay and at do not go with each other");
+  }
+  if (count > 0) {
+    requireStarts(keyspace.hasJobStarts, "a failure with final, delay or at");
+  }
+  const start = typeof delay === "number" ? { delayMs: delay } : at === null ? null : startAt(at);
+  return { isFinal: body.final === true, start };
+}
+
+function jsonJob(job: QueueJobState) {
+  const { last_error: _, ...members } = jobJson(job);
+  return members;
 }
 
 const tags = ["queues"];
@@ -154,6 +187,7 @@ const jobMembers = {
   ...keySchema,
   attempts: Type.Integer({ description: "Number of failed attempts." }),
   delay_ms: Type.Optional(Type.Integer({ description: "Time until a take can get the job." })),
+  at: Type.Optional(Type.String("The time of day at which the delay ends, if it follows one.")),
 };
 
 function showDocs({ show }: Forms): RouteDocs {
@@ -191,7 +225,7 @@ function failDocs({ fail }: Forms): RouteDocs {
     id: "failJob",
     summary: "Report that a job has failed",
     description:
-      "Counts an attempt and ends the claim. The job returns after the `backoff` of its take. After its last attempt, it moves to the prefix `failed`.",
+      "Counts an attempt and ends the claim. The job returns after the `backoff` of its take. After its last attempt, or if it would expire before the next one, it moves to the prefix `failed`.",
     example: { key: "jobs/1", token: "17" },
     tags,
     query: fail,
@@ -204,7 +238,10 @@ function failDocs({ fail }: Forms): RouteDocs {
         "The new state of the job.",
         Type.Object({
           ...jobMembers,
-          state: Type.String({ enum: ["waiting", "delayed", "failed"] }),
+          state: Type.String({
+            enum: ["waiting", "delayed", "failed", "expiring"],
+            description: "`expiring`: its time to live ends before its next attempt.",
+          }),
           failed_key: Type.Optional(Type.String("The key of the dead letter.")),
           failed_key64: Type.Optional(Type.String("Or its bytes in base64url.")),
         }),

@@ -1,0 +1,84 @@
+import { allLanes } from "../../../storage/commands/lock-commands.ts";
+import { ServiceError } from "../../base/api/errors.ts";
+import { ownContext, type RequestContext } from "../../base/api/service.ts";
+import type { Router } from "../../routing/router.ts";
+
+/** The parts of a node that `inLane` uses. */
+export interface LaneOptions {
+  readonly node: {
+    readonly router: Pick<Router, "execute" | "queryShard" | "shardsOf" | "lastMove">;
+  };
+  readonly clock: () => number;
+}
+
+/** A job that a take has met, and that must run apart; see "Suspects" in README.md. */
+export interface Suspect {
+  readonly prefix: Uint8Array;
+  readonly key: Uint8Array;
+  /** Whether its next attempt is its last one. */
+  readonly isLast: boolean;
+}
+
+/** Time for which a take may look for a lane. It ends while the suspect is still reserved. */
+const searchMs = 500;
+/** Time to live of the lock on a queue's lanes. It outlasts the search and the claim. */
+const lockMs = 5000;
+const lockSuffix = Buffer.from("\0suspects");
+
+/**
+ * Calls `claim` with the lane of this request, if no suspect runs in that lane on any shard.
+ * Resolves to null if one does, or if that cannot be found out.
+ */
+export async function inLane<T>(
+  { node: { router }, clock }: LaneOptions,
+  { prefix, key, isLast }: Suspect,
+  context: RequestContext,
+  claim: (lane: string) => Promise<T>,
+): Promise<T | null> {
+  const lane = isLast ? allLanes : (context.client ?? allLanes);
+  const { requestId, trace } = context;
+  const own = (): RequestContext =>
+    ownContext(Math.min(context.deadlineMs, clock() + searchMs), { requestId, trace });
+  const search = own();
+  const isFree = async (): Promise<boolean> => {
+    const { lastMove } = router;
+    const query = { type: "locks", prefix, start: null, limit: 1, lane } as const;
+    const answers = await Promise.all(
+      router
+        .shardsOf(prefix)
+        .map((shard) => router.queryShard(shard, query, { type: "linearizable" }, search)),
+    );
+    const isEmpty = answers.every(
+      ({ value }) => value.type === "locks" && value.locks.length === 0,
+    );
+    return isEmpty && router.lastMove === lastMove;
+  };
+  // Takers of the same key need not exclude each other, because only one can claim it.
+  const holder = {
+    lock: Buffer.concat([prefix, lockSuffix]),
+    owner: Buffer.from(key).toString("base64url"),
+  };
+  const terms = { value: new Uint8Array(0), ttlMs: lockMs, wait: false, token: null, served: null };
+  // The first look needs no write, and finds the lane busy for as long as a suspect runs.
+  if (!(await isFree().catch(unlessRefused))) {
+    return null;
+  }
+  const acquire = { type: "lock_acquire", ...holder, ...terms } as const;
+  const locked = await router.execute(holder.lock, acquire, search, null).catch(unlessRefused);
+  const result = locked?.value.result;
+  if (result?.type !== "lock_held") {
+    return null;
+  }
+  // If the claim throws, it may still be under way. The lock then stays until it expires.
+  const claimed = (await isFree().catch(unlessRefused)) ? await claim(lane) : null;
+  const release = { type: "lock_release", ...holder, token: result.token } as const;
+  await router.execute(holder.lock, release, own(), null).catch(unlessRefused);
+  return claimed;
+}
+
+function unlessRefused(error: unknown): null {
+  if (error instanceof ServiceError) {
+    return null;
+  }
+  throw error;
+}
