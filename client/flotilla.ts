@@ -27,7 +27,7 @@ import type {
   TransactionOptions,
   UpdateJsonOptions,
 } from "./calls/options.ts";
-import { putValue } from "./calls/put.ts";
+import { putValue, replaceValue } from "./calls/put.ts";
 import {
   countJobs,
   listJobs,
@@ -172,7 +172,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /**
    * Stores a value if the key still has the revision that an earlier read returned. A revision of
-   * null means that the key must not exist.
+   * null means that the key must not exist. A delayed job stays delayed, unless `delay` is set.
    */
   async cas(
     key: Key,
@@ -181,8 +181,7 @@ export class FlotillaClient implements AsyncDisposable {
     given: PutOptions = {},
   ): Promise<CasResult> {
     const options = checkOptions("cas", given);
-    const headers = wire.conditionHeaders(revision);
-    const stored = await orNull(putValue(this.#caller, key, value, options, { headers }));
+    const stored = await orNull(replaceValue(this.#caller, key, revision, value, options));
     if (stored === null) {
       return { swapped: false };
     }

@@ -60,6 +60,8 @@ export interface PutOperation {
   readonly ttl?: Ttl;
   /** Time before which no worker gets the key as a job. */
   readonly delay?: Duration | undefined;
+  /** Or the time of day before which no worker gets it. */
+  readonly at?: Date | string | undefined;
   readonly contentType?: string;
   /** Put only if the key has this revision. Null: only if it does not exist. */
   readonly ifRevision?: string | null;

@@ -212,9 +212,21 @@ export function ttlQuery(ttl: Ttl | undefined): Query {
   return { ttl: ttl === undefined ? undefined : ttlText(ttl) };
 }
 
-/** Returns the query parameter, or the member of an operation, that delays a job. */
-export function delayQuery(delay: Duration | undefined): Query {
-  return delay === undefined ? {} : { delay: ttlText(delay) };
+/** Returns the parameters that name the start of a job. Throws a TypeError if `at` is no time. */
+export function startQuery({
+  delay,
+  at,
+}: {
+  readonly delay?: Duration | undefined;
+  readonly at?: Date | string | undefined;
+}): Query {
+  if (at !== undefined && typeof at !== "string" && !(at instanceof Date && at.toJSON())) {
+    throw new TypeError("at must be a Date, or a time such as 2027-03-01T09:00:00Z");
+  }
+  return {
+    ...(delay !== undefined && { delay: ttlText(delay) }),
+    ...(at !== undefined && { at: typeof at === "string" ? at : at.toJSON() }),
+  };
 }
 
 /** Converts a time to live to the text that the API expects, with a unit. */
@@ -371,7 +383,7 @@ export function operationJson(operation: Operation): Document {
         ...valueJson(operation.value),
         content_type: operation.contentType ?? encodeValue(operation.value).contentType,
         ...ttlJson(operation.ttl),
-        ...delayQuery(operation.delay),
+        ...startQuery(operation),
         ...conditionJson(operation.ifRevision),
         ...(operation.previous === true ? { previous: true } : {}),
       };

@@ -6,6 +6,7 @@ import type { Operation } from "../operations.ts";
 import { milliseconds, now } from "../time.ts";
 import { fixedKey, keyBytes, type Key } from "../values.ts";
 import * as wire from "../wire.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
 import { isWorthRepeating } from "./miss.ts";
 import type { KeyOptions, LoadOptions } from "./options.ts";
 
@@ -19,7 +20,7 @@ export async function runBatch(
   options: KeyOptions & LoadOptions,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<readonly unknown[]> {
-  const body = { operations: given.map(wire.operationJson) };
+  let documents: readonly wire.Document[] = given.map(wire.operationJson);
   // The program may change its operations before the answer arrives.
   const operations = given.map(({ op, key }) => ({ op, key: fixedKey(key) }));
   const { idempotencyKey = randomName() } = options;
@@ -32,12 +33,18 @@ export async function runBatch(
   for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
     const startMs = now();
     const how = { ...options, idempotencyKey, timeout: Math.max(0, deadlineMs - startMs) };
-    let answer: ApiAnswer;
-    try {
-      answer = await postJson(caller, wire.paths.batch, body, how, operations[0]?.key, {
+    const send = (sent: readonly wire.Document[]): Promise<ApiAnswer> => {
+      documents = sent;
+      return postJson(caller, wire.paths.batch, { operations: sent }, how, operations[0]?.key, {
         kind: "write",
         headers,
       });
+    };
+    let answer: ApiAnswer;
+    try {
+      answer = await (attempt === 0
+        ? keepingDelaysOf(caller, documents, [], how, send)
+        : send(documents));
     } catch (error) {
       if (attempt === 0 || !(error instanceof FlotillaError)) {
         throw error;

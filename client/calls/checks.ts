@@ -55,7 +55,7 @@ const read: Members<options.ReadOptions> = {
 };
 const range = { ...read, prefix: "string", start: "string", end: "string" } as const;
 const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
-const stored = { ttl: "any", delay: "any", contentType: "any" } as const;
+const stored = { ttl: "any", delay: "any", at: "any", contentType: "any" } as const;
 const put: Members<options.PutOptions> = {
   ...write,
   ...stored,
@@ -173,12 +173,13 @@ type Method = keyof typeof optionsByMethod;
 
 /**
  * The options of all methods, except those that no call may ignore: `token` stands for a fence or
- * another user, `dryRun` promises that nothing changes, and `delay` that no job starts early.
+ * another user, `dryRun` promises that nothing changes, and `delay` and `at` that no job starts
+ * early.
  */
 const optionNames = new Set(
   Object.values(optionsByMethod)
     .flatMap((each) => Object.keys(each))
-    .filter((name) => !["token", "dryRun", "delay"].includes(name)),
+    .filter((name) => !["token", "dryRun", "delay", "at"].includes(name)),
 );
 
 /**

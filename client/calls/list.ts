@@ -11,8 +11,14 @@ import { consistencyQuery, isLocalRead, sessionHeaders } from "./read.ts";
 /**
  * Lists entries in the order of their keys, in runs. A run is a page, or a part of one. An entry
  * whose large value is loaded is a run of its own, and is loaded when the run before it is done.
+ *
+ * @param jobStates gets the `job_state` of each entry that has one
  */
-export async function* listEntries(caller: Caller, given: ListOptions): AsyncGenerator<Entry[]> {
+export async function* listEntries(
+  caller: Caller,
+  given: ListOptions,
+  jobStates?: WeakMap<Entry, unknown>,
+): AsyncGenerator<Entry[]> {
   const { keysOnly, reverse, consistency } = given;
   const { options, read } = readerOf(caller, given);
   const size = new PageSize(caller.closing, given.limit);
@@ -30,6 +36,9 @@ export async function* listEntries(caller: Caller, given: ListOptions): AsyncGen
         break;
       }
       const entry = wire.entryOf(item);
+      if (item["job_state"] !== undefined) {
+        jobStates?.set(entry, item["job_state"]);
+      }
       if (entry.large === undefined || keysOnly === true) {
         run.push(entry);
         size.left -= 1;

@@ -44,6 +44,8 @@ export interface PutOptions extends KeyOptions, TransferOptions {
   readonly ttl?: Ttl;
   /** Time before which no worker gets the key as a job, at most a year. Reads see it at once. */
   readonly delay?: Duration | undefined;
+  /** Or the time of day before which no worker gets it, such as "2027-03-01T09:00:00Z". */
+  readonly at?: Date | string | undefined;
   /** Content type. The default depends on the type of the value. */
   readonly contentType?: string;
   /** Whether the result also contains the entry that the put has replaced. */

@@ -7,6 +7,7 @@ import { checkSize, upload } from "../large/upload.ts";
 import type { PutResult } from "../operations.ts";
 import { encodeValue, fixedKey, keyBytes, type Key, type Value } from "../values.ts";
 import * as wire from "../wire.ts";
+import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
 import type { PutOptions } from "./options.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
@@ -27,7 +28,7 @@ export async function putValue(
   const encoded = isStreamed(value) ? null : encodeValue(value);
   const path = wire.keyPath(key, {
     ...wire.ttlQuery(options.ttl),
-    ...wire.delayQuery(options.delay),
+    ...wire.startQuery(options),
     previous: options.previous,
     ...query,
   });
@@ -63,4 +64,32 @@ export async function putValue(
     options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
   }
   return wire.putResultOf(key, wire.parseDocument(answer.body));
+}
+
+/** Stores a value if its key has this revision, or does not exist. A delayed job stays delayed. */
+export function replaceValue(
+  caller: Caller,
+  given: Key,
+  revision: string | null,
+  value: Value | StreamedValue,
+  options: PutOptions,
+): Promise<PutResult> {
+  const headers = wire.conditionHeaders(revision);
+  const key = fixedKey(given);
+  if (revision === null || (options.delay ?? options.at) !== undefined) {
+    return putValue(caller, key, value, options, { headers });
+  }
+  // The program may change its value while the first request is under way.
+  const encoded = isStreamed(value) ? null : encodeValue(value);
+  const typed = encoded
+    ? { ...options, contentType: options.contentType ?? encoded.contentType }
+    : options;
+  const bytes =
+    encoded &&
+    (encoded.bytes.length > smallBytesMax ? encoded.bytes : Uint8Array.from(encoded.bytes));
+  const send = ([{ delay, job_state: state } = {}]: readonly KeptDelay[]): Promise<PutResult> => {
+    const query = { delay, job_state: state === undefined ? undefined : JSON.stringify(state) };
+    return putValue(caller, key, bytes ?? value, typed, { headers, query });
+  };
+  return keepingDelays(caller, [keyBytes(key)], options, send, encoded !== null);
 }

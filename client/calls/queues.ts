@@ -23,6 +23,8 @@ export interface JobInfo {
   readonly lastError: string | undefined;
   /** Time until a delayed job is due. */
   readonly delayMs: number | undefined;
+  /** The time of day at which it is due, if it follows one. */
+  readonly at?: Date;
 }
 
 /** Options of `requeue`. */
@@ -78,6 +80,7 @@ export async function* listJobs(
         attempts: Number(item["attempts"]),
         lastError: optionalText(item["last_error"]),
         delayMs: item["delay_ms"] as number | undefined,
+        ...(typeof item["at"] === "string" && { at: new Date(item["at"]) }),
       };
     }
   }

@@ -3,6 +3,7 @@ import { OutcomeUnknownError } from "../errors.ts";
 import { loadAll } from "../large/load.ts";
 import * as wire from "../wire.ts";
 import { postJson } from "./batch.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
 import type { KeyOptions, LoadOptions } from "./options.ts";
 import { peekEntry } from "./read.ts";
 
@@ -23,7 +24,9 @@ export async function runTransaction(
     typeof options.idempotencyKey !== "string" &&
     [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
   const how = { kind: isRead ? "read" : "write", isUrgent } as const;
-  const { body } = await postJson(caller, wire.paths.transaction, json, options, key, how);
+  const { body } = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
+    postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
+  );
   const document = wire.parseDocument(body);
   const succeeded = document["succeeded"] === true;
   const revision = wire.text(document["revision"]);

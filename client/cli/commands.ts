@@ -262,6 +262,7 @@ const queueCommands: readonly CommandDescription[] = [
     group: "Coordination",
     options: {
       "--delay <duration>": "let no worker start the job before this time has passed",
+      "--at <time>": "or before this time of day, such as 09:00 or 2027-03-01T09:00:00Z",
       "--idempotency-key <key>": "add no second job if the command is repeated within 10 minutes",
     },
     examples: [

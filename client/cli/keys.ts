@@ -204,11 +204,11 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
     const count = await client.count(range);
     return print(format === "json" ? JSON.stringify({ count }) : String(count));
   }
-  const runs = listEntries(caller, {
-    ...range,
-    keysOnly: format === "raw",
-    reverse: input.has("reverse"),
-  });
+  // An import of these lines must not start a delayed job.
+  const jobStates = new WeakMap<Entry, unknown>();
+  const jobOf = (entry: Entry): object => ({ job_state: jobStates.get(entry) });
+  const listed = { ...range, keysOnly: format === "raw", reverse: input.has("reverse") };
+  const runs = listEntries(caller, listed, jobStates);
   const rows: string[][] = [];
   let left = max;
   for await (const run of runs) {
@@ -219,9 +219,16 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
     } else if (format === "table") {
       rows.push(...entries.map(tableRowOf));
     } else if (first?.large !== undefined && !input.has("omitLarge")) {
-      await writeEntryJson(caller, first, { isStale: options.consistency === "stale" });
+      await writeEntryJson(caller, first, {
+        after: jobOf(first),
+        isStale: options.consistency === "stale",
+      });
     } else {
-      await write(entries.map((entry) => `${JSON.stringify(entryJson(entry))}\n`).join(""));
+      await write(
+        entries
+          .map((entry) => `${JSON.stringify({ ...entryJson(entry), ...jobOf(entry) })}\n`)
+          .join(""),
+      );
     }
     left -= entries.length;
     if (left === 0) {

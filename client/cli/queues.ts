@@ -29,15 +29,31 @@ export async function enqueue(input: Input, { client }: Connection): Promise<voi
     );
   }
   const delay = input.duration("delay");
+  const at = await startOf(input);
   const once = input.text("idempotencyKey");
   const key = await storeArgument(input.args[1], (value, options) =>
     client.enqueue(prefix, value, {
       ...options,
       delay,
+      at,
       ...(once && { idempotencyKey: once }),
     }),
   );
   print(formatOf(input) === "json" ? JSON.stringify({ key }) : key);
+}
+
+async function startOf(input: Input): Promise<Date | undefined> {
+  const text = input.text("at");
+  if (text === undefined) {
+    return undefined;
+  }
+  input.refuse(["delay"], "does not go with --at");
+  const { parseMoment } = await import("./backup/moment.ts");
+  const at = new Date(parseMoment(text, "--at", Date.now(), "next"));
+  if (at.getTime() < Date.now()) {
+    note(`${at.toISOString()} has passed, so the job can start at once`);
+  }
+  return at;
 }
 
 /** Prints the numbers of the jobs in a queue, or with `--jobs` the jobs. */
@@ -60,12 +76,12 @@ async function listJobs(input: Input, { client }: Connection): Promise<void> {
   const rows: string[][] = [];
   let count = 0;
   for await (const job of client.jobs(input.argument(0))) {
-    const { keyBytes, state, attempts, lastError, delayMs } = job;
+    const { keyBytes, state, attempts, lastError, delayMs, at } = job;
     if (++count > limit) {
       break;
     }
     if (isJson) {
-      const rest = { state, attempts, last_error: lastError, delay_ms: delayMs };
+      const rest = { state, attempts, last_error: lastError, delay_ms: delayMs, at };
       await write(`${JSON.stringify({ ...keyJson(keyBytes), ...rest })}\n`);
     } else {
       const when = delayMs === undefined ? state : `${state} ${timeText(delayMs)}`;

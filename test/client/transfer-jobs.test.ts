@@ -46,6 +46,24 @@ test("export and import keep the state of jobs", async (context) => {
     });
   }
 
+  await context.test("with a time of day, also through cas, ls and requeue", async () => {
+    const at = new Date(Date.now() + 7_200_000);
+    const { code, stderr } = await run(
+      [
+        `key=$(flotilla enqueue at/ job --at ${at.toISOString()})`,
+        `flotilla cas $key $(flotilla ls at/ -o json | grep -oP '"revision":"\\K\\d+') new`,
+        "flotilla export at/ --snapshot | flotilla import - --prefix a/",
+        "flotilla ls a/ -o json | flotilla import - --prefix b/",
+        "flotilla requeue b/a/at/ c/",
+      ].join(" && "),
+    );
+    assert.equal(code, 0, stderr);
+    assert.deepEqual(
+      (await Array.fromAsync(client.jobs("c/"))).map((job) => job.at),
+      [at],
+    );
+  });
+
   await context.test("of a large job that is written during the export", async () => {
     const words = [join(folder, "flotilla"), "export", "q/", "--endpoints", url];
     const env = { ...process.env, FLOTILLA_CONTEXTS: join(folder, "contexts.json") };

@@ -11,15 +11,23 @@ const dayMs = 86_400_000;
 const agoPattern = /^((?:\d{1,9} ?[smhd] ?)+) ?ago$/i;
 const timePattern =
   /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)? ?(Z|UTC|[+-][01]\d:?[0-5]\d)?$/i;
-const forms = `"2026-03-03 10:41", 2026-03-03T10:41:00Z, 10:41, "15m ago" or latest`;
+const forms = {
+  last: `"2026-03-03 10:41", 2026-03-03T10:41:00Z, 10:41, "15m ago" or latest`,
+  next: `"2027-03-01 09:00", 2027-03-01T09:00:00Z or 09:00`,
+};
 
 /**
  * Returns the moment that a text names. Without a zone, it is local time. Without a date, it is the
- * last such time of day. Throws if the clocks have shown that time twice, or never.
+ * last or the next such time of day. Throws if the clocks have shown that time twice, or never.
  */
-export function parseMoment(text: string, option: string, nowMs = Date.now()): number {
+export function parseMoment(
+  text: string,
+  option: string,
+  nowMs = Date.now(),
+  which: "last" | "next" = "last",
+): number {
   const ago = agoPattern.exec(text.trim())?.[1]?.toLowerCase();
-  if (ago !== undefined) {
+  if (ago !== undefined && which === "last") {
     const parts = [...ago.matchAll(/(\d+) ?(\w)/g)];
     const ms = parts.reduce(
       (sum, [, count, unit = ""]) => sum + Number(count) * (unitsMs[unit] ?? 0),
@@ -30,7 +38,9 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
   const [, date, hour, minute, second = "00", part = "", zone] =
     timePattern.exec(text.trim()) ?? [];
   if (hour === undefined) {
-    throw new UsageError(`${option} must be a time such as ${forms}, not ${JSON.stringify(text)}`);
+    throw new UsageError(
+      `${option} must be a time such as ${forms[which]}, not ${JSON.stringify(text)}`,
+    );
   }
   const local = zone ? { name: zone, offsetMs: () => offsetIn(zone) } : localZone();
   if (local === null) {
@@ -48,7 +58,8 @@ export function parseMoment(text: string, option: string, nowMs = Date.now()): n
   if (Number.isNaN(parsed) || new Date(parsed).toISOString() !== written) {
     throw new UsageError(`${option} names a day or a time of day that does not exist: ${text}`);
   }
-  const shown = date === undefined && parsed > shownNow ? parsed - dayMs : parsed;
+  const last = parsed > shownNow ? parsed - dayMs : parsed;
+  const shown = date === undefined ? last + (which === "next" ? dayMs : 0) : parsed;
   const offsets = new Set([offsetOf(shown - dayMs), offsetOf(shown + dayMs)]);
   const candidates = [...offsets].map((offset) => shown - offset);
   const [moment, other] = candidates.filter((atMs) => atMs + offsetOf(atMs) === shown);

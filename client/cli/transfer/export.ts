@@ -6,6 +6,7 @@ import { FlotillaError, hasCode } from "../../errors.ts";
 import { download } from "../../large/download.ts";
 import { Entry } from "../../values.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
+import { jobStateOf } from "../../calls/kept-delays.ts";
 import * as wire from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
@@ -227,16 +228,6 @@ async function* linesOf(
   } finally {
     value.cancel();
   }
-}
-
-/** Reads the `job_state` of one key, which only lists have. */
-async function jobStateOf(caller: Caller, key: Uint8Array, consistency: string): Promise<unknown> {
-  const prefix = Buffer.from(key).toString("hex").replace(/../g, "%$&");
-  const query = { consistency, limit: 1, keys_only: true };
-  const path = `${wire.pathWith(wire.paths.range, query)}&prefix=${prefix}`;
-  const { body } = await caller.call({ method: "GET", kind: "repeatable", path });
-  const [item] = wire.listOf(wire.parseDocument(body)["items"]);
-  return item && Buffer.compare(wire.keyOf(item), key) === 0 ? item["job_state"] : undefined;
 }
 
 async function* withParts(

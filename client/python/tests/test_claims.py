@@ -5,6 +5,7 @@ import math
 import threading
 import time
 from contextlib import asynccontextmanager, contextmanager
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from support import PATIENCE, until
@@ -175,3 +176,28 @@ def test_a_lock_refuses_a_generator_behind_another_decorator(key):
             with pytest.raises(TypeError, match="released before the body"):
                 client.lock(key)(function)()
         assert list(client.lock(key)(lambda: (each for each in "a"))()) == ["a"]
+
+
+@pytest.mark.parametrize("has_keep", [True, False])
+def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeypatch):
+    if not has_keep:
+        # The node then refuses the word, as release 0.5.0 does.
+        note = proxy._note
+        monkeypatch.setattr(proxy, "_note", lambda piece: note(piece).replace(b"keep", b"kept"))
+    at = datetime.now(UTC) + timedelta(hours=2)
+    with flotilla.Client(proxy.url) as client:
+        job = client.enqueue(key + "/", "old", at=at)
+        ways = [
+            lambda _: client.update([job], lambda _: [Put(job, "new")]),
+            lambda revision: client.put(job, "new", if_revision=revision),
+            lambda revision: client.upload(job, [b"new"], if_revision=revision),
+            lambda revision: client.batch([Put(job, "new", if_revision=revision)]),
+        ]
+        for version, way in enumerate(ways, 2):
+            way(client.get(job).revision)
+            assert client.get(job).version == version
+            assert next(iter(client.jobs(key + "/"))).delay > timedelta(hours=1)
+        copies = sum(b"job_state" in piece for piece in proxy.requests)
+        assert copies == (1 if has_keep else len(ways))
+        with pytest.raises(ValueError, match="time zone"):
+            client.enqueue(key + "/", "job", at=at.replace(tzinfo=None))

@@ -56,6 +56,8 @@ class Cluster:
         self.searches: dict[object, object] = {}
         self.session = Session()
         self.current = chance.randrange(len(urls))
+        #: When the cluster has last refused to keep a delay.
+        self.keep_refused = -float("inf")
         self._process = this_process()
         self._timeout = timeout
         self.timeout(None)

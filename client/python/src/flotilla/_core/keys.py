@@ -2,8 +2,10 @@
 
 import hashlib
 import os
+from datetime import datetime
 
 from .calls import TEST_SCOPE, Cluster, Request, call
+from .delays import put_keeping_delay, time_text
 from .errors import NotDoneError, NotFoundError
 from .pages import Pages
 from .steps import Emit, Flow, Plan
@@ -59,19 +61,22 @@ def put(
     *,
     ttl: Ttl | None = None,
     delay: Duration | None = None,
+    at: datetime | None = None,
     content_type: str | None = None,
     if_revision: int | None = None,
     fence: Fence | None = None,
     idempotency_key: str | None = None,
     timeout: Duration | None = None,
 ) -> Plan[Written]:
-    """Stores a value. With `if_revision=0`, the key must not exist. `delay` holds a job back."""
-    query = {"key64": key64(key), "ttl": ttl_text(ttl)}
+    """Stores a value. With `if_revision=0`, the key must not exist.
+
+    `delay` or `at` holds a job back. With another `if_revision`, a delayed job stays delayed.
+    """
+    query = {"key64": key64(key), "ttl": ttl_text(ttl), "at": time_text(at)}
     query["delay"] = None if delay is None else duration_text(delay)
     headers = {"content-type": type_of(value, content_type), **write_headers(if_revision, fence)}
-    request = Request("PUT", "/v1/kv", query, headers, value_bytes(value))
-    answer = yield from call(cluster, request.once(idempotency_key), timeout)
-    return written_of(answer.json())
+    request = Request("PUT", "/v1/kv", query, headers, value_bytes(value)).once(idempotency_key)
+    return written_of((yield from put_keeping_delay(cluster, key, request, timeout)))
 
 
 def delete(

@@ -2,7 +2,8 @@
 
 import hashlib
 
-from .calls import SILENCE_MIN, Attempts, Cluster, Request, call, miss_of, target
+from .calls import SILENCE_MIN, Attempts, Cluster, Request, miss_of, target
+from .delays import put_keeping_delay
 from .errors import Miss, NotDoneError, OutcomeUnknownError
 from .steps import Answer, Emit, Flow, Plan, Read, Send, Upload
 from .surroundings import monotonic
@@ -41,7 +42,7 @@ def upload(
     query = {"key64": key64(key), "ttl": ttl_text(ttl)}
     headers = {"content-type": type_of(source, content_type), **write_headers(if_revision, fence)}
     request = Request("PUT", "/v1/kv", query, headers, source).once(idempotency_key)
-    document = (yield from call(cluster, request, timeout)).json()
+    document = yield from put_keeping_delay(cluster, key, request, timeout)
     if "large" in document and document["large"]["sha256"] != source.sha256:
         message = "the cluster has stored other bytes than those that were sent"
         raise OutcomeUnknownError(message, "digest_mismatch")

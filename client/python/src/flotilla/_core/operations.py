@@ -1,8 +1,10 @@
 """The operations and comparisons of batches and transactions, and their results."""
 
 from dataclasses import KW_ONLY, dataclass
+from datetime import datetime
 from typing import Literal, TypeAlias
 
+from .delays import time_text
 from .errors import OutcomeUnknownError
 from .values import (
     Document,
@@ -41,6 +43,7 @@ class Put:
     delay: Duration | None = None
     content_type: str | None = None
     if_revision: int | None = None
+    at: datetime | None = None
 
 
 @dataclass(frozen=True)
@@ -118,6 +121,8 @@ def operation_json(operation: Operation) -> Document:
         json["ttl"] = ttl_text(operation.ttl)
     if isinstance(operation, Put) and operation.delay is not None:
         json["delay"] = duration_text(operation.delay)
+    if isinstance(operation, Put) and operation.at is not None:
+        json["at"] = time_text(operation.at)
     if isinstance(operation, Put | Delete) and operation.if_revision is not None:
         revision = operation.if_revision
         json.update({"if_match": f"{revision:d}"} if revision else {"if_none_match": "*"})

@@ -1,13 +1,16 @@
 """Calls for several keys: batches and transactions."""
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
 
 from .calls import FINAL, Cluster, Request, call
+from .delays import keeping_delays
 from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
 from .operations import (
     Compare,
     Get,
     Operation,
+    Put,
     Result,
     TxnResult,
     compare_json,
@@ -16,7 +19,9 @@ from .operations import (
 )
 from .steps import Plan, Sleep
 from .surroundings import chance, monotonic
-from .values import Document, Duration, Entry, Fence, Key, write_headers
+from .values import Document, Duration, Entry, Fence, Key, key_bytes, write_headers
+
+T = TypeVar("T")
 
 _BATCH_ROUNDS_MAX = 5
 
@@ -33,10 +38,14 @@ def batch(
     given = list(operations)
     if not given:
         return []
-    request = batch_request(given, fence)
-    if not all(isinstance(each, Get) for each in given):
-        request = request.once(idempotency_key)
-    return (yield from run_batch(cluster, given, request, timeout))
+
+    def send(documents: list[Document]) -> Plan[list[Result | FlotillaError]]:
+        request = _post("/v1/batch", {"operations": documents}, fence)
+        if not all(isinstance(each, Get) for each in given):
+            request = request.once(idempotency_key)
+        return (yield from run_batch(cluster, given, request, timeout))
+
+    return (yield from _keeping_delays(cluster, given, [], send, timeout))
 
 
 def batch_request(operations: Sequence[Operation], fence: Fence | None) -> Request:
@@ -98,16 +107,21 @@ def txn(
 ) -> Plan[TxnResult]:
     """Runs `success` if all comparisons hold, and otherwise `failure`, in one atomic step."""
     then, otherwise = list(success), list(failure)
-    body = {
-        "compare": [compare_json(each) for each in compare],
-        "success": [operation_json(each) for each in then],
+    conditions = list(compare)
+    others = {
+        "compare": [compare_json(each) for each in conditions],
         "failure": [operation_json(each) for each in otherwise],
     }
-    request = _post("/v1/txn", body, fence)
-    # With an idempotency key, even a read would need an entry in the log.
-    if not all(isinstance(each, Get) for each in then + otherwise):
-        request = request.once(idempotency_key)
-    document = (yield from call(cluster, request, timeout)).json()
+
+    def send(documents: list[Document]) -> Plan[Document]:
+        body = {"compare": others["compare"], "success": documents, "failure": others["failure"]}
+        request = _post("/v1/txn", body, fence)
+        # With an idempotency key, even a read would need an entry in the log.
+        if not all(isinstance(each, Get) for each in then + otherwise):
+            request = request.once(idempotency_key)
+        return (yield from call(cluster, request, timeout)).json()
+
+    document = yield from _keeping_delays(cluster, then, conditions, send, timeout)
     ran = zip(then if document["succeeded"] else otherwise, document["results"], strict=True)
     results = [result_of(operation, result) for operation, result in ran]
     return TxnResult(document["succeeded"], int(document["revision"]), results)
@@ -155,6 +169,38 @@ def update(
     if not has_conflict:
         raise Miss("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")
+
+
+def _keeping_delays(
+    cluster: Cluster,
+    operations: Sequence[Operation],
+    compare: Sequence[Compare],
+    send: Callable[[list[Document]], Plan[T]],
+    timeout: Duration | None,
+) -> Plan[T]:
+    """Sends operations in their JSON form. Puts that require an unchanged key keep its delay."""
+    documents = [operation_json(each) for each in operations]
+    compared = {key_bytes(each.key) for each in compare if _is_unchanged(each)}
+    keys = {
+        at: each.key
+        for at, each in enumerate(operations)
+        if isinstance(each, Put)
+        and each.delay is None
+        and each.at is None
+        and (each.if_revision or key_bytes(each.key) in compared)
+    }
+
+    def send_with(members: Sequence[Document]) -> Plan[T]:
+        added = dict(zip(keys, members, strict=True))
+        return send([{**each, **added.get(at, {})} for at, each in enumerate(documents)])
+
+    return (yield from keeping_delays(cluster, list(keys.values()), send_with, timeout))
+
+
+def _is_unchanged(compare: Compare) -> bool:
+    is_counter = compare.target in ("revision", "version")
+    is_read = compare.value != 0 if is_counter else compare.target in ("value", "number")
+    return compare.op == "=" and is_read
 
 
 def _post(path: str, body: Document, fence: Fence | None) -> Request:

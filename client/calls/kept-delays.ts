@@ -1,0 +1,122 @@
+/** Keeps the delay of a job that is read and written back, also on clusters of earlier releases. */
+import type { Caller, CallOptions } from "../caller.ts";
+import { hasCode, NotDoneError } from "../errors.ts";
+import { now } from "../time.ts";
+import * as wire from "../wire.ts";
+import { idOf } from "./key-names.ts";
+
+/** The members that make a put keep its delay: `delay`, or else the job's state if it has one. */
+export interface KeptDelay {
+  readonly delay?: "keep";
+  readonly job_state?: unknown;
+}
+
+/** Time after which a client asks again for a `delay` of `keep`, which its cluster has refused. */
+const askAgainMs = 60_000;
+const readsAtOnce = 16;
+const refusedMs = new WeakMap<Caller, number>();
+
+/**
+ * Sends puts that hold only if their keys are unchanged. `send` gets the members for each key. If
+ * the cluster cannot keep delays, they are read, and written again with their remaining time.
+ *
+ * @param mayRepeat false if `send` can be called only once
+ */
+export async function keepingDelays<T>(
+  caller: Caller,
+  keys: readonly Uint8Array[],
+  options: CallOptions,
+  send: (members: readonly KeptDelay[]) => Promise<T>,
+  mayRepeat = true,
+): Promise<T> {
+  if (keys.length === 0) {
+    return send([]);
+  }
+  const startMs = now();
+  const asks = mayRepeat && startMs - (refusedMs.get(caller) ?? -Infinity) >= askAgainMs;
+  if (asks) {
+    try {
+      return await send(keys.map(() => ({ delay: "keep" })));
+    } catch (error) {
+      const isRefused = hasCode(error, "bad_request") || hasCode(error, "unknown_parameter");
+      if (!isRefused || !(error instanceof NotDoneError)) {
+        throw error;
+      }
+    }
+  }
+  const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
+  const members: KeptDelay[] = [];
+  for (let at = 0; at < keys.length; at += readsAtOnce) {
+    const some = keys.slice(at, at + readsAtOnce);
+    members.push(...(await Promise.all(some.map((key) => copiedDelayOf(caller, key, call)))));
+  }
+  const result = await send(members);
+  if (asks) {
+    refusedMs.set(caller, startMs);
+  }
+  return result;
+}
+
+/** Like `keepingDelays`, for the operations of a batch, or those that follow `compare`. */
+export function keepingDelaysOf<T>(
+  caller: Caller,
+  operations: readonly wire.Document[],
+  compare: readonly wire.Document[],
+  options: CallOptions,
+  send: (operations: readonly wire.Document[]) => Promise<T>,
+): Promise<T> {
+  const compared = new Set(compare.filter(isUnchanged).map((each) => idOf(wire.keyOf(each))));
+  const puts = operations.filter(
+    (each) =>
+      each["op"] === "put" &&
+      (each["delay"] ?? each["at"]) === undefined &&
+      (each["if_match"] !== undefined ||
+        (compared.size > 0 && compared.has(idOf(wire.keyOf(each))))),
+  );
+  const keys = puts.map((each) => wire.keyOf(each));
+  return keepingDelays(caller, keys, options, (members) => {
+    const added = new Map(puts.map((each, at) => [each, members[at]]));
+    return send(
+      operations.map((each) => (added.has(each) ? { ...each, ...added.get(each) } : each)),
+    );
+  });
+}
+
+/** Returns whether a comparison requires a key to be as it was read. */
+function isUnchanged({ op, target, value }: wire.Document): boolean {
+  const isCounter = target === "revision" || target === "version";
+  return op === "=" && (isCounter ? value !== "0" : target === "value" || target === "number");
+}
+
+async function copiedDelayOf(
+  caller: Caller,
+  key: Uint8Array,
+  options: CallOptions,
+): Promise<KeptDelay> {
+  try {
+    const state = await jobStateOf(caller, key, "linearizable", options);
+    return state?.["delay_ms"] === undefined ? {} : { job_state: state };
+  } catch (error) {
+    // A user who may not read the key does not write back what it has read.
+    if (hasCode(error, "forbidden")) {
+      return {};
+    }
+    throw error;
+  }
+}
+
+/** Reads the `job_state` of one key, which only lists have. */
+export async function jobStateOf(
+  caller: Caller,
+  key: Uint8Array,
+  consistency: string,
+  options: CallOptions = {},
+): Promise<wire.Document | undefined> {
+  const prefix = Array.from(key, (byte) => `%${byte.toString(16).padStart(2, "0")}`).join("");
+  const query = { consistency, limit: 1, keys_only: true };
+  const path = `${wire.pathWith(wire.paths.range, query)}&prefix=${prefix}`;
+  const { body } = await caller.call({ method: "GET", kind: "read", path }, options);
+  const [item] = wire.listOf(wire.parseDocument(body)["items"]);
+  const isFound = item !== undefined && idOf(wire.keyOf(item)) === idOf(key);
+  return isFound ? (item["job_state"] as wire.Document | undefined) : undefined;
+}

@@ -1,0 +1,88 @@
+"""The start of a job, and how it is kept when the job is read and written back."""
+
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import TypeVar
+
+from .calls import Cluster, Request, call
+from .errors import NotDoneError
+from .steps import Plan
+from .surroundings import monotonic
+from .values import Document, Duration, Key, key_bytes, key_of
+
+T = TypeVar("T")
+
+#: Time after which a client asks again for a delay of "keep", which its cluster has refused.
+_ASK_AGAIN_SECONDS = 60
+
+
+def time_text(at: datetime | None) -> str | None:
+    if at is None:
+        return None
+    if not isinstance(at, datetime):
+        raise TypeError(f"at is a datetime, not {type(at).__name__}")
+    if at.utcoffset() is None:
+        raise ValueError("at needs a time zone; astimezone() adds the local one")
+    return at.astimezone(UTC).isoformat()
+
+
+def keeping_delays(
+    cluster: Cluster,
+    keys: Sequence[Key],
+    send: Callable[[Sequence[Document]], Plan[T]],
+    timeout: Duration | None,
+    may_repeat: bool = True,
+) -> Plan[T]:
+    """Sends puts that hold only if their keys are unchanged. `send` gets members for each key.
+
+    If the cluster cannot keep delays, they are read, and written again with their remaining time.
+    """
+    if not keys:
+        return (yield from send([]))
+    asks = may_repeat and monotonic() - cluster.keep_refused >= _ASK_AGAIN_SECONDS
+    if asks:
+        try:
+            return (yield from send([{"delay": "keep"}] * len(keys)))
+        except NotDoneError as error:
+            if error.code not in ("bad_request", "unknown_parameter"):
+                raise
+    members = []
+    for key in keys:
+        members.append((yield from _copied_delay(cluster, key, timeout)))
+    result = yield from send(members)
+    if asks:
+        cluster.keep_refused = monotonic()
+    return result
+
+
+def put_keeping_delay(
+    cluster: Cluster, key: Key, request: Request, timeout: Duration | None
+) -> Plan[Document]:
+    """Sends a put, and returns its answer. If it requires a revision, a delay goes on."""
+
+    def send(members: Sequence[Document]) -> Plan[Document]:
+        query = dict(request.query)
+        for name, value in members[0].items() if members else ():
+            query[name] = value if isinstance(value, str) else json.dumps(value)
+        return (yield from call(cluster, replace(request, query=query), timeout)).json()
+
+    names_start = any(request.query.get(name) is not None for name in ("delay", "at"))
+    keys = [key] if "if-match" in request.headers and not names_start else []
+    may_repeat = isinstance(request.body, bytes)
+    return (yield from keeping_delays(cluster, keys, send, timeout, may_repeat))
+
+
+def _copied_delay(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[Document]:
+    request = Request("GET", "/v1/kv", {"prefix": key_bytes(key), "limit": 1, "keys_only": "true"})
+    try:
+        items = (yield from call(cluster, request, timeout)).json()["items"]
+    except NotDoneError as error:
+        # A user who may not read the key does not write back what it has read.
+        if error.code == "forbidden":
+            return {}
+        raise
+    is_found = items and key_bytes(key_of(items[0])) == key_bytes(key)
+    state = items[0].get("job_state", {}) if is_found else {}
+    return {"job_state": state} if "delay_ms" in state else {}
