@@ -95,6 +95,8 @@ export interface ApiRequest {
   readonly isCleanUp?: boolean;
   /** Whether the request may be combined with others: it is for one key, and never waits. */
   readonly mayCombine?: boolean;
+  /** Whether such requests come in bursts, so that even the first one should wait for others. */
+  readonly isInBurst?: boolean;
   /**
    * Whether the request passes the calls that wait in the client, because a delay could cost a lock
    * or a time to live. A request with a `waitMs` above 0 always does.
@@ -401,7 +403,15 @@ export class Caller {
       const identity = await this.identity(signals, how.deadlineMs);
       const deadlineMs = Math.min(how.deadlineMs, now() + limitMsOf(request, how.attempt));
       const isPatient = (request.waitMs ?? 0) > 0;
-      const attempt = { url, identity, gate, deadlineMs, signal, isPatient };
+      const attempt = {
+        url,
+        identity,
+        gate,
+        deadlineMs,
+        signal,
+        isPatient,
+        isInBurst: request.isInBurst,
+      };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
       const answer = await (how.mayCombine

@@ -9,7 +9,7 @@ import { afterChange, FlotillaError, hasCode, moreInformative, NotDoneError } fr
 import { signalsOf } from "./large/attempts.ts";
 import type { Fence } from "./operations.ts";
 import { mayHeal, setbackPauseMs, type Setbacks } from "./setbacks.ts";
-import { milliseconds, now, sleep, unlessAborted, type Duration } from "./time.ts";
+import { after, milliseconds, now, unlessAborted, type Duration, type Timer } from "./time.ts";
 import { keyBytes, textOf } from "./values.ts";
 import { jsonBody, keyOf, listOf, lockPath, parseDocument, paths, pathWith, text } from "./wire.ts";
 
@@ -115,9 +115,8 @@ async function waitAndReport<Result extends Grant>(
 ): Promise<Result & { readonly validUntilMs: number }> {
   // The node that grants the claim may fail at once. Only another node can then renew the claim.
   await unlessAborted(caller.endpoints.discover(), signalsOf(caller, options));
-  const waiting = new AbortController();
   const reporter = new ConnectionReporter(options.onConnection);
-  void checkNodes(caller, options.onConnection === undefined ? null : reporter, waiting.signal);
+  const checks = checkNodes(caller, options.onConnection === undefined ? null : reporter);
   try {
     const result = await askUntilGranted(caller, options, ask);
     options.signal?.throwIfAborted();
@@ -127,17 +126,13 @@ async function waitAndReport<Result extends Grant>(
     return result;
   } finally {
     reporter.end();
-    waiting.abort();
+    checks.cancel();
   }
 }
 
-/** Reports whether any node works, until `signal` is aborted. A waiting request cannot tell. */
-async function checkNodes(
-  caller: Caller,
-  reporter: ConnectionReporter | null,
-  signal: AbortSignal,
-): Promise<void> {
-  for (await sleep(checkMs, signal); !signal.aborted; await sleep(checkMs, signal)) {
+/** Reports whether any node works, until it is cancelled. A waiting request cannot tell. */
+function checkNodes(caller: Caller, reporter: ConnectionReporter | null): Timer {
+  const check = async (): Promise<void> => {
     void caller.endpoints.discover();
     if (reporter !== null) {
       const { urls } = caller.endpoints;
@@ -147,7 +142,15 @@ async function checkNodes(
         reporter.failed(`no node is ready at ${urls.join(", ")}`);
       }
     }
-  }
+    timer &&= after(checkMs, () => void check());
+  };
+  let timer: Timer | null = after(checkMs, () => void check());
+  return {
+    cancel: () => {
+      timer?.cancel();
+      timer = null;
+    },
+  };
 }
 
 async function askUntilGranted<Result extends Grant>(

@@ -24,6 +24,8 @@ export interface Attempt extends Terms {
   readonly gate: CombiningGate;
   /** See `HttpRequest`. */
   readonly isPatient?: boolean;
+  /** See `ApiRequest`. */
+  readonly isInBurst?: boolean | undefined;
 }
 
 /** Attempts that leave together. They have the same node and the same token. */
@@ -73,7 +75,7 @@ export class Combiner {
   async send(request: PlainRequest, attempt: Attempt): Promise<WholeAnswer | null> {
     const { gate } = attempt;
     const lane = this.#laneTo(attempt.url);
-    const isLone = lane.requests === 0 && lane.groups.size === 0;
+    const isLone = !attempt.isInBurst && lane.requests === 0 && lane.groups.size === 0;
     const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(lane, gate);
     const frame = mayWait ? frameOf(request) : null;
     const answer = frame && (await this.#join(lane, attempt, new Passenger(frame, attempt)));

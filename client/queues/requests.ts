@@ -101,7 +101,9 @@ export class QueueRequests {
   async finish(claim: Claim): Promise<void> {
     const path = queuePath(lockKey(claim), { token: claim.token });
     const key = keyBytes(lockKey(claim));
-    const how = { kind: "write", isUrgent: true, mayCombine: this.#combinesFinishes } as const;
+    // A finish that left ahead of its neighbours would also split the next take.
+    const combining = { mayCombine: this.#combinesFinishes, isInBurst: true };
+    const how = { kind: "write", isUrgent: true, ...combining } as const;
     answerWith(await this.#caller.call({ method: "DELETE", path, key, ...how }), "key");
   }
 
