@@ -146,6 +146,28 @@ test("A job", { concurrency: true }, async (context) => {
       await working;
       assert.deepEqual(seen, ["now"]);
     },
+    async "can fail for good, or name its next attempt"() {
+      const policy = { attempts: 5, backoff: 10, failed: "final/" };
+      const final = await workOn(policy, (job) => job.fail("bad", { final: true }));
+      assert.deepEqual(final, { ...done, reported: ["bad"] });
+      assert.deepEqual(await jobsOf("final/"), ["waiting 1"]);
+      for (const next of [{ delay: "1h" }, { at: new Date(Date.now() + 3_600_000) }] as const) {
+        const result = await workOn(policy, (job) => job.fail("busy", next));
+        assert.deepEqual(result, { ...done, left: ["delayed 1"], reported: ["busy"] });
+      }
+    },
+    async "of the command can do so in its retry file, whatever its exit code is"() {
+      const at = new Date(Date.now() + 3_600_000).toISOString();
+      await Promise.all(["never", "1h", at, "soon"].map((each) => client.enqueue("file/", each)));
+      const options = "--attempts 2 --backoff 10ms --failed file-dead/ --until-empty";
+      const script = `cat > "$FLOTILLA_RETRY_FILE"`;
+      const { code, stderr } = await shell.run(
+        `flotilla work file/ ${options} -- sh -c '${script}'`,
+      );
+      assert.match(stderr, /FLOTILLA_RETRY_FILE must have[^]*0 jobs done, 2 failed\n$/);
+      assert.deepEqual([code, await jobsOf("file/")], [0, ["delayed 1", "delayed 1"]]);
+      assert.deepEqual((await jobsOf("file-dead/")).sort(), ["waiting 1", "waiting 2"]);
+    },
     async "is not deleted after a mistake in the options of fail"() {
       const { left } = await workOn({ backoff: "1h" }, (job) =>
         job.fail("busy", { at: "tomorrow" }).catch(() => {}),
