@@ -53,6 +53,14 @@ describe("POST /v1/requeue", () => {
     );
   });
 
+  test("keeps the time of day at which a job starts", async () => {
+    const at = new Date(Date.now() + 3_600_000).toISOString();
+    await put(`failed/1?at=${at}`);
+    assert.equal((await requeue()).json().moved, 1);
+    const [job] = (await get("/v1/queues/{q}mail/?jobs=true")).items;
+    assert.deepEqual([job.state, job.at], ["delayed", at]);
+  });
+
   test("keeps the rest of a time to live, and a TTL group, also under another name", async () => {
     await server.request({ method: "PUT", url: "/v1/ttl-groups/{q}group?ttl=1m" });
     await Promise.all([put("failed/1?ttl=1h"), put("failed/2?ttl=group:{q}group"), put("mail/2")]);
