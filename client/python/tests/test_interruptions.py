@@ -91,6 +91,19 @@ def test_ctrl_c_between_the_grant_and_its_answer_leaves_nothing(observer, proxy,
         assert observer.holder(name) is None
 
 
+def test_ctrl_c_during_the_finish_of_a_job_does_not_wait_for_its_ttl(observer, proxy, key):
+    observer.enqueue(key, "a")
+    began = time.monotonic()
+    with (
+        flotilla.Client(proxy.url) as client,
+        signals(raising(KeyboardInterrupt)) as send,
+        pytest.raises(KeyboardInterrupt),
+        client.take(key, ttl=PATIENCE),
+    ):
+        at_first_answer(proxy, send)
+    assert time.monotonic() - began < PATIENCE / 2
+
+
 def test_the_timeout_of_a_signal_handler_is_no_failure_of_the_network(proxy, key):
     with flotilla.Client(proxy.url) as client, signals(raising(TimeoutError)) as send:
         at_first_answer(proxy, send)

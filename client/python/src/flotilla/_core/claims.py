@@ -440,7 +440,7 @@ def keep(cluster: Cluster, claim: Claim) -> Plan[bool]:
         except FlotillaError as error:
             reason = str(error)
             # A renewal also fails if it arrives just after the job was finished.
-            if error.code in ("lock_lost", "closed") and not claim.is_finishing:
+            if error.code == "closed" or (error.code == "lock_lost" and not claim.is_finishing):
                 break
     if not claim.is_over:
         claim.loss = reason
