@@ -9,7 +9,7 @@ import pytest
 from support import PATIENCE, work
 
 import flotilla
-from flotilla._io import combining
+from flotilla._io import blocking, combining
 
 
 @pytest.fixture(autouse=True)
@@ -24,6 +24,8 @@ def add_all(kind, url, queue, values):
         with (
             flotilla.Client(url, timeout=PATIENCE) as client,
             ThreadPoolExecutor(len(values)) as threads,
+            # With another call in progress, each add waits for others.
+            blocking._combiner_of(client._pool).counted(),
         ):
             together = threading.Barrier(len(values))
 
@@ -119,3 +121,4 @@ def test_a_worker_shares_takes_and_finishes_and_holds_only_jobs_that_run(
     work(kind, key, run, client={"endpoints": proxy.url}, concurrency=8, until_empty=True)
     assert sorted(seen) == [f"{key}{at:02}" for at in range(48)]
     assert max(taken) <= 8
+    assert count(proxy, (b"POST", b"DELETE")) < 2 * 48 * 0.75

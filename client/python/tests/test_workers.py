@@ -7,7 +7,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from support import PATIENCE, signals, until, work
@@ -145,6 +145,20 @@ def test_an_exit_in_the_block_of_a_job_costs_an_attempt_unless_its_code_is_0(cli
         with pytest.raises(SystemExit), client.take(key, backoff=60):
             sys.exit(code)
     assert failures(client, key) == [(1, "SystemExit: 1")]
+
+
+def test_an_exit_in_a_task_of_a_job_costs_an_attempt(observer, key):
+    async def leave():
+        sys.exit(1)
+
+    async def run(_job, _stop):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(leave())
+
+    observer.enqueue(key, "a")
+    with pytest.raises(SystemExit):
+        work("asyncio", key, run, backoff=60)
+    assert failures(observer, key) == [(1, "SystemExit: 1")]
 
 
 def test_a_job_stays_if_its_function_has_seen_the_stop(kind, observer, key, caplog):
@@ -297,6 +311,26 @@ def test_until_empty_waits_for_other_workers_and_retries_but_not_for_delays(kind
         worker.result(PATIENCE)
     assert seen == [("own", 1), ("other", 1), ("other", 2)]
     assert observer.queue(key) == QueueCounts(waiting=0, delayed=1, taken=0)
+
+
+def test_a_function_fails_its_job_for_good_or_names_its_next_attempt(client, key, caplog):
+    queue, dead = key + "jobs/", key + "dead/"
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    wishes = [{"final": True}, {"delay": timedelta(hours=2)}, {"at": tomorrow}]
+    for wish in wishes:
+        client.enqueue(queue, "a")
+        with client.take(queue, attempts=9, failed=dead) as job:
+            for wrong in {"final": True, "delay": 1}, {"at": datetime.now()}:
+                with pytest.raises(ValueError, match=r"only one|time zone"):
+                    job.fail("no", **wrong)
+            job.fail("no", **wish)
+    assert failures(client, dead) == [(1, "no")]
+    assert [round(job.delay / timedelta(hours=1)) for job in client.jobs(queue)] == [2, 24]
+
+    client.enqueue(queue, "has no place for dead letters")
+    with client.take(queue, backoff=60) as job:
+        assert job.fail("no", final=True) == "delayed"
+    assert "refuses `final`" in caplog.text
 
 
 def test_a_job_that_blocks_the_event_loop_does_not_repeat_in_silence(observer, key, caplog):

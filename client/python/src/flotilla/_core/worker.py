@@ -188,7 +188,7 @@ class Worker:
             return
         elif claim.has_seen_stop or claim.has_seen_loss:
             why = "stop is set" if claim.has_seen_stop else f"its claim is lost ({_loss(claim)})"
-            text = "the job %r stays in the queue, because its function has seen that %s. %s"
+            text = "the job %r stays in the queue, because its function may have left early: %s. %s"
             logger.warning(text, claim.name, why, "Call job.finish() if the work is done.")
         else:
             yield from self._finish(claim)

@@ -81,7 +81,9 @@ class AsyncWork(Generic[J]):
         cancellation = None
         while self._tasks:
             for task in self._waiting | self._serving:
-                task.cancel()
+                # `asyncio.run` cancels all tasks at its end.
+                if cancellation is not None or not task.cancelling():
+                    task.cancel()
             try:
                 await asyncio.wait(self._tasks)
             except asyncio.CancelledError as error:
@@ -146,6 +148,9 @@ class AsyncWork(Generic[J]):
                 call.cancel()
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait([call])
+            # An exit in a task of the function ends the event loop before the function raises it.
+            if not call.cancelled() and isinstance(call.result()[1], SystemExit):
+                await self._driver.run(self._worker.settle(claim, *call.result()))
             raise
         if call.done():
             await self._driver.run(self._worker.settle(claim, *call.result()))

@@ -5,6 +5,7 @@ import contextvars
 import functools
 import queue
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Generic, TypeAlias, TypeVar
@@ -49,7 +50,9 @@ class Work(Generic[J]):
         self._job_of = job_of
         self._process = this_process()
         self._events = queue.SimpleQueue[Callable[[], None]]()
-        self._ready = queue.SimpleQueue[Claim | None]()
+        # gevent may patch queues and leave threads unpatched, which cannot wait for them then.
+        self._ready = deque[Claim | None]()
+        self._ready_count = threading.Semaphore(0)
         self._takes = set[object]()
         self._keepers: dict[int, Keeper] = {}
         self._abandoned: set[threading.Thread] = set()
@@ -69,7 +72,7 @@ class Work(Generic[J]):
             if self._process == this_process():
                 worker.end()
                 for _ in range(count):
-                    self._ready.put(None)
+                    self._pass_on(None)
                 threads.shutdown()
                 self._give_back()
         if worker.errors:
@@ -113,10 +116,15 @@ class Work(Generic[J]):
             if self._worker.slots == 1:
                 self._serve(claim)
             else:
-                self._ready.put(claim)
+                self._pass_on(claim)
+
+    def _pass_on(self, claim: Claim | None) -> None:
+        """Gives a job to one of the threads, or ends one."""
+        self._ready.append(claim)
+        self._ready_count.release()
 
     def _serve_all(self) -> None:
-        while (claim := self._ready.get()) is not None:
+        while self._ready_count.acquire() and (claim := self._ready.popleft()) is not None:
             try:
                 self._serve(claim)
             except BaseException as error:
