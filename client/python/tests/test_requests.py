@@ -63,7 +63,12 @@ def run(plan, *answers):
             {**KEY, "consistency": "stale"},
             {},
         ),
-        (keys.put(CLUSTER, "k", "v", **STORE), "PUT kv", {**KEY, "ttl": "5000ms"}, STORED),
+        (
+            keys.put(CLUSTER, "k", "v", **STORE),
+            "PUT kv",
+            {**KEY, "ttl": "5000ms", "delay": "keep"},
+            STORED,
+        ),
         (
             keys.delete(CLUSTER, "k", if_revision=3, **WRITE),
             "DELETE kv",
@@ -139,7 +144,10 @@ def test_each_option_reaches_the_request(plan, route, query, headers):
 
 
 def test_uploads_and_jobs_have_their_options():
-    step = next(large.upload(CLUSTER, "k", SimpleNamespace(), **STORE))
+    # The first request reads the delay that the upload must keep.
+    (_, step), _ = run(
+        large.upload(CLUSTER, "k", SimpleNamespace(), **STORE), answer({"items": []})
+    )
     assert (query_of(step), step.headers, step.silence) == ({**KEY, "ttl": "5000ms"}, STORED, 2)
     step = next(claims.enqueue(CLUSTER, "q/", "v", content_type="a/b", timeout=2))
     assert (step.headers["content-type"], step.body, step.silence <= 2) == ("a/b", b"v", True)
@@ -160,6 +168,7 @@ def test_each_option_of_an_operation_reaches_the_body():
     ]
     operations, compare = [each for each, _ in cases], [Compare("k", "number", "<=", 3)]
     step = next(several.txn(CLUSTER, operations, compare=compare, failure=[Get("k")]))
+    cases[1][1]["delay"] = "keep"  # A put that requires a revision writes its key back.
     assert json.loads(step.body) == {
         "compare": [{**KEY, "target": "number", "op": "<=", "value": "3"}],
         "success": [KEY | expected for _, expected in cases],

@@ -13,6 +13,7 @@ from typing import Literal, cast
 
 from . import keys
 from .calls import Cluster, Request, call, combined, this_process
+from .delays import time_text
 from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError, QueueEmptyError
 from .failure_text import failure_text
 from .job_code import is_interruption
@@ -36,7 +37,6 @@ from .values import (
     key_of,
     key_text,
     seconds,
-    time_text,
     value_json,
     value_of,
 )

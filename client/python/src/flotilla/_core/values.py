@@ -4,7 +4,7 @@ import base64
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from typing import Any, Literal, Protocol, TypeAlias, get_args
 from urllib.parse import quote
 
@@ -111,14 +111,6 @@ def duration_text(duration: Duration) -> str:
     if math.isinf(result := seconds(duration)):
         raise ValueError("this duration must be finite")
     return f"{math.ceil(round(result * 1000, 3))}ms"
-
-
-def time_text(time: datetime) -> str:
-    if not isinstance(time, datetime):
-        raise TypeError(f"a time is a datetime, not {time!r}")
-    if time.utcoffset() is None:
-        raise ValueError("the datetime needs a time zone")
-    return time.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def consistency_text(consistency: Consistency | None) -> str | None:
