@@ -14,7 +14,7 @@ import { milliseconds, type Duration } from "../time.ts";
 import { keyBytes, type Entry } from "../values.ts";
 import { jsonBody, queuePath, transactionJson, ttlText } from "../wire.ts";
 import { errorText } from "./error-text.ts";
-import { sendFinish, type JobClaim } from "./requests.ts";
+import { sendFinish, type FinishKind, type JobClaim } from "./requests.ts";
 
 /** What becomes of a failed job, in place of its backoff. Give at most one of these. */
 export interface FailOptions {
@@ -152,10 +152,22 @@ export class Job extends Lock {
       );
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
-      await sendFinish(this.#caller, this);
-      this.#isSettled = true;
-      this.end();
+      await this.#delete("write");
     }
+  }
+
+  /**
+   * Like `finish`, for a worker whose function has neither finished nor failed the job. After a
+   * lost answer, it may reject with `lock_lost` and an unknown outcome, though the job is deleted.
+   */
+  static finishRepeatably(job: Job): Promise<void> {
+    return job.#delete("repeatable");
+  }
+
+  async #delete(kind: FinishKind): Promise<void> {
+    await sendFinish(this.#caller, this, kind);
+    this.#isSettled = true;
+    this.end();
   }
 
   /**

@@ -47,6 +47,12 @@ export interface Taken extends Grant {
   readonly isReplayed: boolean;
 }
 
+/**
+ * A finish deletes its job only once in any case. As a `write`, its answer is also kept, so that a
+ * repetition does not get `lock_lost`. That costs each replica a row.
+ */
+export type FinishKind = "write" | "repeatable";
+
 /** A node grants at most this many jobs to one request. */
 const countMax = 100;
 /** Time for which takes go alone after a node has refused to combine them. */
@@ -98,12 +104,12 @@ export class QueueRequests {
   }
 
   /** Deletes a job and ends its claim. Rejects with the code `lock_lost` if the claim has ended. */
-  async finish(claim: Claim): Promise<void> {
+  async finish(claim: Claim, kind: FinishKind): Promise<void> {
     const path = queuePath(lockKey(claim), { token: claim.token });
     const key = keyBytes(lockKey(claim));
     // A finish that left ahead of its neighbours would also split the next take.
     const combining = { mayCombine: this.#combinesFinishes, isInBurst: true };
-    const how = { kind: "write", isUrgent: true, ...combining } as const;
+    const how = { kind, isUrgent: true, ...combining } as const;
     answerWith(await this.#caller.call({ method: "DELETE", path, key, ...how }), "key");
   }
 
@@ -219,6 +225,6 @@ function refusesCount(error: unknown): boolean {
 }
 
 /** Deletes a job and ends its claim; see `QueueRequests.finish`. */
-export function sendFinish(caller: Caller, claim: Claim): Promise<void> {
-  return QueueRequests.of(caller).finish(claim);
+export function sendFinish(caller: Caller, claim: Claim, kind: FinishKind): Promise<void> {
+  return QueueRequests.of(caller).finish(claim, kind);
 }

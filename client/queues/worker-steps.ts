@@ -3,10 +3,10 @@ import type { Caller } from "../caller.ts";
 import { lockKey } from "../calls/key-names.ts";
 import { listJobs } from "../calls/queues.ts";
 import { peekEntry } from "../calls/read.ts";
-import { hasCode } from "../errors.ts";
+import { hasCode, OutcomeUnknownError } from "../errors.ts";
 import type { Setbacks } from "../setbacks.ts";
 import { sleep } from "../time.ts";
-import type { FailResult, Job } from "./job.ts";
+import { Job, type FailResult } from "./job.ts";
 
 /** A queue is not empty while a failed job returns within this time. */
 const retryMsMax = 60_000;
@@ -30,15 +30,16 @@ export async function finishJob(
 ): Promise<boolean> {
   for (let failures = 0; ; failures++) {
     try {
-      await job.finish();
+      await Job.finishRepeatably(job);
       return true;
     } catch (error) {
-      if (job.remainingMs === 0) {
-        return false;
-      }
-      if (hasCode(error, "lock_lost")) {
+      const mayBeDeleted = job.remainingMs > 0 || error instanceof OutcomeUnknownError;
+      if (mayBeDeleted && hasCode(error, "lock_lost")) {
         // The job may have deleted itself, or an attempt whose answer was lost has done so.
         return (await peekEntry(caller, lockKey(job), {}).catch(() => false)) === null;
+      }
+      if (job.remainingMs === 0) {
+        return false;
       }
       if (stop.aborted) {
         throw error;

@@ -48,7 +48,7 @@ async function scene(context: TestContext, jobs: number, front: Front = (_, pass
   await client.get("none");
   const states = async () => (await server.request({ url: `/v1/queues/${queue}` })).json();
   const waiting = () => until(() => server.keyspace.callLimits.load.watchers === 1);
-  return { server, client, counts, others, add, states, waiting };
+  return { server, client, transport, counts, others, add, states, waiting };
 }
 
 function until(holds: () => boolean | Promise<boolean>) {
@@ -165,4 +165,19 @@ test("a job goes back that a node grants after its client has lost the request",
   assert.equal((await passLost?.(context.signal))?.status, 200);
   await until(async () => (await states()).waiting === 1);
   await job.finish();
+});
+
+test("a worker that loses the answer to a finish reports no lost job", async (context) => {
+  const { client, transport, others } = await scene(context, 1);
+  const { send } = transport;
+  transport.send = async (request, signal) => {
+    const passed = await send(request, signal);
+    const isFirst = request.method === "DELETE" && passed.status === 200;
+    return isFirst ? passed.bytes().then(() => answer(502, {})) : passed;
+  };
+  const errors: unknown[] = [];
+  const options = { untilEmpty: true, onError: (error: unknown) => errors.push(error) };
+  await client.work(queue, options, async () => {});
+  assert.equal(others.filter((each) => each === "DELETE queues").length, 2);
+  assert.deepEqual(errors, []);
 });
