@@ -1,3 +1,4 @@
+import { tagOf } from "../../cluster/sharding/routing.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import type { FreeKey } from "../../storage/machine/queues.ts";
@@ -38,6 +39,12 @@ interface Taker {
   readonly fail: (error: unknown) => void;
 }
 
+interface SearchTerms {
+  readonly deadlineMs: number;
+  readonly lastMove: number;
+  readonly isConfirmed: boolean;
+}
+
 /**
  * Time for which a chosen key is not chosen again. The taker usually claims the key within
  * milliseconds. If it has not claimed the key after this time, its node has probably failed.
@@ -50,6 +57,8 @@ const reservedMs = 1000;
 const searchesMax = 4;
 /** Maximum number of keys that one search returns. */
 const keysPerSearch = 2 * takenKeysMax;
+/** Most keys that one take asks of a leader that chooses them one by one, whatever their size. */
+const singleChoicesMax = 16;
 const keyList = list(bytesField);
 
 /**
@@ -77,8 +86,9 @@ export class FreeKeys {
 
   /**
    * Resolves to the first keys with this prefix that are neither locked nor chosen for another
-   * taker. The choice takes into account all writes that were acknowledged before the call. It is
-   * encoded for `decodeChoice`. Resolves to null if this node does not lead the shard.
+   * taker. The choice takes into account all writes that were acknowledged before the call, except
+   * as `#mayHurry` says. It is encoded for `decodeChoice`. Resolves to null if this node does not
+   * lead the shard.
    */
   async choose(
     shard: ShardId,
@@ -100,7 +110,7 @@ export class FreeKeys {
         waiting.push(taker);
       }
     });
-    return choice === null || !this.#options.leads(shard) ? null : encodeChoice(choice);
+    return choice === null || !this.#options.leads(shard) ? null : encodeChoice(choice, count);
   }
 
   /** Searches until all takers have a choice, including takers that arrive during a search. */
@@ -113,7 +123,10 @@ export class FreeKeys {
       const deadlineMs = Math.max(...served.map((taker) => taker.deadlineMs));
       try {
         const lastMove = this.#options.machine(shard)?.ownership.lastMove ?? 0;
-        const found = await this.#search(shard, prefix, served, { deadlineMs, lastMove });
+        const search = (isConfirmed: boolean) =>
+          this.#search(shard, prefix, served, { deadlineMs, lastMove, isConfirmed });
+        const quick = this.#mayHurry(prefix, served) ? await search(false) : null;
+        const found = quick ?? (await search(true));
         served.forEach(({ choose }, at) =>
           choose(
             found && { keys: found.shares[at] ?? [], lastMove, isUnsettled: found.isUnsettled },
@@ -127,18 +140,29 @@ export class FreeKeys {
   }
 
   /**
+   * Returns whether to search before a quorum confirms that this node leads. A queue without a tag
+   * has no common order, so only the answer that it is empty must be current.
+   */
+  #mayHurry(prefix: Uint8Array, takers: readonly Taker[]): boolean {
+    this.#forgetOld();
+    const isBusy = this.#reserved.size > 0 && takers.every(({ count }) => count > 1);
+    return isBusy && tagOf(prefix) === null;
+  }
+
+  /**
    * Reserves the next free keys for each taker. Resolves to null if no quorum confirms that this
    * node leads, if its replica is damaged, or if a move after `lastMove` has changed the shard.
+   * Without `isConfirmed`, it asks no quorum, and resolves to null unless each taker gets a key.
    */
   async #search(
     shard: ShardId,
     prefix: Uint8Array,
     takers: readonly Taker[],
-    { deadlineMs, lastMove }: { readonly deadlineMs: number; readonly lastMove: number },
+    { deadlineMs, lastMove, isConfirmed }: SearchTerms,
   ): Promise<{ readonly shares: readonly Uint8Array[][]; readonly isUnsettled: boolean } | null> {
     const { localReads, machine, clock } = this.#options;
     try {
-      let isCurrent = await localReads.confirm(shard, deadlineMs);
+      let isCurrent = !isConfirmed || (await localReads.confirm(shard, deadlineMs));
       const from = machine(shard);
       // A transaction may have added a job. Claimed jobs do not matter, whatever becomes of them.
       const isFree = (name: string): boolean => !from?.lockHolder(Buffer.from(name, "latin1"));
@@ -167,6 +191,9 @@ export class FreeKeys {
         return null;
       }
       const shares = sharesOf(free, takers, (key) => from.storedBytesOf(key));
+      if (!isConfirmed && shares.some(({ length }) => length === 0)) {
+        return null;
+      }
       shares.flat().forEach((key) => this.#reserved.set(nameOf(key), clock() + reservedMs));
       return {
         shares: shares.map((share) => share.map(({ key }) => key)),
@@ -211,12 +238,12 @@ function sharesOf(
 }
 
 /**
- * Encodes a choice as 1 and its key, as 2 and several keys, or as 0 and the digits of the last
- * move, if there was one. A space follows them if the queue is settled. Earlier releases ignore it,
- * and never send it.
+ * Encodes a choice as 1 and its key, as 2 and the keys for a `count` above 1, or as 0 and the
+ * digits of the last move, if there was one. A space follows them if the queue is settled. Earlier
+ * releases ignore it, and never send it.
  */
-function encodeChoice({ keys, lastMove, isUnsettled }: Choice): Uint8Array {
-  if (keys.length > 1) {
+function encodeChoice({ keys, lastMove, isUnsettled }: Choice, count: number): Uint8Array {
+  if (count > 1 && keys.length > 0) {
     return Buffer.concat([Uint8Array.of(2), encodeWith(keyList.write, keys)]);
   }
   const digits = Buffer.from(`${lastMove === 0 ? "" : lastMove}${isUnsettled ? "" : " "}`);
@@ -231,4 +258,24 @@ export function decodeChoice(bytes: Uint8Array): Choice {
   }
   const keys = bytes[0] === 1 ? [rest] : decodeWith(keyList.read, rest);
   return { keys, lastMove: 0, isUnsettled: false };
+}
+
+/**
+ * Completes the choice of a leader of an earlier release, which ignores `count`. `ask` gets one
+ * more choice from it.
+ */
+export async function withFurtherKeys(
+  first: Uint8Array,
+  count: number,
+  ask: () => Promise<readonly Uint8Array[]>,
+): Promise<readonly Uint8Array[]> {
+  const { keys } = decodeChoice(first);
+  if (first[0] !== 1 || count === 1) {
+    return keys;
+  }
+  const further = await Promise.allSettled(
+    Array.from({ length: Math.min(count, singleChoicesMax) - 1 }, ask),
+  );
+  const found = further.flatMap((each) => (each.status === "fulfilled" ? each.value : []));
+  return [...keys, ...found].sort((a, b) => Buffer.compare(a, b));
 }

@@ -22,7 +22,7 @@ import {
 } from "./attempts.ts";
 import { diskFull, keyMoving, mayPassAlone, snapshotExpired, tooMuchQueued } from "./failures.ts";
 import { encodeForwardedQuery } from "./forwarded-query.ts";
-import { decodeChoice } from "./free-keys.ts";
+import { decodeChoice, withFurtherKeys } from "./free-keys.ts";
 import type { LocalRead, LocalReads } from "./local-reads.ts";
 import type { RequestWindow } from "./request-window.ts";
 import { NamespaceRouter } from "./namespace-router.ts";
@@ -384,7 +384,8 @@ export class Router {
         onUnsettled?.();
       }
       if (keys.length > 0 || this.#leadOf(shard, lastMove) === 0) {
-        return keys;
+        const one = { prefix, count: 1 };
+        return withFurtherKeys(value, count, () => this.chooseKeys(shard, one, context));
       }
       await this.#retries.follow(routed, []);
     }
