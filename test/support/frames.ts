@@ -95,6 +95,17 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
         client: "",
       },
       {
+        id: 9,
+        shard: ShardId(1),
+        kind: "choose",
+        epoch: 1,
+        timeoutMs: 1000,
+        payload: bytes(5),
+        trace: "",
+        client: "",
+        count: 64,
+      },
+      {
         id: 3,
         shard: ShardId(0),
         kind: "load",

@@ -88,6 +88,20 @@ test("a waiting worker does not poll, and gets a due job within a second", async
   await startBetween(cluster, dueMs, dueMs + 1000);
 });
 
+test("takes of several jobs get them in order through every node", async () => {
+  const cluster = await startAt(3, () => ({ shards: 2 }));
+  for (const name of names) {
+    await add(cluster, `{tag}${name}`);
+  }
+  const request = { prefix: bytes("{tag}q/"), owner: "w", ttlMs: 60_000, waitMs: 0, count: 3 };
+  const answers: string[] = [];
+  for (const via of ["n1", "n2", "n3", "n1"]) {
+    const taken = await use(cluster, (_, call, queues) => queues.takeSeveral(request, call), via);
+    answers.push(taken.map(({ key }) => Buffer.from(key).toString().at(-1)).join(""));
+  }
+  assert.deepEqual(answers, ["012", "345", "67", ""]);
+});
+
 test("a waiting worker gets a job whose chooser has not claimed it", async () => {
   const cluster = await startAt(1, () => ({ shards: 1 }));
   await add(cluster, "q/1");
