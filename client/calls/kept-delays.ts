@@ -29,22 +29,32 @@ export async function keepingDelays<T>(
   send: (members: readonly KeptDelay[]) => Promise<T>,
   mayRepeat = true,
 ): Promise<T> {
-  if (keys.length === 0) {
+  const [first] = keys;
+  if (first === undefined) {
     return send([]);
   }
   const startMs = now();
-  const asks = mayRepeat && startMs - (refusedMs.get(caller) ?? -Infinity) >= askAgainMs;
+  const asks = startMs - (refusedMs.get(caller) ?? -Infinity) >= askAgainMs;
+  const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
   if (asks) {
+    let isAccepted = false;
+    const sendKeeping = (): Promise<T> => send(keys.map(() => ({ delay: "keep" })));
     try {
-      return await send(keys.map(() => ({ delay: "keep" })));
+      if (mayRepeat) {
+        return await sendKeeping();
+      }
+      await tryKeeping(caller, first, call);
+      isAccepted = true;
     } catch (error) {
       const isRefused = hasCode(error, "bad_request") || hasCode(error, "unknown_parameter");
       if (!isRefused || !(error instanceof NotDoneError)) {
         throw error;
       }
     }
+    if (isAccepted) {
+      return sendKeeping();
+    }
   }
-  const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
   const members: KeptDelay[] = [];
   for (let at = 0; at < keys.length; at += readsAtOnce) {
     const some = keys.slice(at, at + readsAtOnce);
@@ -86,6 +96,19 @@ export function keepingDelaysOf<T>(
 function isUnchanged({ op, target, value }: wire.Document): boolean {
   const isCounter = target === "revision" || target === "version";
   return op === "=" && (isCounter ? value !== "0" : target === "value" || target === "number");
+}
+
+/** Sends a put that cannot succeed. Throws if the cluster refuses its `delay`. */
+async function tryKeeping(caller: Caller, key: Uint8Array, options: CallOptions): Promise<void> {
+  const path = wire.keyPath(key, { delay: "keep" });
+  const headers = wire.conditionHeaders(String(Number.MAX_SAFE_INTEGER));
+  await caller
+    .call({ method: "PUT", kind: "read", path, key, headers }, options)
+    .catch((error: unknown) => {
+      if (!hasCode(error, "precondition_failed")) {
+        throw error;
+      }
+    });
 }
 
 async function copiedDelayOf(

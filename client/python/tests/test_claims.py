@@ -198,6 +198,6 @@ def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeyp
             assert client.get(job).version == version
             assert next(iter(client.jobs(key + "/"))).delay > timedelta(hours=1)
         copies = sum(b"job_state" in piece for piece in proxy.requests)
-        assert copies == (1 if has_keep else len(ways))
+        assert copies == (0 if has_keep else len(ways))
         with pytest.raises(ValueError, match="time zone"):
             client.enqueue(key + "/", "job", at=at.replace(tzinfo=None))

@@ -144,11 +144,10 @@ def test_each_option_reaches_the_request(plan, route, query, headers):
 
 
 def test_uploads_and_jobs_have_their_options():
-    # The first request reads the delay that the upload must keep.
-    (_, step), _ = run(
-        large.upload(CLUSTER, "k", SimpleNamespace(), **STORE), answer({"items": []})
-    )
-    assert (query_of(step), step.headers, step.silence) == ({**KEY, "ttl": "5000ms"}, STORED, 2)
+    plan = large.upload(CLUSTER, "k", SimpleNamespace(), **STORE)
+    [_, step], _ = run(plan, refusal("precondition_failed"))
+    query = {**KEY, "ttl": "5000ms", "delay": "keep"}
+    assert (query_of(step), step.headers, step.silence) == (query, STORED, 2)
     step = next(claims.enqueue(CLUSTER, "q/", "v", content_type="a/b", timeout=2))
     assert (step.headers["content-type"], step.body, step.silence <= 2) == ("a/b", b"v", True)
 
@@ -160,7 +159,8 @@ def test_each_option_of_an_operation_reaches_the_body():
         (Put("k", "v", if_revision=0), {"op": "put", **text, "if_none_match": "*"}),
         (
             Put("k", b"\xff", ttl=5, content_type="a/b", if_revision=3),
-            {"op": "put", **binary, "ttl": "5000ms", "content_type": "a/b", "if_match": "3"},
+            {"op": "put", **binary, "ttl": "5000ms", "content_type": "a/b", "if_match": "3"}
+            | {"delay": "keep"},
         ),
         (Delete("k", if_revision=3), {"op": "delete", "if_match": "3"}),
         (Increment("k", -2, ttl="keep"), {"op": "increment", "by": "-2", "ttl": "keep"}),

@@ -10,7 +10,7 @@ from .calls import Cluster, Request, call
 from .errors import NotDoneError
 from .steps import Plan
 from .surroundings import monotonic
-from .values import Document, Duration, Key, key_bytes, key_of
+from .values import Document, Duration, Key, key64, key_bytes, key_of, write_headers
 
 T = TypeVar("T")
 
@@ -41,13 +41,18 @@ def keeping_delays(
     """
     if not keys:
         return (yield from send([]))
-    asks = may_repeat and monotonic() - cluster.keep_refused >= _ASK_AGAIN_SECONDS
+    asks = monotonic() - cluster.keep_refused >= _ASK_AGAIN_SECONDS
     if asks:
+        keeping = [{"delay": "keep"}] * len(keys)
         try:
-            return (yield from send([{"delay": "keep"}] * len(keys)))
+            if may_repeat:
+                return (yield from send(keeping))
+            yield from _try_keeping(cluster, keys[0], timeout)
         except NotDoneError as error:
             if error.code not in ("bad_request", "unknown_parameter"):
                 raise
+        else:
+            return (yield from send(keeping))
     members = []
     for key in keys:
         members.append((yield from _copied_delay(cluster, key, timeout)))
@@ -72,6 +77,17 @@ def put_keeping_delay(
     keys = [key] if "if-match" in request.headers and not names_start else []
     may_repeat = isinstance(request.body, bytes)
     return (yield from keeping_delays(cluster, keys, send, timeout, may_repeat))
+
+
+def _try_keeping(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[None]:
+    """Sends a put that cannot succeed. Raises if the cluster refuses its delay."""
+    query = {"key64": key64(key), "delay": "keep"}
+    request = Request("PUT", "/v1/kv", query, write_headers(2**53 - 1, None), b"")
+    try:
+        yield from call(cluster, request, timeout)
+    except NotDoneError as error:
+        if error.code != "precondition_failed":
+            raise
 
 
 def _copied_delay(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[Document]:
