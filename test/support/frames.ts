@@ -63,59 +63,7 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
       shard: ShardId(position * 97),
       message,
     })),
-    requests: [
-      {
-        id: 1,
-        shard: ShardId(0),
-        kind: "write",
-        epoch: 0,
-        timeoutMs: 1234.5,
-        payload: bytes(300),
-        trace: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
-        client: "12 user 7 ann",
-      },
-      {
-        id: largest,
-        shard: ShardId(2 ** 31 - 1),
-        kind: "read",
-        epoch: largest,
-        timeoutMs: 0,
-        payload: bytes(0),
-        trace: "",
-        client: "",
-      },
-      {
-        id: 2,
-        shard: ShardId(1),
-        kind: "watch",
-        epoch: 1,
-        timeoutMs: 10_000,
-        payload: bytes(10),
-        trace: "",
-        client: "",
-      },
-      {
-        id: 9,
-        shard: ShardId(1),
-        kind: "choose",
-        epoch: 1,
-        timeoutMs: 1000,
-        payload: bytes(5),
-        trace: "",
-        client: "",
-        count: 64,
-      },
-      {
-        id: 3,
-        shard: ShardId(0),
-        kind: "load",
-        epoch: 0,
-        timeoutMs: 1000,
-        payload: bytes(0),
-        trace: "",
-        client: "",
-      },
-    ],
+    requests: someRequests(),
     responses: allResponses(),
     digests: [
       {
@@ -266,4 +214,60 @@ function quietMessages(from: NodeId, to: NodeId): readonly Message[] {
 
 function bytes(length: number): Uint8Array {
   return Uint8Array.from({ length }, (_, position) => (position * 31) % 256);
+}
+
+function someRequests(): Frame["requests"] {
+  return [
+    {
+      id: 1,
+      shard: ShardId(0),
+      kind: "write",
+      epoch: 0,
+      timeoutMs: 1234.5,
+      payload: bytes(300),
+      trace: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+      client: "12 user 7 ann",
+    },
+    {
+      id: largest,
+      shard: ShardId(2 ** 31 - 1),
+      kind: "read",
+      epoch: largest,
+      timeoutMs: 0,
+      payload: bytes(0),
+      trace: "",
+      client: "",
+    },
+    {
+      id: 2,
+      shard: ShardId(1),
+      kind: "watch",
+      epoch: 1,
+      timeoutMs: 10_000,
+      payload: bytes(10),
+      trace: "",
+      client: "",
+    },
+    {
+      id: 3,
+      shard: ShardId(0),
+      kind: "load",
+      epoch: 0,
+      timeoutMs: 1000,
+      payload: bytes(0),
+      trace: "",
+      client: "",
+    },
+    {
+      id: 9,
+      shard: ShardId(1),
+      kind: "choose",
+      epoch: 1,
+      timeoutMs: 1000,
+      payload: bytes(5),
+      trace: "",
+      client: "",
+      count: 64,
+    },
+  ];
 }
