@@ -1,7 +1,11 @@
-/** Keeps the delay of a job that is read and written back, also on clusters of earlier releases. */
+/**
+ * Keeps the delay of a job that is read and written back below feature level 7, at which nodes
+ * begin to do so. That needs a list, so it is only for keys that `enqueue` has named.
+ */
 import type { Caller, CallOptions } from "../caller.ts";
 import { hasCode, NotDoneError } from "../errors.ts";
 import { now } from "../time.ts";
+import { textOf } from "../values.ts";
 import * as wire from "../wire.ts";
 import { idOf } from "./key-names.ts";
 
@@ -14,6 +18,7 @@ export interface KeptDelay {
 /** Time after which a client asks again for a `delay` of `keep`, which its cluster has refused. */
 const askAgainMs = 60_000;
 const readsAtOnce = 16;
+const jobNamePattern = /\d{15}-\d{6}-[\w-]+$/;
 const refusedMs = new WeakMap<Caller, number>();
 
 /**
@@ -29,9 +34,9 @@ export async function keepingDelays<T>(
   send: (members: readonly KeptDelay[]) => Promise<T>,
   mayRepeat = true,
 ): Promise<T> {
-  const [first] = keys;
+  const first = keys.find(isEnqueued);
   if (first === undefined) {
-    return send([]);
+    return send(keys.map(() => ({})));
   }
   const startMs = now();
   const asks = startMs - (refusedMs.get(caller) ?? -Infinity) >= askAgainMs;
@@ -92,6 +97,10 @@ export function keepingDelaysOf<T>(
   });
 }
 
+function isEnqueued(key: Uint8Array): boolean {
+  return jobNamePattern.test(textOf(key.subarray(-64)));
+}
+
 /** Returns whether a comparison requires a key to be as it was read. */
 function isUnchanged({ op, target, value }: wire.Document): boolean {
   const isCounter = target === "revision" || target === "version";
@@ -116,6 +125,9 @@ async function copiedDelayOf(
   key: Uint8Array,
   options: CallOptions,
 ): Promise<KeptDelay> {
+  if (!isEnqueued(key)) {
+    return {};
+  }
   try {
     const state = await jobStateOf(caller, key, "linearizable", options);
     return state?.["delay_ms"] === undefined ? {} : { job_state: state };

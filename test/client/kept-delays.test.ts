@@ -64,6 +64,17 @@ for (const featureLevel of [6, 7]) {
     const starts =
       featureLevel === 7 ? [{ delay: "2h" } as const, { at }] : [{ delay: "2h" } as const];
     const keeping = featureLevel === 7 ? { ...ofClient, ...ofOthers } : ofClient;
+    await context.test("a key with a name of its own needs no further request", async (own) => {
+      await using client = new Flotilla({ endpoints: url });
+      const lists = own.mock.method(server.keyspace, "scan").mock;
+      for (const [name, way] of Object.entries(ofClient)) {
+        await client.put("{q}named/1", { text: "old" }, { delay: "2h" });
+        lists.resetCalls();
+        await way(client, (await client.get("{q}named/1")) ?? assert.fail(), url);
+        assert.equal(lists.callCount(), 0, name);
+        assert.ok(featureLevel < 7 || (await client.queue("{q}named/")).delayed === 1, name);
+      }
+    });
     for (const [name, way] of Object.entries({ ...keeping, ...ending })) {
       await context.test(`${name in ending ? "ends with" : "survives"} ${name}`, async () => {
         await using client = new Flotilla({ endpoints: url });

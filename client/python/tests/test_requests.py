@@ -63,12 +63,7 @@ def run(plan, *answers):
             {**KEY, "consistency": "stale"},
             {},
         ),
-        (
-            keys.put(CLUSTER, "k", "v", **STORE),
-            "PUT kv",
-            {**KEY, "ttl": "5000ms", "delay": "keep"},
-            STORED,
-        ),
+        (keys.put(CLUSTER, "k", "v", **STORE), "PUT kv", {**KEY, "ttl": "5000ms"}, STORED),
         (
             keys.delete(CLUSTER, "k", if_revision=3, **WRITE),
             "DELETE kv",
@@ -144,10 +139,8 @@ def test_each_option_reaches_the_request(plan, route, query, headers):
 
 
 def test_uploads_and_jobs_have_their_options():
-    plan = large.upload(CLUSTER, "k", SimpleNamespace(), **STORE)
-    [_, step], _ = run(plan, refusal("precondition_failed"))
-    query = {**KEY, "ttl": "5000ms", "delay": "keep"}
-    assert (query_of(step), step.headers, step.silence) == (query, STORED, 2)
+    step = next(large.upload(CLUSTER, "k", SimpleNamespace(), **STORE))
+    assert (query_of(step), step.headers, step.silence) == ({**KEY, "ttl": "5000ms"}, STORED, 2)
     step = next(claims.enqueue(CLUSTER, "q/", "v", content_type="a/b", timeout=2))
     assert (step.headers["content-type"], step.body, step.silence <= 2) == ("a/b", b"v", True)
 
@@ -159,8 +152,7 @@ def test_each_option_of_an_operation_reaches_the_body():
         (Put("k", "v", if_revision=0), {"op": "put", **text, "if_none_match": "*"}),
         (
             Put("k", b"\xff", ttl=5, content_type="a/b", if_revision=3),
-            {"op": "put", **binary, "ttl": "5000ms", "content_type": "a/b", "if_match": "3"}
-            | {"delay": "keep"},
+            {"op": "put", **binary, "ttl": "5000ms", "content_type": "a/b", "if_match": "3"},
         ),
         (Delete("k", if_revision=3), {"op": "delete", "if_match": "3"}),
         (Increment("k", -2, ttl="keep"), {"op": "increment", "by": "-2", "ttl": "keep"}),
@@ -168,7 +160,6 @@ def test_each_option_of_an_operation_reaches_the_body():
     ]
     operations, compare = [each for each, _ in cases], [Compare("k", "number", "<=", 3)]
     step = next(several.txn(CLUSTER, operations, compare=compare, failure=[Get("k")]))
-    cases[1][1]["delay"] = "keep"  # A put that requires a revision writes its key back.
     assert json.loads(step.body) == {
         "compare": [{**KEY, "target": "number", "op": "<=", "value": "3"}],
         "success": [KEY | expected for _, expected in cases],

@@ -1,6 +1,7 @@
 """The start of a job, and how it is kept when the job is read and written back."""
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -16,6 +17,7 @@ T = TypeVar("T")
 
 #: Time after which a client asks again for a delay of "keep", which its cluster has refused.
 _ASK_AGAIN_SECONDS = 60
+_JOB_NAME = re.compile(rb"\d{15}-\d{6}-[\w-]+\Z")
 
 
 def time_text(at: datetime | None) -> str | None:
@@ -37,10 +39,11 @@ def keeping_delays(
 ) -> Plan[T]:
     """Sends puts that hold only if their keys are unchanged. `send` gets members for each key.
 
-    If the cluster cannot keep delays, they are read, and written again with their remaining time.
+    Below feature level 7, a delay is read, and written again with its remaining time. That needs a
+    list, so it is only for keys that `enqueue` has named.
     """
-    if not keys:
-        return (yield from send([]))
+    if not any(map(_is_enqueued, keys)):
+        return (yield from send([{}] * len(keys)))
     asks = monotonic() - cluster.keep_refused >= _ASK_AGAIN_SECONDS
     if asks:
         keeping = [{"delay": "keep"}] * len(keys)
@@ -79,6 +82,10 @@ def put_keeping_delay(
     return (yield from keeping_delays(cluster, keys, send, timeout, may_repeat))
 
 
+def _is_enqueued(key: Key) -> bool:
+    return _JOB_NAME.search(key_bytes(key)[-64:]) is not None
+
+
 def _try_keeping(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[None]:
     """Sends a put that cannot succeed. Raises if the cluster refuses its delay."""
     query = {"key64": key64(key), "delay": "keep"}
@@ -91,6 +98,8 @@ def _try_keeping(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[N
 
 
 def _copied_delay(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[Document]:
+    if not _is_enqueued(key):
+        return {}
     request = Request("GET", "/v1/kv", {"prefix": key_bytes(key), "limit": 1, "keys_only": "true"})
     try:
         items = (yield from call(cluster, request, timeout)).json()["items"]
