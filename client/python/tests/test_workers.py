@@ -173,8 +173,12 @@ def test_a_job_stays_if_its_function_has_seen_the_stop(kind, observer, key, capl
         leave_loop(job, stop)
         raise InterruptedError
 
+    def in_pool(job, stop):
+        with ThreadPoolExecutor() as pool:
+            pool.submit(leave_loop, job, stop).result()
+
     observer.enqueue(key, "30 rows")
-    for function in leave_loop, give_up, lambda _job, stop: stop.set() or stop.wait():
+    for function in leave_loop, give_up, in_pool, lambda _job, stop: stop.set() or stop.wait():
         caplog.clear()
         work(kind, key, function, backoff=60)
         assert failures(observer, key) == [(0, None)]
@@ -183,6 +187,17 @@ def test_a_job_stays_if_its_function_has_seen_the_stop(kind, observer, key, capl
     assert failures(observer, key) == []
     observer.enqueue(key, "ignores the stop")
     work(kind, key, lambda _job, stop: stop.set())
+    assert failures(observer, key) == []
+
+
+def test_a_job_is_done_if_only_the_main_thread_has_seen_the_stop(observer, key):
+    stop, seen = threading.Event(), threading.Event()
+    observer.enqueue(key, "ignores the stop")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(observer.work, key, lambda _: stop.set() or seen.wait(PATIENCE), stop=stop)
+        assert stop.wait(PATIENCE)
+        assert stop.is_set()
+        seen.set()
     assert failures(observer, key) == []
 
 

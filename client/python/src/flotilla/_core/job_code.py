@@ -5,17 +5,41 @@ import functools
 import inspect
 import signal
 import sys
+import threading
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
-from itertools import pairwise
+from itertools import count, pairwise
 from typing import Any
 
 _GENERATOR = "the function of a job must not be a generator, because its body would never run"
 _COROUTINE = "an `async def` needs the method `work` of AsyncClient"
 
-#: The function that runs in this context calls it when it finds `stop` set.
-on_stop_seen = contextvars.ContextVar[Callable[[], None]]("on_stop_seen", default=lambda: None)
+
+class Run:
+    """One call of a job's function, until `end`. Calls `note` if it may have seen `stop`.
+
+    A new thread or a pool does not inherit the context that tells who looks at the event. So a look
+    from any other thread counts for all calls that were running when it began. Only `bystanders`
+    are known not to work for the function.
+    """
+
+    def __init__(self, stop: object, bystanders: set[int | None], note: Callable[[], None]):
+        self.stop = stop
+        self.bystanders = bystanders
+        self.note = note
+        self.began = next(_moments)
+        self._token = _current.set(self)
+        _runs.add(self)
+
+    def end(self) -> None:
+        _runs.discard(self)
+        _current.reset(self._token)
+
+
+_current = contextvars.ContextVar[Run | None]("run", default=None)
+_runs = set[Run]()
+_moments = count()
 
 
 def check_function(function: object, *, can_await: bool) -> None:
@@ -41,7 +65,7 @@ def mistake_in(result: object) -> TypeError | None:
 
 
 def observe(stop: Any) -> bool:
-    """Lets an event tell `on_stop_seen` when it is found set. Returns whether the event can.
+    """Lets an event tell each `Run` when it is found set. Returns whether the event can.
 
     A function that returns after that may have left its work undone. Nothing else shows it,
     because the function gets the event from the program, and not from the worker.
@@ -51,22 +75,40 @@ def observe(stop: Any) -> bool:
             method = getattr(stop, name, None)
             if method is not None and getattr(method, "func", None) not in (_look, _await_look):
                 look = _await_look if inspect.iscoroutinefunction(method) else _look
-                setattr(stop, name, functools.partial(look, method))
+                setattr(stop, name, functools.partial(look, stop, method))
     except AttributeError:
         return False
     return True
 
 
-def _look(method: Callable[..., bool], /, *args: object, **kwargs: object) -> bool:
-    if is_set := method(*args, **kwargs):
-        on_stop_seen.get()()
-    return is_set
+def is_set(stop: Any) -> bool:
+    """Looks at the event for a worker. That concerns only a job within which the worker runs."""
+    method = stop.is_set
+    if getattr(method, "func", None) is _look:
+        method = method.args[1]
+    if (result := bool(method())) and (run := _current.get()) is not None:
+        run.note()
+    return result
 
 
-async def _await_look(method: Callable[[], Awaitable[bool]]) -> bool:
-    is_set = await method()
-    on_stop_seen.get()()
-    return is_set
+def _look(stop: object, method: Callable[..., bool], /, *args: object, **kwargs: object) -> bool:
+    began = next(_moments)
+    result = method(*args, **kwargs)
+    if result and (own := _current.get()) is not None:
+        own.note()
+    elif result:
+        thread = threading.get_ident()
+        for run in _runs.copy():
+            if run.stop is stop and run.began < began and thread not in run.bystanders:
+                run.note()
+    return result
+
+
+async def _await_look(_stop: object, method: Callable[[], Awaitable[bool]]) -> bool:
+    result = await method()
+    if (run := _current.get()) is not None:
+        run.note()
+    return result
 
 
 def is_interruption(error: BaseException) -> bool:

@@ -1,5 +1,6 @@
 """The rules of `work`: what a worker takes, what becomes of each job, and when it ends."""
 
+import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
@@ -71,6 +72,7 @@ class Worker:
         self._query = claims.take_query(prefix, options.ttl, options.policy)
         self._outages = Outages(cluster, f"the worker of {key_text(prefix)!r}")
         self._sees_looks = options.stop is None or job_code.observe(options.stop)
+        self._bystanders = {threading.main_thread().ident, threading.get_ident()}
         #: The number of takes in progress.
         self.takes = 0
         self._reserved = 0
@@ -84,7 +86,7 @@ class Worker:
 
     def is_stopped(self) -> bool:
         stop = self._options.stop
-        if stop is not None and stop.is_set():
+        if stop is not None and job_code.is_set(stop):
             self._is_ending = True
         return self._is_ending
 
@@ -167,13 +169,12 @@ class Worker:
         return False
 
     def watch(self, claim: Claim) -> Callable[[], None]:
-        """Notes on the claim if this context finds `stop` set. Returns what ends that."""
+        """Notes on the claim if its function may have seen `stop`. Returns what ends that."""
 
         def note() -> None:
             claim.has_seen_stop = True
 
-        token = job_code.on_stop_seen.set(note)
-        return lambda: job_code.on_stop_seen.reset(token)
+        return job_code.Run(self._options.stop, self._bystanders, note).end
 
     def settle(self, claim: Claim, result: object, error: BaseException | None) -> Plan[None]:
         """Finishes a job only if its function has certainly done the work, or reports `error`."""

@@ -161,7 +161,7 @@ class AsyncWork(Generic[J]):
         await asyncio.wait([call], timeout=_CLEAN_UP_SECONDS)
 
     async def _call(self, job: J, claim: Claim) -> _Ending:
-        self._worker.watch(claim)
+        unwatch = self._worker.watch(claim)
         try:
             result = self._function(job)
             if inspect.isawaitable(result):
@@ -172,6 +172,8 @@ class AsyncWork(Generic[J]):
             return result, None
         except BaseException as error:
             return None, error
+        finally:
+            unwatch()
 
 
 def _rest_of(result: object) -> Coroutine[Any, Any, object] | asyncio.Future[object] | None:
