@@ -1,7 +1,7 @@
 /** Runs the command of `flotilla work` for one job, and decides what becomes of the job. */
 import { FlotillaError, hasCode } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
-import type { FailOptions, Job } from "../queues/job.ts";
+import { type FailOptions, type Job, refusedPauseMs } from "../queues/job.ts";
 import { fateText, finishJob, isFaultOfValue, type WorkerContext } from "../queues/worker-steps.ts";
 import { setbackPauseMs } from "../setbacks.ts";
 import { after, sleep } from "../time.ts";
@@ -59,7 +59,11 @@ export async function attempt(worker: CommandContext, job: Job): Promise<Fate> {
   }
   const cause = `the command ended with ${signal ?? code}`;
   if (next !== null) {
-    return fail(job, cause, errors, next);
+    const fate = await fail(job, cause, errors, next);
+    if (!worker.hasRetries && Object.keys(next).length === 0) {
+      await sleep(refusedPauseMs, worker.interrupts.signal);
+    }
+    return fate;
   }
   if (code === 0) {
     return finish(worker, job);

@@ -10,7 +10,7 @@ import { Lock } from "../lock.ts";
 import type { Operation } from "../operations.ts";
 import { Scope } from "../scope.ts";
 import { warn } from "../setbacks.ts";
-import { milliseconds, type Duration } from "../time.ts";
+import { milliseconds, sleep, type Duration } from "../time.ts";
 import { keyBytes, type Entry } from "../values.ts";
 import { jsonBody, queuePath, transactionJson, ttlText } from "../wire.ts";
 import { errorText } from "./error-text.ts";
@@ -35,6 +35,9 @@ export interface FailResult {
   /** Time until a delayed job returns. */
   readonly delayMs: number | undefined;
 }
+
+/** Keeps a job that has asked in vain to return later, or never, from running in a tight loop. */
+export const refusedPauseMs = 500;
 
 /** What a program has done with its job. */
 interface JobState {
@@ -198,8 +201,13 @@ export class Job extends Lock {
       // The cluster is too old, or there is no place for dead letters. The attempt still counts.
       const wish = JSON.stringify(next);
       warn(`${this.name} fails in the usual way, because ${wish} was refused: ${refusal.message}`);
-      return this.#sendFailure({ error });
     }
+    const result = await this.#sendFailure({ error });
+    if (result.state === "waiting") {
+      this.end();
+      await sleep(refusedPauseMs, this.#caller.closing);
+    }
+    return result;
   }
 
   async #sendFailure(report: object): Promise<FailResult> {
@@ -227,9 +235,14 @@ function nextAttemptOf(options: FailOptions): object | null {
 
 /** Returns a time as RFC 3339. Throws a RangeError if it is none, or lacks its zone. */
 export function timeOfDay(at: Date | string): string {
-  const hasZone = typeof at !== "string" || /^\d{4}-.*T.*(Z|[+-]\d\d:\d\d)$/i.test(at);
-  if (!hasZone || Number.isNaN(new Date(at).getTime())) {
+  if ((typeof at === "string" && !hasDayAndZone(at)) || Number.isNaN(new Date(at).getTime())) {
     throw new RangeError(`${String(at)} is not a time such as 2030-03-01T09:00:00Z`);
   }
   return new Date(at).toISOString();
+}
+
+function hasDayAndZone(text: string): boolean {
+  const day = /^(\d{4}-\d\d-\d\d)[T ].*(?:Z|[+-]\d\d:\d\d)$/i.exec(text)?.[1];
+  // `Date` takes February 30 for a day in March.
+  return day !== undefined && new Date(day).toJSON()?.startsWith(day);
 }

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { timeOfDay } from "../../client/queues/job.ts";
 import { Caller } from "../../client/caller.ts";
 import { FetchTransport } from "../../client/fetch-transport.ts";
 import { FlotillaClient } from "../../client/flotilla.ts";
@@ -55,7 +56,16 @@ test("A node that cannot name the next attempt still counts the failure", async 
   const transport = Object.assign(new FetchTransport(), { send });
   await using client = new FlotillaClient(new Caller(transport, { endpoints: "http://n1" }));
   const job = await client.take("q/");
+  const startMs = performance.now();
   assert.equal((await job.fail("bad", { final: true })).state, "waiting");
+  assert.ok(performance.now() - startMs > 400, "the job would run in a tight loop");
   assert.deepEqual(reports, [{ error: "bad", final: true }, { error: "bad" }]);
   assert.match(String(printed.calls[0]?.arguments[0]), /q\/1 fails in the usual way/);
+});
+
+test("The time of a next attempt may have a space, and its day must exist", () => {
+  assert.equal(timeOfDay("2028-02-29 00:30:00+01:00"), "2028-02-28T23:30:00.000Z");
+  for (const text of ["2027-02-29T09:00:00Z", "2027-13-01T09:00:00Z", "2027-03-01 09:00:00"]) {
+    assert.throws(() => timeOfDay(text), /is not a time/);
+  }
 });

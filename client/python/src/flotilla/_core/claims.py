@@ -46,6 +46,8 @@ _WAIT_MAX = 10.0
 #: A take that finds no job counts against the user's limit unless it waits for more than 5 s.
 _TAKE_WAIT_MIN = 6.0
 _TAKE_SILENCE = 2.0
+#: Keeps a job that has asked in vain to return later, or never, from running in a tight loop.
+_REFUSED_PAUSE = 0.5
 _LIMITED_SECONDS = 0.5
 #: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
 _TRUSTED = 0.9
@@ -533,10 +535,13 @@ def fail(
                 raise
             text = "the job %r fails in the usual way, because a node refuses `%s`: %s"
             logger.warning(text, claim.name, *wish, refusal)
-        return (yield from _report(cluster, claim, body))
+        state = yield from _report(cluster, claim, body)
     finally:
         # If the report is lost, the claim must expire. A release would not count as an attempt.
         claim.is_over = claim.is_settled = True
+    if state == "waiting":
+        yield Sleep(_REFUSED_PAUSE)
+    return state
 
 
 def _report(cluster: Cluster, claim: Claim, body: Document) -> Plan[JobState]:
