@@ -119,6 +119,13 @@ export interface TakeCommand {
 /** The lane of a suspect that runs apart from all others. */
 export const allLanes = "*";
 
+const lanesSuffix = Buffer.from("\0suspects");
+
+/** Returns the name of the lock that a node holds while it gives a lane of a queue to a suspect. */
+export function lockOfLanes(prefix: Uint8Array): Uint8Array {
+  return Buffer.concat([prefix, lanesSuffix]);
+}
+
 /** Returns whether two suspects of a queue must not run at the same time. */
 export function sharesLane(a: string, b: string): boolean {
   return a === b || a === allLanes || b === allLanes;
@@ -244,6 +251,10 @@ export const lockDescriptions: Descriptions<LockCommand> = {
     feature: ({ token, served }) => (token === null && served === null ? null : "lock_claims"),
     // A renewal changes only the row that the lock has. But its token may be out of date.
     grows: ({ lock, owner, token, wait }, shard) => {
+      // The lock of a queue's lanes is a step of a take, which works on a full disk.
+      if (!wait && lanesSuffix.equals(lock.subarray(-lanesSuffix.length))) {
+        return false;
+      }
       const holder = shard === null ? owner : (shard.holderOf(lock)?.owner ?? null);
       return token === null || holder === null || (holder !== owner && wait);
     },

@@ -52,7 +52,7 @@ const rowsMax = 1000;
 
 /**
  * While a suspect has run for less than this, searches offer no other one. Its lane is probably
- * busy, and an offer that fails would keep it from the taker that frees the lane.
+ * busy, and an offer that fails costs a command.
  */
 const nextSuspectMs = 2000;
 
@@ -183,6 +183,7 @@ export class Queues {
    * Returns the first keys with a prefix that are neither locked nor delayed and that `isWanted`
    * accepts, in byte order. Takes into account all changes that were applied before the call. At
    * most one of them is a suspect: the one that has waited longest, so that none can starve others.
+   * If no other key is free, `isWanted` cannot reject it: its last taker may have found no lane.
    *
    * @param onLocked called for a key that can become free without a write that watches report
    */
@@ -236,7 +237,7 @@ export class Queues {
     const next = suspects.reduce((a, b) => (b.revision < a.revision ? b : a));
     const { key, token, seenMs } = start.lastSuspect;
     const isEarly = clock() - seenMs < nextSuspectMs && locks.holder(key)?.token === token;
-    return isEarly || !isWanted(next)
+    return isEarly || (free.length > 0 && !isWanted(next))
       ? free
       : [...free, next].sort((a, b) => Buffer.compare(a.key, b.key)).slice(0, limit);
   }

@@ -1,13 +1,16 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { Revision, ShardId } from "../../cluster/types.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import { anyone } from "../../server/base/api/principal.ts";
 import type { RequestContext, TakeRequest } from "../../server/base/api/service.ts";
 import { TakeRequests, type TakeRequestsOptions } from "../../server/data/queues/take-requests.ts";
-import type { CommandResult } from "../../storage/commands/commands.ts";
+import { mayGrow } from "../../storage/commands/command-table.ts";
+import type { Command, CommandResult } from "../../storage/commands/commands.ts";
 
 type Router = TakeRequestsOptions["node"]["router"];
+type Watch = TakeRequestsOptions["node"]["watches"]["watch"];
 
 const key = Buffer.from("q/1");
 const token = Revision(7);
@@ -20,7 +23,11 @@ function served(value: object): Promise<never> {
 }
 
 /** Returns a function that takes a key. `changes` replace parts of a router that always has one. */
-function taker(changes: Partial<Router>) {
+function taker(
+  changes: Partial<Router>,
+  options: Partial<TakeRequestsOptions> = {},
+  watch: Watch = async function* () {},
+) {
   let nowMs = 0;
   const router: Router = {
     lastMove: 0,
@@ -32,7 +39,7 @@ function taker(changes: Partial<Router>) {
     ...changes,
   };
   const takes = new TakeRequests({
-    node: { router, watches: { watch: async function* () {} } },
+    node: { router, watches: { watch } },
     clock: () => (nowMs += 1),
     timers: {
       after: (_ms, run) => {
@@ -40,6 +47,7 @@ function taker(changes: Partial<Router>) {
         return { cancel: () => clearTimeout(timer) };
       },
     },
+    ...options,
   });
   const never = new AbortController().signal;
   const request = {
@@ -205,4 +213,60 @@ test("a program that takes from several queues in turn gets keys of all shards",
     }
     assert.equal(asked.size, 8, `${queues} queues`);
   }
+});
+
+/** Answers like a shard in which `key` is a suspect. */
+function withSuspect(name: Uint8Array, command: Command): Promise<never> {
+  if (command.type !== "take") {
+    return served({ result: { type: "lock_held", token } });
+  }
+  const isApart = name === key && command.lane === undefined;
+  return served({ result: isApart ? { type: "take_apart", isLast: false } : taken });
+}
+
+test("a suspect is taken although its nodes are far apart, and their disks are full", async () => {
+  let nowMs = 0;
+  const travel = ({ deadlineMs }: RequestContext): void => {
+    nowMs += 600;
+    assert.ok(nowMs < deadlineMs, "a step has too little time");
+  };
+  const router: Partial<Router> = {
+    queryShard: (_shard, _query, _consistency, context) => {
+      travel(context);
+      return served({ type: "locks", locks: [] });
+    },
+    execute: (name, command, context) => {
+      travel(context);
+      assert.ok(!mayGrow(command), command.type);
+      return withSuspect(name, command);
+    },
+  };
+  assert.equal((await taker(router, { clock: () => nowMs })()).length, 1);
+});
+
+test("a suspect whose lane is busy keeps no take from the jobs behind it", async () => {
+  const other = Buffer.from("q/2");
+  const take = taker({
+    chooseKeys: (_shard, { count }) => Promise.resolve([key, other].slice(0, count)),
+    queryShard: () => served({ type: "locks", locks: [{}] }),
+    execute: withSuspect,
+  });
+  assert.equal((await take())[0]?.key, other);
+});
+
+test("the finish of a suspect wakes a waiting take", { timeout: 5000 }, async () => {
+  let keys = [key];
+  const router: Partial<Router> = {
+    chooseKeys: () => Promise.resolve(keys.splice(0)),
+    queryShard: () => served({ type: "locks", locks: [] }),
+    execute: withSuspect,
+  };
+  const timers = { after: () => ({ cancel: () => {} }) };
+  const take = taker(router, { timers }, async function* () {
+    await setImmediate();
+    keys = [key];
+    yield { type: "change", event: { key, record: null } } as never;
+  });
+  await take();
+  assert.equal((await take({ waitMs: 1000 })).length, 1);
 });

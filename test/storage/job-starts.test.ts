@@ -128,6 +128,8 @@ describe("A job whose claim has expired", () => {
     harness.run(make.put("q/3", "job"));
     harness.lead(6000);
     assert.deepEqual(await free(harness), ["q/1", "q/3"]);
+    const reserved = await harness.machine.freeKeys(bytes("q/"), 1, () => false);
+    assert.equal(reserved.length, 1, "a suspect is offered again if no other key is free");
     assert.equal(jobOf(harness), undefined);
     assert.deepEqual(harness.run({ type: "take", key, owner: "w", ttlMs: 1 }), {
       type: "take_apart",

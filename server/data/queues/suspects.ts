@@ -1,4 +1,4 @@
-import { allLanes } from "../../../storage/commands/lock-commands.ts";
+import { allLanes, lockOfLanes } from "../../../storage/commands/lock-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext, type RequestContext } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
@@ -19,11 +19,12 @@ export interface Suspect {
   readonly isLast: boolean;
 }
 
-/** Time for which a take may look for a lane. It ends while the suspect is still reserved. */
-const searchMs = 500;
-/** Time to live of the lock on a queue's lanes. It outlasts the search and the claim. */
+/** Time for the first look and for the release. It is short, because other jobs wait for them. */
+const shortStepMs = 800;
+/** Time for each further step. */
+const stepMs = 1500;
+/** Time to live of the lock on a queue's lanes. It outlasts two steps and the claim. */
 const lockMs = 5000;
-const lockSuffix = Buffer.from("\0suspects");
 
 /**
  * Calls `claim` with the lane of this request, if no suspect runs in that lane on any shard.
@@ -37,10 +38,9 @@ export async function inLane<T>(
 ): Promise<T | null> {
   const lane = isLast ? allLanes : (context.client ?? allLanes);
   const { requestId, trace } = context;
-  const own = (): RequestContext =>
-    ownContext(Math.min(context.deadlineMs, clock() + searchMs), { requestId, trace });
-  const search = own();
-  const isFree = async (): Promise<boolean> => {
+  const own = (timeMs: number): RequestContext =>
+    ownContext(Math.min(context.deadlineMs, clock() + timeMs), { requestId, trace });
+  const isFree = async (search: RequestContext): Promise<boolean> => {
     const { lastMove } = router;
     const query = { type: "locks", prefix, start: null, limit: 1, lane } as const;
     const answers = await Promise.all(
@@ -53,26 +53,30 @@ export async function inLane<T>(
     );
     return isEmpty && router.lastMove === lastMove;
   };
-  // Takers of the same key need not exclude each other, because only one can claim it.
+  // Takers of the same key and lane need not exclude each other, because only one can claim it.
   const holder = {
-    lock: Buffer.concat([prefix, lockSuffix]),
-    owner: Buffer.from(key).toString("base64url"),
+    lock: lockOfLanes(prefix),
+    owner: `${lane} ${Buffer.from(key).toString("base64url")}`,
   };
   const terms = { value: new Uint8Array(0), ttlMs: lockMs, wait: false, token: null, served: null };
   // The first look needs no write, and finds the lane busy for as long as a suspect runs.
-  if (!(await isFree().catch(unlessRefused))) {
+  if (!(await isFree(own(shortStepMs)).catch(unlessRefused))) {
     return null;
   }
   const acquire = { type: "lock_acquire", ...holder, ...terms } as const;
-  const locked = await router.execute(holder.lock, acquire, search, null).catch(unlessRefused);
+  const locked = await router.execute(holder.lock, acquire, own(stepMs), null).catch(unlessRefused);
   const result = locked?.value.result;
   if (result?.type !== "lock_held") {
     return null;
   }
-  // If the claim throws, it may still be under way. The lock then stays until it expires.
-  const claimed = (await isFree().catch(unlessRefused)) ? await claim(lane) : null;
+  // If this look or the claim fails, a claim may be under way. The lock then stays until it expires.
+  const isStillFree = await isFree(own(stepMs)).catch(unlessRefused);
+  if (isStillFree === null) {
+    return null;
+  }
+  const claimed = isStillFree ? await claim(lane) : null;
   const release = { type: "lock_release", ...holder, token: result.token } as const;
-  await router.execute(holder.lock, release, own(), null).catch(unlessRefused);
+  await router.execute(holder.lock, release, own(shortStepMs), null).catch(unlessRefused);
   return claimed;
 }
 

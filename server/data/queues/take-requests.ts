@@ -1,5 +1,6 @@
 import type { ShardId } from "../../../cluster/types.ts";
-import type { Command } from "../../../storage/commands/commands.ts";
+import type { ChangeEvent, Command } from "../../../storage/commands/commands.ts";
+import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
   type Choices,
@@ -15,7 +16,7 @@ import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { WatchService } from "../watch/service.ts";
 import { WaitingLine } from "./waiting-line.ts";
 import { policyFor } from "./policy.ts";
-import { inLane } from "./suspects.ts";
+import { inLane, type Suspect } from "./suspects.ts";
 
 /** The parts of a node that `TakeRequests` uses. */
 export interface TakeRequestsOptions {
@@ -31,8 +32,10 @@ export interface TakeRequestsOptions {
   readonly timers: Timers;
 }
 
-/** A take leaves a shard that offers the same key this often: a suspect whose lane is busy. */
-const offersMax = 3;
+/** A take passes a key that it has tried this often: a suspect whose lane is busy. */
+const triesMax = 2;
+/** Maximum number of running suspects that a node remembers. */
+const suspectsMax = 1000;
 /** Pause before a watch that has ended is started again. */
 const followAgainMs = 100;
 /** Time that the release of a claim has at least, because the take may have used up its own. */
@@ -54,6 +57,8 @@ export class TakeRequests {
   readonly #options: TakeRequestsOptions;
   /** The waiting requests of each queue, by its prefix. */
   readonly #lines = new Map<string, WaitingLine>();
+  /** The suspects that this node has handed out. The finish of one frees a lane for the next. */
+  readonly #suspects = new Set<string>();
   /** Position in a queue's list of shards at which the last take has begun, from 0 to 1. */
   #turn = 0;
 
@@ -175,19 +180,23 @@ export class TakeRequests {
   ): Promise<readonly TakenKey[]> {
     const { gone, choices } = request;
     const { router } = this.#options.node;
-    const offers = new Map<string, number>();
+    const { prefix, count } = request;
+    const tries = new Map<string, number>();
+    const isPassed = (key: Uint8Array): boolean => tries.get(latin1Of(key)) === triesMax;
+    let passed = 0;
     while (!gone.aborted) {
-      const keys = await router.chooseKeys(shard, request, context, onUnsettled);
+      const wanted = { prefix, count: count + passed };
+      const offered = await router.chooseKeys(shard, wanted, context, onUnsettled);
+      const keys = offered.filter((key) => !isPassed(key)).slice(0, count);
       const [first] = keys;
+      if (offered.some(isPassed)) {
+        onUnsettled?.();
+      }
       if (first === undefined) {
         return [];
       }
-      const name = Buffer.from(first).toString("latin1");
-      offers.set(name, (offers.get(name) ?? 0) + 1);
-      if (offers.get(name) === offersMax) {
-        onUnsettled?.();
-        return [];
-      }
+      tries.set(latin1Of(first), (tries.get(latin1Of(first)) ?? 0) + 1);
+      passed += Number(isPassed(first));
       const taken = choices
         ? [await this.#claimOnce(first, request, choices, context)].filter((it) => it !== null)
         : await this.#claimAll(keys, request, context);
@@ -196,6 +205,22 @@ export class TakeRequests {
       }
     }
     return [];
+  }
+
+  /** Like `inLane`, and remembers a suspect that it claims. */
+  #inLane<T>(
+    suspect: Suspect,
+    context: RequestContext,
+    claim: (lane: string) => Promise<T>,
+  ): Promise<T | null> {
+    return inLane(this.#options, suspect, context, (lane) => {
+      const [oldest = ""] = this.#suspects;
+      if (this.#suspects.size === suspectsMax) {
+        this.#suspects.delete(oldest);
+      }
+      this.#suspects.add(latin1Of(suspect.key));
+      return claim(lane);
+    });
   }
 
   /** Claims keys. Each claim is either returned, released, or reported as an unknown outcome. */
@@ -241,12 +266,7 @@ export class TakeRequests {
     const plain = await send();
     const result =
       plain.type === "take_apart"
-        ? await inLane(
-            this.#options,
-            { prefix: request.prefix, key, isLast: plain.isLast },
-            context,
-            send,
-          )
+        ? await this.#inLane({ prefix: request.prefix, key, isLast: plain.isLast }, context, send)
         : plain;
     if (result?.type !== "taken") {
       return undefined;
@@ -293,8 +313,7 @@ export class TakeRequests {
       // The claim of a suspect is a step of its own. A repetition only follows the steps.
       const apart =
         result.type === "take_apart" && chosen !== null
-          ? await inLane(
-              this.#options,
+          ? await this.#inLane(
               { prefix: request.prefix, key, isLast: result.isLast },
               context,
               (free) => this.#claimOnce(key, request, choices, context, free),
@@ -362,7 +381,7 @@ export class TakeRequests {
     return line;
   }
 
-  /** Wakes a line whenever a key of its queue is written. */
+  /** Wakes a line whenever a key of its queue is written, or a suspect is finished. */
   async #follow(prefix: Uint8Array, line: WaitingLine, signal: AbortSignal): Promise<void> {
     const { node, timers } = this.#options;
     const filter = { type: "prefix", prefix } as const;
@@ -371,13 +390,18 @@ export class TakeRequests {
       for await (const item of node.watches.watch(request)) {
         // The first item is `progress`. It also wakes a request, because a key may have been
         // written before the watch began.
-        if (item.type === "change" ? item.event.record !== null : item.type !== "filler") {
+        if (item.type === "change" ? this.#frees(item.event) : item.type !== "filler") {
           line.wake(1);
         }
       }
       // The watch has ended, because it could not keep up or because this node is stopping.
       await pause(timers, followAgainMs);
     }
+  }
+
+  /** Returns whether a change may have made a job free to take. */
+  #frees({ key, record }: Pick<ChangeEvent, "key" | "record">): boolean {
+    return record !== null || this.#suspects.delete(latin1Of(key));
   }
 }
 
