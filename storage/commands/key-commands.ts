@@ -89,6 +89,8 @@ export interface PutCommand extends KeyChange, MaybeLarge, MaybeJob {
   readonly wantPrevious: boolean;
   /** If set, a delayed job keeps its state and its delay. Needs the feature `job_starts`. */
   readonly keepsDelay?: true;
+  /** Goes with `keepsDelay`: the time of day at which `ttlMs` ends, by the sender's clock. */
+  readonly expiresAtMs?: number;
 }
 
 /** Removes a key. The result has `deleted: false` if the key did not exist. */
@@ -295,6 +297,8 @@ export type KeyRefusal =
   | { readonly type: "no_group" }
   /** The TTL group has reached its maximum number of keys. */
   | { readonly type: "group_full" }
+  /** The time to live of a put would end before the delay that it keeps. */
+  | { readonly type: "expires_first" }
   /** The value of an increment is not a decimal integer of at most `numberDigitsMax` digits. */
   | { readonly type: "not_a_number" }
   /** An increment, an append or a comparison needs the bytes of a large value. */
@@ -303,12 +307,13 @@ export type KeyRefusal =
   | { readonly type: "upload_lost" }
   | { readonly type: "value_too_large"; readonly bytesMax: number };
 
-/** Types of the results of a write whose fence, condition, TTL group or upload refuses it. */
+/** Types of the results of a write that its fence, condition, group, upload or delay refuses. */
 export type WriteRefusal =
   | "lock_lost"
   | "condition_failed"
   | "no_group"
   | "group_full"
+  | "expires_first"
   | "upload_lost";
 /** Types of the results of an update that the stored value refuses. */
 export type UpdateRefusal = "not_a_number" | "value_too_large" | "large_value";

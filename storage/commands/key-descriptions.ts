@@ -116,7 +116,7 @@ const integer = new Field<bigint>(
   },
 );
 
-/** Announces `keepsDelay` in front of a job state, a manifest or a content type. */
+/** Announces `keepsDelay` and `expiresAtMs` before a job state, a manifest or a content type. */
 const keptDelayMark = 0xfd;
 
 /* The most frequent commands are written out, because that is faster; see README.md. */
@@ -127,6 +127,7 @@ const put = new Field<PutCommand>(
     writer.bytes(command.value);
     if (command.keepsDelay) {
       writer.u8(keptDelayMark);
+      field.nullable.write(writer, command.expiresAtMs ?? null);
     }
     writeJobState(writer, command);
     writeManifest(writer, command);
@@ -140,6 +141,7 @@ const put = new Field<PutCommand>(
     const key = reader.bytes();
     const value = reader.bytes();
     const keepsDelay = reader.skips(keptDelayMark);
+    const expiresAtMs = keepsDelay ? field.nullable.read(reader) : null;
     const command = withJob(
       readJobState(reader),
       withManifest<PutCommand>(readManifest(reader), {
@@ -153,7 +155,9 @@ const put = new Field<PutCommand>(
         fence: fence.read(reader),
       }),
     );
-    return keepsDelay ? { ...command, keepsDelay } : command;
+    return keepsDelay
+      ? { ...command, keepsDelay, ...(expiresAtMs !== null && { expiresAtMs }) }
+      : command;
   },
 );
 

@@ -178,4 +178,5 @@ export const refusalForms: field.Forms<KeyRefusal> = {
   group_full: { code: 24, fields: {} },
   large_value: { code: 55, fields: {} },
   upload_lost: { code: 56, fields: {} },
+  expires_first: { code: 86, fields: {} },
 };

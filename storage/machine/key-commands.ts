@@ -32,9 +32,11 @@ import { isByHolder, isRewritten, isSpared, postpones } from "./claims.ts";
 
 /**
  * The tables that can refuse a write: `locks` if the write's fence is out of date, `groups` if the
- * key cannot join the TTL group, `large` if its upload is not open.
+ * key cannot join the TTL group, `large` if its upload is not open, `keys` if the key would expire
+ * during its delay.
  */
 export interface Guards {
+  readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
   readonly large: LargeTables;
@@ -47,7 +49,6 @@ export interface Joining {
 
 /** The parts of a shard's state machine that key commands use. */
 export interface KeyCommandsOptions extends Guards {
-  readonly keys: KeyTable;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
   /** Returns the shard's current revision. */
@@ -190,7 +191,8 @@ export class KeyCommands {
 export const spared = { type: "delete", deleted: false, previous: null, rewritten: true } as const;
 
 /** The parts of a write that can be the reason to refuse the write. */
-export interface WriteConditions extends MaybeLarge {
+export interface WriteConditions
+  extends MaybeLarge, Pick<PutCommand, "keepsDelay" | "expiresAtMs"> {
   readonly type: string;
   readonly key: Uint8Array;
   readonly fence: Fence | null;
@@ -205,7 +207,7 @@ export interface WriteConditions extends MaybeLarge {
 export function refusalOf(
   write: WriteConditions,
   record: StoredRecord | null,
-  { locks, groups, large }: Guards,
+  { keys, locks, groups, large }: Guards,
 ): Result<WriteRefusal> | null {
   const { key, fence, condition, ttlMs = null, large: manifest } = write;
   if (manifest !== undefined && !large.uploads.admits(key, manifest)) {
@@ -220,7 +222,25 @@ export function refusalOf(
   if (condition ? !isMet(condition, record) : isBlind && isRewritten(locks.termsOf(key), record)) {
     return { type: "condition_failed", current: record === null ? null : metadataOf(record) };
   }
+  if (expiresFirst(write, record, keys)) {
+    return { type: "expires_first" };
+  }
   return isGroup(ttlMs) ? groups.refusal(ttlMs.group, record) : null;
+}
+
+/** Returns whether the time to live of a put may end before the delay that it keeps. */
+function expiresFirst(
+  { key, keepsDelay, ttlMs, expiresAtMs }: WriteConditions,
+  record: StoredRecord | null,
+  keys: KeyTable,
+): boolean {
+  if (!keepsDelay || typeof ttlMs !== "number" || !isDelayed(record)) {
+    return false;
+  }
+  const atMs = record?.job?.atMs;
+  return atMs !== undefined && expiresAtMs !== undefined
+    ? expiresAtMs <= atMs
+    : ttlMs <= (keys.storedRestOf(key, "delay") ?? 0);
 }
 
 /** Returns the new content of a key after a put. The key joins the TTL group of the command. */

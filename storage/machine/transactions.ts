@@ -327,8 +327,20 @@ function operate<Found extends Pick<FoundKey, "record">>(
   }
 }
 
-function isGuarded({ condition, fence, ttlMs = null, large }: WriteConditions): boolean {
-  return condition !== null || fence !== null || isGroup(ttlMs) || large !== undefined;
+function isGuarded({
+  condition,
+  fence,
+  ttlMs = null,
+  large,
+  keepsDelay,
+}: WriteConditions): boolean {
+  return (
+    condition !== null ||
+    fence !== null ||
+    isGroup(ttlMs) ||
+    large !== undefined ||
+    keepsDelay === true
+  );
 }
 
 /** Returns the order of two numbers as -1, 0 or 1. */

@@ -141,6 +141,25 @@ describe("Retries, delays and dead letters over HTTP", () => {
     assert.equal(await stateAfter("backoff=5s&attempts=9&failed={q}failed/"), "failed");
   });
 
+  test("a put that keeps a delay is refused if its key would expire first", async () => {
+    const at = new Date(Date.now() + 3_600_000).toISOString();
+    for (const start of ["delay=1h", `at=${at}`]) {
+      const { revision } = await send(`PUT /v1/kv/{q}/1?${start}`, "job");
+      const condition = { "if-match": `"${String(revision)}"` };
+      const compare = [{ key: "{q}/1", target: "revision", op: "=", value: revision }];
+      const put = { op: "put", key: "{q}/1", value: "new", ttl: "59m" };
+      const answers = [
+        await send("PUT /v1/kv/{q}/1?ttl=59m", "new", condition),
+        await send("PUT /v1/kv/{q}/1?ttl=59m&delay=keep", "new"),
+        await send("POST /v1/txn", JSON.stringify({ compare, success: [put] })),
+        await send("POST /v1/txn", JSON.stringify({ success: [{ ...put, delay: "keep" }] })),
+      ];
+      assert.deepEqual(new Set(answers.map(({ code }) => code)), new Set(["expires_first"]));
+      assert.equal((await send("PUT /v1/kv/{q}/1?ttl=61m", "new", condition))["status"], 200);
+      assert.equal((await send("GET /v1/queues/{q}/"))["delayed"], 1);
+    }
+  });
+
   test("below level 7, the members that it adds are refused", async () => {
     const old = await startServer(
       {},

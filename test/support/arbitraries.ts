@@ -205,7 +205,7 @@ const refusal = fc.oneof(
   fc.record({ type: fc.constant("condition_failed" as const), current: fc.option(metadata) }),
   fc.record({ type: fc.constant("value_too_large" as const), bytesMax: counted }),
   fc.record({ type: fc.constant("lock_lost" as const), holder: fc.option(party) }),
-  fc.record({ type: fc.constantFrom("no_group", "group_full", "not_a_number") }),
+  fc.record({ type: fc.constantFrom("no_group", "group_full", "expires_first", "not_a_number") }),
 );
 
 export const transaction = fc.record({
@@ -395,6 +395,9 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
     }),
   }),
   put.map((command) => ({ ...command, keepsDelay: true as const })),
+  fc
+    .tuple(put, fc.maxSafeNat())
+    .map(([command, expiresAtMs]) => ({ ...command, keepsDelay: true as const, expiresAtMs })),
   fc.tuple(put, jobState).map(([command, job]) => ({ ...command, job })),
   fc.record({
     type: fc.constant("acknowledge" as const),

@@ -59,6 +59,7 @@ export const errorDefinitions = {
   not_a_number: refusal(422, "The value is not a decimal integer"),
   large_value: refusal(422, "The operation does not work on a large value"),
   ttl_group_full: refusal(422, "The TTL group takes no more keys"),
+  expires_first: refusal(422, "The job would expire before its delay ends"),
   idempotency_mismatch: refusal(422, "The idempotency key was used for another request"),
   locked: refusal(423, "Another client holds the lock", "retryable"),
   client_limit: refusal(429, "The client has reached its limit on this node", "retryable"),

@@ -19,6 +19,7 @@ type Refusal = Result<
   | "lock_lost"
   | "no_group"
   | "group_full"
+  | "expires_first"
   | "no_dead_letter"
 >;
 
@@ -94,6 +95,12 @@ function refusalOf(
       return new ServiceError(
         "bad_request",
         "a job can fail for good only if its take has attempts and failed; nothing was changed",
+        { shard },
+      );
+    case "expires_first":
+      return new ServiceError(
+        "expires_first",
+        "this put keeps the delay of a job, which would expire first; give it a longer ttl or none, or start it with a delay of 0s",
         { shard },
       );
     case "no_group":

@@ -69,7 +69,7 @@ export async function inLane<T>(
   if (result?.type !== "lock_held") {
     return null;
   }
-  // If this look or the claim fails, a claim may be under way. The lock then stays until it expires.
+  // After an error from here on, a claim may be under way. The lock then stays until it expires.
   const isStillFree = await isFree(own(stepMs)).catch(unlessRefused);
   if (isStillFree === null) {
     return null;

@@ -82,7 +82,7 @@ export function startAt(atMs: number): JobStart {
 export function jobOfPut(
   { delay, at, job_state: copied }: JobMembers,
   { ttl, isWriteBack, hasStarts }: PutFacts,
-): Pick<PutCommand, "job" | "keepsDelay"> {
+): Pick<PutCommand, "job" | "keepsDelay" | "expiresAtMs"> {
   if (Number(delay !== null) + Number(at !== null) + Number(copied !== null) > 1) {
     throw new ServiceError("bad_request", "delay, at and job_state do not go with each other");
   }
@@ -91,11 +91,11 @@ export function jobOfPut(
   }
   if (delay === "keep") {
     requireStarts(hasStarts, "a delay of keep");
-    return { keepsDelay: true };
+    return keptDelay(ttl);
   }
   const start = at === null ? delay !== null && { delayMs: delay } : startAt(at);
   if (start === false) {
-    return isWriteBack && hasStarts ? { keepsDelay: true } : {};
+    return isWriteBack && hasStarts ? keptDelay(ttl) : {};
   }
   const ttlMs = typeof ttl === "object" && ttl !== null && "initialMs" in ttl ? ttl.initialMs : ttl;
   if (typeof ttlMs === "number" && start.delayMs > 0 && ttlMs <= start.delayMs) {
@@ -104,6 +104,13 @@ export function jobOfPut(
   }
   // Even without a delay, the state tells the shard that the job's holder asks for another run.
   return start.delayMs > 0 || hasStarts ? { job: withStart(newJob, start) } : {};
+}
+
+/** Returns the part of a put that keeps a delay. Only the shard knows when that ends. */
+function keptDelay(ttl: TtlChange): Pick<PutCommand, "keepsDelay" | "expiresAtMs"> {
+  return typeof ttl === "number"
+    ? { keepsDelay: true, expiresAtMs: Date.now() + ttl }
+    : { keepsDelay: true };
 }
 
 /**
