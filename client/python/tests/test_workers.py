@@ -307,6 +307,55 @@ def test_a_job_that_hangs_costs_an_attempt_and_the_next_one_runs(kind, observer,
     assert [job.lost.is_set() for job in jobs] == [True, True, False]
 
 
+def test_a_job_that_hangs_costs_an_attempt_even_if_it_is_then_given_back(kind, observer, key):
+    def blocking(job):
+        job.lost.wait(PATIENCE)
+        job.release()
+
+    async def awaiting(job):
+        try:
+            await asyncio.sleep(PATIENCE)
+        finally:
+            await job.release()
+
+    def run(job, _stop):
+        names.append(job.name)
+        return blocking(job) if kind == "blocking" else awaiting(job)
+
+    names = []
+    observer.batch([Put(f"{key}{at}", "a") for at in range(8)])
+    work(kind, key, run, job_timeout=0.05, backoff=3600, concurrency=8, until_empty=True)
+    assert len(names) == 8
+
+
+def test_a_job_stays_and_is_logged_after_any_call_of_fail(kind, observer, key, caplog):
+    def run(job, _stop):
+        at = datetime.now() if job.entry.text == "no zone" else datetime.now(UTC) + timedelta(1)
+        with contextlib.suppress(ValueError):
+            job.fail("busy", at=at)  # Nothing awaits it.
+
+    for value in "no zone", "tomorrow":
+        observer.enqueue(key, value)
+    work(kind, key, run, backoff=3600, until_empty=True)
+    assert sorted(round(job.delay / timedelta(hours=1)) for job in observer.jobs(key)) == [1, 24]
+    assert caplog.text.count("; it returns after a delay") == 2
+
+
+def test_an_asyncio_worker_accepts_the_stop_of_a_thread(observer, key):
+    stop = threading.Event()
+
+    async def main():
+        async with flotilla.AsyncClient() as client:
+            await client.work(key, lambda _job: stop.set(), stop=stop)
+
+    observer.enqueue(key, "a")
+    rescue = threading.Timer(PATIENCE, stop.set)
+    rescue.start()
+    asyncio.run(main())
+    rescue.cancel()
+    assert failures(observer, key) == []
+
+
 def test_until_empty_waits_for_other_workers_and_retries_but_not_for_delays(kind, observer, key):
     seen = []
 

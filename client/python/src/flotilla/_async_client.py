@@ -20,6 +20,7 @@ from ._io.asynchronous import AsyncDriver, Delay, Items
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
+from ._io.unawaited import catch_up, noted
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -67,10 +68,21 @@ class AsyncLock(claims.Held):
 class AsyncJob(AsyncLock, claims.Taken):
     """A job of a queue. Its claim is a lock with the name of its key."""
 
+    def __init__(self, client: "AsyncClient", claim: claims.Claim):
+        super().__init__(client, claim)
+        self._calls: list[Coroutine[Any, Any, Any]] = []
+
+    @noted
+    async def release(self) -> None:
+        """Gives the job back before the end of its block."""
+        await super().release()
+
+    @noted
     async def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         await self._driver.run(claims.finish(self._cluster, self._claim, writes))
 
+    @noted
     async def fail(
         self,
         error: BaseException | str,
@@ -86,7 +98,11 @@ class AsyncJob(AsyncLock, claims.Taken):
         plan = claims.fail(self._cluster, self._claim, error, final=final, delay=delay, at=at)
         return await self._driver.run(plan)
 
+    async def _catch_up(self) -> None:
+        await catch_up(self._calls)
+
     async def _complete(self) -> None:
+        await self._catch_up()
         await self._driver.run(claims.complete(self._cluster, self._claim))
 
 

@@ -82,6 +82,11 @@ class Claim:
     was_refused: bool = False
     #: Whether the program has the event that a loss sets.
     is_watched: bool = False
+    #: What the program has passed to `fail`, and the state that a node has then given the job.
+    failure: BaseException | str | None = None
+    state: str | None = None
+    #: Whether the worker reports the job as failed, which no release may forestall.
+    has_timed_out: bool = False
     process: object = field(default_factory=this_process)
 
     @property
@@ -452,7 +457,7 @@ def keep(cluster: Cluster, claim: Claim) -> Plan[bool]:
 def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
     """Ends a claim. With `check`, raises if it was lost before."""
     claim.check_process()
-    if claim.is_settled:
+    if claim.is_settled or claim.has_timed_out:
         return
     if claim.remaining == 0 and not claim.is_over:
         claim.loss = claim.loss or "it was not renewed in time"
@@ -495,8 +500,11 @@ def _commit(cluster: Cluster, claim: Claim, operations: list[Operation]) -> Plan
 
 
 def complete(cluster: Cluster, claim: Claim) -> Plan[None]:
-    """Finishes the job of a block that has ended, unless the loss of its claim has ended it."""
+    """Finishes the job of a block that has ended, unless it has failed or its claim is lost."""
     if claim.is_over:
+        return
+    if claim.failure is not None:  # Its options were refused.
+        yield from fail(cluster, claim, claim.failure)
         return
     if claim.has_seen_loss:
         reason = claim.loss or "it was not renewed in time"
@@ -518,6 +526,7 @@ def fail(
 ) -> Plan[JobState]:
     """Reports that an attempt has failed, and ends the claim."""
     claim.check_process()
+    claim.failure = error
     wish: dict[str, object] = {"final": True} if final else {}
     if delay is not None:
         wish["delay"] = duration_text(delay)
@@ -547,7 +556,8 @@ def fail(
 def _report(cluster: Cluster, claim: Claim, body: Document) -> Plan[JobState]:
     query: Document = {"key64": key64(claim.name), "token": claim.token}
     request = Request("PATCH", "/v1/queues", query, body=body, urgent=True, members=("state",))
-    return cast(JobState, (yield from call(cluster, request.once(None))).json()["state"])
+    claim.state = (yield from call(cluster, request.once(None))).json()["state"]
+    return cast(JobState, claim.state)
 
 
 def fail_block(cluster: Cluster, claim: Claim, error: object) -> Plan[None]:

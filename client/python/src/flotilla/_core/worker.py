@@ -9,6 +9,7 @@ from . import claims, job_code, queues
 from .calls import Cluster
 from .claims import Claim, Policy
 from .errors import FlotillaError, LockLostError, NotDoneError
+from .failure_text import failure_text
 from .outages import Outages, logger
 from .releases import Taker
 from .steps import Plan, Sleep
@@ -185,6 +186,8 @@ class Worker:
             yield from self._after_error(claim, error)
         elif (mistake := job_code.mistake_in(result)) is not None:
             self.end(mistake)
+        elif claim.failure is not None:
+            yield from self._fail(claim, claim.failure, None)
         elif claim.is_over:
             return
         elif claim.has_seen_stop or claim.has_seen_loss:
@@ -195,13 +198,14 @@ class Worker:
             yield from self._finish(claim)
 
     def time_out(self, claim: Claim) -> Plan[None]:
-        """Reports the failure of a job whose function is still running."""
+        """Decides at once that a running job has failed, and returns the plan that reports it."""
         message = f"the job has not ended within {self.job_timeout:g} s"
         error = NotDoneError(message, "job_timeout")
         claim.loss = claim.loss or message
+        claim.has_timed_out = True
         if not self._retries:
             self.end(error)
-        yield from self._fail(claim, message, None)
+        return self._fail(claim, message, None)
 
     def _after_error(self, claim: Claim, error: BaseException) -> Plan[None]:
         is_exit = isinstance(error, SystemExit) and claim.is_over
@@ -221,7 +225,7 @@ class Worker:
     def _fail(
         self, claim: Claim, error: BaseException | str, trace: BaseException | None
     ) -> Plan[None]:
-        fate = "its function had ended the claim before"
+        fate = _FATES.get(claim.state or "", "its function had ended the claim before")
         if not claim.is_over:
             try:
                 state = yield from claims.fail(self._cluster, claim, error)
@@ -229,7 +233,7 @@ class Worker:
             except FlotillaError as failure:
                 fate = f"it returns when its claim has expired: {failure}"
         text = "attempt %d of the job %r has failed%s; %s"
-        reason = f" ({error})" if trace is None else ""
+        reason = f" ({failure_text(error)})" if trace is None else ""
         logger.error(text, claim.attempt, claim.name, reason, fate, exc_info=trace)
 
     def _finish(self, claim: Claim) -> Plan[None]:

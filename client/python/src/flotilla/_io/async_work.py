@@ -11,12 +11,15 @@ from .._core import job_code
 from .._core.claims import Claim
 from .._core.worker import Worker
 from .asynchronous import AsyncDriver, Delay
+from .waits import SLICE_SECONDS
 
 
 class _Job(Protocol):
     _lost: asyncio.Event
 
-    async def release(self) -> None: ...
+    def release(self) -> Coroutine[Any, Any, None]: ...
+
+    async def _catch_up(self) -> None: ...
 
 
 J = TypeVar("J", bound=_Job)
@@ -111,8 +114,12 @@ class AsyncWork(Generic[J]):
         return task
 
     async def _await_stop(self, stop: asyncio.Event) -> None:
-        await stop.wait()
-        self._worker.end()
+        if inspect.iscoroutinefunction(stop.wait):
+            await stop.wait()
+            self._worker.end()
+        # The wait of a `threading.Event` would block the event loop.
+        while not self._worker.is_stopped():  # noqa: ASYNC110
+            await asyncio.sleep(SLICE_SECONDS)
 
     async def _take(self, count: int) -> None:
         with Delay() as delay:
@@ -155,9 +162,10 @@ class AsyncWork(Generic[J]):
         if call.done():
             await self._driver.run(self._worker.settle(claim, *call.result()))
             return
+        report = self._worker.time_out(claim)
         job._lost.set()
         call.cancel()
-        await self._driver.run(self._worker.time_out(claim))
+        await self._driver.run(report)
         await asyncio.wait([call], timeout=_CLEAN_UP_SECONDS)
 
     async def _call(self, job: J, claim: Claim) -> _Ending:
@@ -169,6 +177,7 @@ class AsyncWork(Generic[J]):
             # The work goes on elsewhere.
             while (rest := _rest_of(result)) is not None:
                 result = await rest
+            await job._catch_up()
             return result, None
         except BaseException as error:
             return None, error

@@ -156,13 +156,15 @@ class Work(Generic[J]):
         try:
             thread.start()
             thread.join(min(self._worker.job_timeout or 0, threading.TIMEOUT_MAX))
-        finally:
-            if has_hung := not endings:
-                keeper.lost.set()
-        if not has_hung:
+        except BaseException:
+            keeper.lost.set()
+            raise
+        if endings:
             self._settle(claim, endings[0])
             return
-        run(self._pool, self._worker.time_out(claim))
+        report = self._worker.time_out(claim)
+        keeper.lost.set()
+        run(self._pool, report)
         self._abandoned.add(thread)
         if self._count_abandoned() > _ABANDONED_MAX:
             logger.error("more than %d functions of jobs hang; a slot waits", _ABANDONED_MAX)
