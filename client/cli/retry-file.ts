@@ -2,17 +2,18 @@
 import { randomUUID } from "node:crypto";
 import { existsSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { resolve } from "node:path";
 import { timeOfDay, type FailOptions } from "../queues/job.ts";
 import { milliseconds, type Duration } from "../time.ts";
 import { note } from "./output.ts";
+import { decodeText } from "./text-file.ts";
 
 /** A time needs far less. */
 const bytesMax = 100;
 
 /** Returns a path at which there is no file yet. */
 export function retryPath(): string {
-  return join(tmpdir(), `flotilla-retry-${randomUUID()}`);
+  return resolve(tmpdir(), `flotilla-retry-${randomUUID()}`);
 }
 
 /** Reads and deletes the file. Returns null if the command has not created it. */
@@ -22,7 +23,8 @@ export function takeRetryFile(path: string): FailOptions | null {
   }
   try {
     const stats = statSync(path);
-    return optionsOf(stats.isFile() && stats.size <= bytesMax ? readFileSync(path, "utf8") : "");
+    const isSmall = stats.isFile() && stats.size <= bytesMax;
+    return optionsOf(isSmall ? decodeText(readFileSync(path), path) : "");
   } catch {
     note("FLOTILLA_RETRY_FILE must have `never`, a duration such as 5m, or a time with its zone");
     return {};
@@ -33,7 +35,7 @@ export function takeRetryFile(path: string): FailOptions | null {
 
 function optionsOf(content: string): FailOptions {
   const text = content.trim();
-  if (text === "never") {
+  if (text.toLowerCase() === "never") {
     return { final: true };
   }
   return text.includes(":") ? { at: timeOfDay(text) } : { delay: milliseconds(text as Duration) };

@@ -9,6 +9,7 @@ import { describeFailure, Exit, exitCodes, PassingExit } from "./failure.ts";
 import type { Interrupts } from "./guard/interrupts.ts";
 import type { RunnerPool } from "./guard/runner-pool.ts";
 import type { Outcome, Runner } from "./guard/runner.ts";
+import type { Witness } from "./guard/witness.ts";
 import { keyText, note, timeText } from "./output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 
@@ -20,6 +21,7 @@ export interface CommandContext extends WorkerContext {
   readonly client: FlotillaClient;
   readonly runners: RunnerPool;
   readonly interrupts: Interrupts;
+  readonly witness: Witness;
   /** Each running command has a listener for signals. */
   readonly listeners: Set<NonNullable<Interrupts["onSignal"]>>;
   readonly hasRetries: boolean;
@@ -30,6 +32,8 @@ export interface CommandContext extends WorkerContext {
 interface Ending extends Outcome {
   /** What has made `flotilla` end the command. */
   readonly endedBy: "signal" | "timeout" | null;
+  /** Whether the signal that has stopped the worker may have made the command end early. */
+  readonly mayHaveQuit?: boolean;
   /** What the command has asked for in its retry file. */
   readonly next: FailOptions | null;
 }
@@ -65,6 +69,10 @@ export async function attempt(worker: CommandContext, job: Job): Promise<Fate> {
     }
     return fate;
   }
+  if (code === 0 && ending.mayHaveQuit === true) {
+    note(`the signal has also reached the command, so ${nameOf(job)} does not count as done`);
+    return "open";
+  }
   if (code === 0) {
     return finish(worker, job);
   }
@@ -91,8 +99,10 @@ async function run(worker: CommandContext, job: Job, runner: Runner): Promise<En
     endedBy ??= cause;
     runner.stop(signal);
   };
+  let wouldNotice = false;
   const listener = (signal: NodeJS.Signals, isFirst: boolean): void => {
     if (isFirst && isGentle(signal)) {
+      wouldNotice = !runner.ignores(signal);
       note(`waiting for the command of ${nameOf(job)}; another signal ends it`);
     } else {
       end("signal", signal);
@@ -115,7 +125,8 @@ async function run(worker: CommandContext, job: Job, runner: Runner): Promise<En
       large?.cancel();
       next = takeRetryFile(path);
     });
-  return { ...outcome, endedBy, next };
+  const mayHaveQuit = wouldNotice && (await worker.witness.wasSignalled());
+  return { ...outcome, endedBy, mayHaveQuit, next };
 }
 
 /** Handles a failure to read the value or to run the command. Rejects if no wait can heal it. */

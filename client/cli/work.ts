@@ -8,6 +8,8 @@ import { Setbacks } from "../setbacks.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
 import { RunnerPool } from "./guard/runner-pool.ts";
+import { hasTerminal } from "./guard/runner.ts";
+import { Witness } from "./guard/witness.ts";
 import { UsageError, type Input } from "./input.ts";
 import { note, noteConnection } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -89,12 +91,17 @@ class Worker {
       listeners,
       interrupts: this.#interrupts,
       runners: new RunnerPool(input),
+      witness: new Witness(!hasTerminal()),
       setbacks: new Setbacks("the worker"),
       hasRetries: hasRetries(policy),
     };
   }
 
-  async run(): Promise<void> {
+  run(): Promise<void> {
+    return this.#work().finally(() => this.#context.witness.close());
+  }
+
+  async #work(): Promise<void> {
     // If no guard can start, take no job.
     await this.#context.runners.lend(async () => {});
     this.#addLoop();
@@ -110,7 +117,8 @@ class Worker {
     note(`${counted(done, "job")} done${failed > 0 ? `, ${failed} failed` : ""}`);
     this.#broken.signal.throwIfAborted();
     const { last } = this.#interrupts;
-    if (last !== null && !isGentle(last)) {
+    // With --until-empty, the exit code 0 says that no job is left.
+    if (last !== null && (!isGentle(last) || watching !== null)) {
       this.#interrupts.endBySignal();
     }
   }

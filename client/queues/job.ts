@@ -110,8 +110,12 @@ export class Job extends Lock {
     };
   }
 
-  /** Gives the job back to its queue. That costs no attempt. */
-  override release(): Promise<void> {
+  /** Gives the job back to its queue. That costs no attempt. After `fail`, it has no effect. */
+  override async release(): Promise<void> {
+    if (this.#failure !== null) {
+      await this.#failure.result.catch(() => {});
+      return;
+    }
     this.#isSettled = true;
     return super.release();
   }

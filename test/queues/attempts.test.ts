@@ -133,6 +133,13 @@ test("A job", { concurrency: true }, async (context) => {
       const { left, ended } = await workOn({ jobTimeout: 50 }, never);
       assert.deepEqual([left.length, ended], [1, "job_timeout"]);
     },
+    async "that hangs costs an attempt, even if its function then gives it back"() {
+      const result = await workOn({ jobTimeout: 50, backoff: "1h" }, async (job) => {
+        job.signal.addEventListener("abort", () => void job.release());
+        await (job.attempt === 1 ? never() : null);
+      });
+      assert.deepEqual(result, { ...done, left: ["delayed 1"], reported: ["job_timeout"] });
+    },
     async "of another worker keeps the queue from being empty, and a delayed one does not"() {
       await client.enqueue("shared/", "now");
       await client.enqueue("shared/", "later", { delay: "1h" });
@@ -158,11 +165,12 @@ test("A job", { concurrency: true }, async (context) => {
     },
     async "of the command can do so in its retry file, whatever its exit code is"() {
       const at = new Date(Date.now() + 3_600_000).toISOString();
-      await Promise.all(["never", "1h", at, "soon"].map((each) => client.enqueue("file/", each)));
+      const texts = [Buffer.from("\ufeffNever\r\n", "utf16le"), "1h", at, "soon"];
+      await Promise.all(texts.map((each) => client.enqueue("file/", each)));
       const options = "--attempts 2 --backoff 10ms --failed file-dead/ --until-empty";
-      const script = `cat > "$FLOTILLA_RETRY_FILE"`;
+      const script = `mkdir -p elsewhere; cd elsewhere; cat > "$FLOTILLA_RETRY_FILE"`;
       const { code, stderr } = await shell.run(
-        `flotilla work file/ ${options} -- sh -c '${script}'`,
+        `TMPDIR=. flotilla work file/ ${options} -- sh -c '${script}'`,
       );
       assert.match(stderr, /FLOTILLA_RETRY_FILE must have[^]*0 jobs done, 2 failed\n$/);
       assert.deepEqual([code, await jobsOf("file/")], [0, ["delayed 1", "delayed 1"]]);
@@ -201,6 +209,23 @@ test("A job", { concurrency: true }, async (context) => {
       );
       assert.match(stderr, /not ended within 300 ms .* dead letter\n0 jobs done, 1 failed\n$/);
       assert.deepEqual([code, await jobsOf("slow-dead/")], [0, ["waiting 1"]]);
+    },
+    async "of the command stays if a stop has reached it too, unless it ignores that"() {
+      await client.batch(
+        ["ignores", "quits"].map((value) => ({ op: "put", key: `all/${value}`, value })),
+      );
+      // Like systemd, the second command signals the worker, and then each of its processes.
+      const script = [
+        `if [ $(cat) = ignores ]; then trap "" TERM; touch ready; wanted=sent`,
+        `else trap "touch sent; exit 0" TERM; wanted=ready; fi`,
+        "until [ -e $wanted ]; do sleep 0.05; done",
+        '[ $wanted = sent ] || kill $PPID $(ps -A -o pid= -o ppid= | sed -n "s/ $PPID\\$//p")',
+      ].join("\n");
+      const { code, stderr } = await shell.run(
+        `flotilla work all/ --concurrency 2 --until-empty -- sh -c '${script}'; exit $?`,
+      );
+      assert.match(stderr, /all\/quits does not count as done/);
+      assert.deepEqual([code, await jobsOf("all/")], [143, ["waiting 0"]]);
     },
     async "of the command is added with a warning if its prefix has no separator"() {
       const { code, stderr } = await shell.run("flotilla enqueue mail x");

@@ -1,5 +1,6 @@
 import { execFileSync } from "node:child_process";
 import { existsSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { constants } from "node:os";
 
 /** A running process. */
 export interface ProcessRow {
@@ -41,6 +42,13 @@ export function environmentOf(pid: number): string {
 /** Returns the path that a process has open as `descriptor`. Empty if it cannot be read. */
 export function openPathOf(pid: number, descriptor: number): string {
   return orEmpty(() => readlinkSync(`/proc/${pid}/fd/${descriptor}`));
+}
+
+/** Returns whether a process ignores one of the first 16 signals. False if that cannot be read. */
+export function isIgnoring(pid: number, signal: NodeJS.Signals): boolean {
+  const status = orEmpty(() => readFileSync(`/proc/${pid}/status`, "latin1"));
+  const mask = Number.parseInt(/^SigIgn:\s*\w*(\w{4})$/m.exec(status)?.[1] ?? "0", 16);
+  return (mask & (1 << (constants.signals[signal] - 1))) !== 0;
 }
 
 function rowsOfProc(name: string): ProcessRow[] {

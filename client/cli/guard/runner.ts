@@ -8,6 +8,7 @@ import type { Lock } from "../../lock.ts";
 import { Exit, exitCodes, PassingExit } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { ProgramGuard } from "./guard.ts";
+import { isIgnoring } from "./process-table.ts";
 import { markDescriptor, type Marks } from "./process-tree.ts";
 import { systemMs } from "./supervisor.ts";
 
@@ -52,8 +53,8 @@ export class Runner {
   readonly #words: readonly string[];
   readonly #graceMs: number;
   #inputFailure: { readonly error: unknown } | null = null;
-  /** With a terminal, the program stays in this process group, so that it can use the terminal. */
-  readonly #hasTerminal = process.platform === "win32" || canOpen("/dev/tty");
+  readonly #hasTerminal = hasTerminal();
+  #pid: number | undefined;
 
   private constructor(guard: ProgramGuard, words: readonly string[], graceMs: number) {
     this.#guard = guard;
@@ -132,6 +133,11 @@ export class Runner {
     this.#guard.order({ type: "stop", signal });
   }
 
+  /** Returns whether the program certainly takes no notice of a signal. */
+  ignores(signal: NodeJS.Signals): boolean {
+    return this.#pid !== undefined && isIgnoring(this.#pid, signal);
+  }
+
   /** Lets the guard end. */
   close(): void {
     this.#guard.close();
@@ -149,6 +155,7 @@ export class Runner {
   ): Promise<Pick<Outcome, "code" | "signal"> | { error: unknown }> {
     return new Promise<Pick<Outcome, "code" | "signal">>((resolve, reject) => {
       const child = start();
+      this.#pid = child.pid;
       child
         .once("error", reject)
         .once("exit", (code, signal) =>
@@ -221,6 +228,11 @@ function relay(stream: Readable): () => Promise<string> {
     await finished(stream, { signal: AbortSignal.timeout(drainMs) }).catch(() => stream.destroy());
     return tail.toString().replaceAll("\ufffd", "").trim();
   };
+}
+
+/** With a terminal, a program stays in this process group, so that it can use the terminal. */
+export function hasTerminal(): boolean {
+  return process.platform === "win32" || canOpen("/dev/tty");
 }
 
 function canOpen(path: string): boolean {
