@@ -9,14 +9,14 @@ import { textOf } from "../values.ts";
 import * as wire from "../wire.ts";
 import { idOf } from "./key-names.ts";
 
-/** The members that make a put keep its delay: `delay`, or else the job's state if it has one. */
+/** The member that makes a put keep its delay: `keep`, or else the rest of the delay, if any. */
 export interface KeptDelay {
-  readonly delay?: "keep";
-  readonly job_state?: unknown;
+  readonly delay?: string;
 }
 
 /** Time after which a client asks again for a `delay` of `keep`, which its cluster has refused. */
 const askAgainMs = 60_000;
+const delayMsMax = 366 * 86_400_000;
 const readsAtOnce = 16;
 const jobNamePattern = /\d{15}-\d{6}-[\w-]+$/;
 const refusedMs = new WeakMap<Caller, number>();
@@ -130,7 +130,9 @@ async function copiedDelayOf(
   }
   try {
     const state = await jobStateOf(caller, key, "linearizable", options);
-    return state?.["delay_ms"] === undefined ? {} : { job_state: state };
+    const restMs = state?.["delay_ms"];
+    // Unlike a copy of the state, a delay is refused if the key would expire first.
+    return typeof restMs === "number" ? { delay: `${Math.min(restMs, delayMsMax)}ms` } : {};
   } catch (error) {
     // A user who may not read the key does not write back what it has read.
     if (hasCode(error, "forbidden")) {

@@ -87,9 +87,7 @@ export function replaceValue(
   const bytes =
     encoded &&
     (encoded.bytes.length > smallBytesMax ? encoded.bytes : Uint8Array.from(encoded.bytes));
-  const send = ([{ delay, job_state: state } = {}]: readonly KeptDelay[]): Promise<PutResult> => {
-    const query = { delay, job_state: state === undefined ? undefined : JSON.stringify(state) };
-    return putValue(caller, key, bytes ?? value, typed, { headers, query });
-  };
+  const send = ([{ delay } = {}]: readonly KeptDelay[]): Promise<PutResult> =>
+    putValue(caller, key, bytes ?? value, typed, { headers, query: { delay } });
   return keepingDelays(caller, [keyBytes(key)], options, send, encoded !== null);
 }

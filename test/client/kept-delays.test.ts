@@ -75,6 +75,15 @@ for (const featureLevel of [6, 7]) {
         assert.ok(featureLevel < 7 || (await client.queue("{q}named/")).delayed === 1, name);
       }
     });
+    await context.test("a time to live that ends first is refused", async () => {
+      await using client = new Flotilla({ endpoints: url });
+      const key = await client.enqueue("{q}/", "old", { delay: "2h" });
+      const code = featureLevel === 7 ? "expires_first" : "bad_request";
+      await assert.rejects(
+        client.update(key, () => value, { ttl: "1h" }),
+        { code },
+      );
+    });
     for (const [name, way] of Object.entries({ ...keeping, ...ending })) {
       await context.test(`${name in ending ? "ends with" : "survives"} ${name}`, async () => {
         await using client = new Flotilla({ endpoints: url });

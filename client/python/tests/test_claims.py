@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import re
 import threading
 import time
 from contextlib import asynccontextmanager, contextmanager
@@ -197,7 +198,9 @@ def test_a_job_that_is_written_back_keeps_its_time(proxy, key, has_keep, monkeyp
             way(client.get(job).revision)
             assert client.get(job).version == version
             assert next(iter(client.jobs(key + "/"))).delay > timedelta(hours=1)
-        copies = sum(b"job_state" in piece for piece in proxy.requests)
+        copies = sum(bool(re.search(rb"delay\W+\d+ms", piece)) for piece in proxy.requests)
         assert copies == (0 if has_keep else len(ways))
+        with pytest.raises(flotilla.NotDoneError, match="expire"):
+            client.put(job, "new", if_revision=client.get(job).revision, ttl=60)
         with pytest.raises(ValueError, match="time zone"):
             client.enqueue(key + "/", "job", at=at.replace(tzinfo=None))

@@ -1,6 +1,5 @@
 """The start of a job, and how it is kept when the job is read and written back."""
 
-import json
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -17,6 +16,7 @@ T = TypeVar("T")
 
 #: Time after which a client asks again for a delay of "keep", which its cluster has refused.
 _ASK_AGAIN_SECONDS = 60
+_DELAY_MS_MAX = 366 * 86_400_000
 _JOB_NAME = re.compile(rb"\d{15}-\d{6}-[\w-]+\Z")
 
 
@@ -71,9 +71,7 @@ def put_keeping_delay(
     """Sends a put, and returns its answer. If it requires a revision, a delay goes on."""
 
     def send(members: Sequence[Document]) -> Plan[Document]:
-        query = dict(request.query)
-        for name, value in members[0].items() if members else ():
-            query[name] = value if isinstance(value, str) else json.dumps(value)
+        query = {**request.query, **(members[0] if members else {})}
         return (yield from call(cluster, replace(request, query=query), timeout)).json()
 
     names_start = any(request.query.get(name) is not None for name in ("delay", "at"))
@@ -110,4 +108,5 @@ def _copied_delay(cluster: Cluster, key: Key, timeout: Duration | None) -> Plan[
         raise
     is_found = items and key_bytes(key_of(items[0])) == key_bytes(key)
     state = items[0].get("job_state", {}) if is_found else {}
-    return {"job_state": state} if "delay_ms" in state else {}
+    # Unlike a copy of the state, a delay is refused if the key would expire first.
+    return {"delay": f"{min(state['delay_ms'], _DELAY_MS_MAX)}ms"} if "delay_ms" in state else {}
