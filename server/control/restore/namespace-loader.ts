@@ -5,7 +5,8 @@ import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { NamespaceRequests } from "../jobs/namespaces/admin.ts";
-import type { LoadStep, Namespace, Namespaces } from "../../data/keyspace/namespace-service.ts";
+import type { LoadStep, Namespace } from "../../data/keyspace/namespace-service.ts";
+import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 
 /** The way to the namespaces. It works while a restore refuses clients. */
@@ -33,13 +34,17 @@ export interface NamespaceLoader {
 /** Reaches namespaces by their shards, because a name can pass to a new namespace. */
 export function namespaceLoaderOf(
   { env, meta, leaders }: NodeCore,
-  namespaces: Namespaces,
+  namespaces: Pick<NamespaceDirectory, "open" | "unopened">,
   admin: NamespaceLoader["admin"],
 ): NamespaceLoader {
+  const wasRevived = (id: ShardId): boolean =>
+    eraOf(leaders.term(id)) > 0 || meta.recovery?.shards.some(({ shard }) => shard === id) === true;
   const open = async (shard: ShardId, context: RequestContext) => {
     const call = { step: () => context, timeoutMs: context.deadlineMs - env.clock(), isOpen: true };
     const name = meta.newestMap?.shards.find(({ id }) => id === shard)?.namespace?.name;
-    const namespace = name === undefined ? null : await namespaces.open(name, call);
+    // A revived namespace has a leader, but may not open before the lost nodes are replaced.
+    const unopened = wasRevived(shard) ? namespaces.unopened(shard) : null;
+    const namespace = unopened ?? (name === undefined ? null : await namespaces.open(name, call));
     if (namespace?.shard !== shard) {
       throw new ServiceError("no_such_namespace", "a namespace was deleted meanwhile");
     }
@@ -50,9 +55,7 @@ export function namespaceLoaderOf(
     epoch: () => meta.map?.epoch ?? 0,
     lastJump: () => Math.max(meta.restore?.revision ?? 0, meta.recovery?.floor ?? 0),
     has: (feature) => hasFeature(meta.map?.featureLevel ?? firstFeatureLevel, feature),
-    wasRevived: (id) =>
-      eraOf(leaders.term(id)) > 0 ||
-      meta.recovery?.shards.some(({ shard }) => shard === id) === true,
+    wasRevived,
     load: (shard, step, context) =>
       open(shard, context).then(({ namespace, call }) => namespace.load(step, call)),
     loaded: (shard, start, context) =>

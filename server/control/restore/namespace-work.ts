@@ -240,7 +240,8 @@ export class NamespaceWork {
    */
   async settle() {
     const settled: { shard: ShardId; name: string; keys: number }[] = [];
-    for (const { id, namespace } of await this.#open()) {
+    // The map may have gone back to before a namespace was opened.
+    for (const { id, namespace } of await this.#loader.admin.list()) {
       const status = this.#loader.wasRevived(id)
         ? await this.#loader.status(id, this.#context)
         : null;

@@ -29,7 +29,7 @@ import type { RequestContext } from "../../base/api/service.ts";
 import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
-import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
+import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { Router } from "../../routing/router.ts";
 import { pause } from "../../base/runtime/timers.ts";
@@ -75,7 +75,7 @@ export class Restorer implements Restores<RequestContext> {
   readonly #prefixes: PrefixRestore;
   #beatAtMs = -Infinity;
 
-  constructor(core: NodeCore, namespaces: Namespaces, admin: NamespaceLoader["admin"]) {
+  constructor(core: NodeCore, namespaces: NamespaceDirectory, admin: NamespaceLoader["admin"]) {
     const { env, meta, router, access, loads, replicas } = core;
     const options: RestorerOptions = {
       ...env,

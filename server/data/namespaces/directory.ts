@@ -66,6 +66,12 @@ export class NamespaceDirectory implements Namespaces {
     }
   }
 
+  /** Returns the namespace in a shard if the map has it, but clients cannot open it yet. */
+  unopened(shard: ShardId): Namespace | null {
+    const record = this.recordOf(shard);
+    return record === null || record.isOpen ? null : this.#inShard(shard, record.name);
+  }
+
   async find(name: string, call: StepCall): Promise<Namespace | null> {
     if (name === "default" && this.#shardOf(name) === null) {
       if (this.#map === null || !(await this.#options.catchUp())) {
@@ -112,11 +118,15 @@ export class NamespaceDirectory implements Namespaces {
     }
     for (const [shard, { name, isOpen }] of this.#records) {
       if (isOpen && !this.#opened.has(name)) {
-        const record = (): NamespaceRecord => this.recordOf(shard) ?? raise(noSuchNamespace(name));
-        const onDeleted = (count: number): void => this.#noteRange(name, count);
-        this.#opened.set(name, new OpenNamespace(shard, record, this.#options, onDeleted));
+        this.#opened.set(name, this.#inShard(shard, name));
       }
     }
+  }
+
+  #inShard(shard: ShardId, name: string): OpenNamespace {
+    const record = (): NamespaceRecord => this.recordOf(shard) ?? raise(noSuchNamespace(name));
+    const onDeleted = (count: number): void => this.#noteRange(name, count);
+    return new OpenNamespace(shard, record, this.#options, onDeleted);
   }
 
   /** The event names no key, because every user with the permission `metrics` gets it. */

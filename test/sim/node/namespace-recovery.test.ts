@@ -4,6 +4,7 @@ import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
+import { Openings } from "../../../server/control/jobs/namespaces/openings.ts";
 import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
@@ -194,6 +195,23 @@ for (const name of ["shop", "default"]) {
     assert.match(lossOf(plan, id), /it (is deleted|stays closed until you delete it)/);
   });
 }
+
+test("a namespace that a recovery has closed is deleted, even if it was not open yet", async (context) => {
+  const cluster = await start();
+  const openings = context.mock.method(Openings.prototype, "check", () => {});
+  const id = ShardId(firstNamespaceShard);
+  await change(cluster, { type: "addNamespace", name: "shop", settings, node: NodeId("n1") });
+  await cluster.pass(1000);
+  await arrange(cluster, [metaShard, id]);
+  await on(cluster, "n4", ({ restorer }, asked) => restorer.begin(requestOf("r"), asked));
+  const plan = await lose(cluster);
+  assert.match(lossOf(plan, id), /it is deleted/);
+  await recover(cluster, plan);
+  await cluster.pass(3000);
+  openings.mock.restore();
+  await cluster.pass(3000);
+  assert.deepEqual(await on(cluster, "n2", ({ jobs }) => jobs.namespaces.list()), []);
+});
 
 test("an import that no survivor has seen is lost like any other write", async () => {
   const cluster = await start();
