@@ -41,7 +41,7 @@ class Awaited:
 
     def __getattr__(self, name):
         value = getattr(self._inner, name)
-        if inspect.ismethod(value):
+        if inspect.ismethod(value) or inspect.iscoroutinefunction(value):
             return lambda *args, **kwargs: self._wrap(value(*args, **kwargs))
         return self._wrap(value)
 

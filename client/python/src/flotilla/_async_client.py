@@ -71,18 +71,17 @@ class AsyncJob(AsyncLock, claims.Taken):
     def __init__(self, client: "AsyncClient", claim: claims.Claim):
         super().__init__(client, claim)
         self._calls: list[Coroutine[Any, Any, Any]] = []
+        for name in ("release", "finish", "fail"):
+            setattr(self, name, noted(getattr(self, name), self._calls))
 
-    @noted
     async def release(self) -> None:
         """Gives the job back before the end of its block."""
         await super().release()
 
-    @noted
     async def finish(self, writes: Iterable[Operation] = ()) -> None:
         """Deletes the job and applies `writes` in one step, or raises `LockLostError`."""
         await self._driver.run(claims.finish(self._cluster, self._claim, writes))
 
-    @noted
     async def fail(
         self,
         error: BaseException | str,

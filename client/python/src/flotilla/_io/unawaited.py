@@ -3,33 +3,33 @@
 import asyncio
 import functools
 import inspect
-import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar, cast
+from typing import Any
 
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
+Call = Coroutine[Any, Any, Any]
 
 _LOOK_SECONDS = 0.01
 
 
-def noted(method: F) -> F:
-    """Adds each call of a method to the list `_calls` of its object."""
+class _Noting(functools.partial[Call]):
+    """A method that notes its calls. `inspect` sees through a partial, to the `async def`."""
 
-    @functools.wraps(method)
-    def call(self: Any, *args: object, **kwargs: object) -> Coroutine[Any, Any, Any]:
-        coroutine = method(self, *args, **kwargs)
-        self._calls.append(coroutine)
-        return coroutine
+    calls: list[Call]
 
-    # Mocks must still see an `async def`.
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(call)
-    else:
-        vars(call)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return cast(F, call)
+    def __call__(self, /, *args: object, **kwargs: object) -> Call:
+        call = super().__call__(*args, **kwargs)
+        self.calls.append(call)
+        return call
 
 
-async def catch_up(calls: list[Coroutine[Any, Any, Any]]) -> None:
+def noted(method: Callable[..., Call], calls: list[Call]) -> Callable[..., Call]:
+    """Returns a method that adds each of its calls to a list."""
+    noting = _Noting(method)
+    noting.calls = calls
+    return noting
+
+
+async def catch_up(calls: list[Call]) -> None:
     """Awaits the calls that nothing has begun, and waits for those that other tasks run."""
     while calls:
         call = calls.pop(0)
