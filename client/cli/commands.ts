@@ -312,8 +312,8 @@ const queueCommands: readonly CommandDescription[] = [
     group: "Coordination",
     options: { "--job <key>": "move only the job with this key" },
     examples: [
-      "flotilla requeue mail-failed/ mail/",
       "flotilla requeue mail-failed/ mail/ --job mail-failed/17",
+      "flotilla requeue mail-failed/ mail/",
     ],
     load: async () => (await import("./queues.ts")).requeue,
   },

@@ -20,6 +20,7 @@ test("The command", async (context) => {
 
   const state = { method: "POST", body: '{"version": 4, "serial": 1}' };
   await fetch(`${urls[0]}/v1/terraform/team-a/network`, state);
+  await fetch(`${urls[0]}/v1/kv/mail-failed/17`, { method: "PUT", body: "a dead letter" });
 
   // This cluster has no continuous backup. e2e/continuous-backup.test.ts runs these two with one.
   const refusals = new Map([
