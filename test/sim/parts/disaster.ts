@@ -64,6 +64,8 @@ export class Disaster implements Part {
   readonly #revived = new Set<string>();
   readonly #plans = new Map<string, RecoveryPlan>();
   readonly #givenUp = new Set<LostKeys>();
+  /** The times at which shards have begun and ended to copy arcs. */
+  readonly #copies: { shard: ShardId; atMs: number; begins: boolean }[] = [];
   #doing: string | null = "the loss";
   #isHealed = false;
   /** The number of plans that have wanted to ban a running node without a map. */
@@ -106,7 +108,19 @@ export class Disaster implements Part {
   }
 
   onStep(step: AppliedStep): void {
+    const { name, shard, command } = step;
+    const begins = command?.type === "arcs_open" && command.move.to === shard;
+    if (begins || name === "activate") {
+      this.#copies.push({ shard, atMs: this.#stage.time.now, begins });
+    }
     this.#trigger?.(step);
+  }
+
+  /** A taker in the middle of its copy may lack writes of the donor that are older than its own. */
+  #hasWritesUntilMs(shard: ShardId): number {
+    const keptMs = this.#stage.logs.keptUntilMs(shard);
+    const last = this.#copies.findLast((it) => it.shard === shard && it.atMs <= keptMs);
+    return last?.begins === true ? last.atMs : keptMs;
   }
 
   onFatal(machine: Machine, error: Error): boolean {
@@ -127,7 +141,7 @@ export class Disaster implements Part {
   /** Allows the loss that the plan has announced beyond the entries that the survivor lacks. */
   onRevival(shard: ShardId): void {
     const stage = this.#stage;
-    const { chronicle, logs, time, informed, nodes } = stage;
+    const { chronicle, time, informed, nodes } = stage;
     // The plan of a revived meta shard is not in any map yet.
     const recovery = nodes
       .map(({ meta }) => meta.recovery)
@@ -150,7 +164,7 @@ export class Disaster implements Part {
       const isDue = lost.kind === "keys" ? !this.#givenUp.has(lost) : lost.shard === shard;
       if (isDue) {
         this.#givenUp.add(lost);
-        const sinceMs = lost.kind === "keys" ? 0 : logs.keptUntilMs(shard);
+        const sinceMs = lost.kind === "keys" ? 0 : this.#hasWritesUntilMs(shard);
         giveUp(`moved ${lost.kind}`, sinceMs, (key) => containsKey(lost.arcs, key));
       }
     }
