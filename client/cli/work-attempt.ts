@@ -16,7 +16,7 @@ import { retryPath, takeRetryFile } from "./retry-file.ts";
 /** The state of a job after its command. An `open` job is still in the queue. */
 type Fate = "done" | "failed" | "open";
 
-/** What an attempt needs to know of its worker. */
+/** The parts of a worker that an attempt uses. */
 export interface CommandContext extends WorkerContext {
   readonly client: FlotillaClient;
   readonly runners: RunnerPool;
@@ -30,11 +30,11 @@ export interface CommandContext extends WorkerContext {
 
 /** How the command of a job has ended. */
 interface Ending extends Outcome {
-  /** What has made `flotilla` end the command. */
+  /** The reason for which `flotilla` has ended the command. */
   readonly endedBy: "signal" | "timeout" | null;
   /** Whether the signal that has stopped the worker may have made the command end early. */
   readonly mayHaveQuit?: boolean;
-  /** What the command has asked for in its retry file. */
+  /** The wish in the command's retry file. */
   readonly next: FailOptions | null;
 }
 

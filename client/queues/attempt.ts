@@ -7,7 +7,7 @@ import { errorSummary } from "./error-text.ts";
 import { Job } from "./job.ts";
 import { fateText, finishJob, type WorkerContext } from "./worker-steps.ts";
 
-/** What an attempt needs to know of its worker. */
+/** The parts of a worker that an attempt uses. */
 export interface AttemptContext extends WorkerContext {
   readonly run: (job: Job) => unknown;
   readonly hasRetries: boolean;

@@ -16,7 +16,7 @@ import { jsonBody, queuePath, transactionJson, ttlText } from "../wire.ts";
 import { errorText } from "./error-text.ts";
 import { sendFinish, type FinishKind, type JobClaim } from "./requests.ts";
 
-/** What becomes of a failed job, in place of its backoff. Give at most one of these. */
+/** Options of `fail`, which replace the backoff. Give at most one of these. */
 export interface FailOptions {
   /** Makes the job a dead letter now. The worker needs the option `failed`. */
   readonly final?: boolean | undefined;
@@ -39,7 +39,7 @@ export interface FailResult {
 /** Keeps a job that has asked in vain to return later, or never, from running in a tight loop. */
 export const refusedPauseMs = 500;
 
-/** What a program has done with its job. */
+/** The state in which a program has left its job. */
 interface JobState {
   /** The job's signal. Reading it here does not count in `wasSignalRead`. */
   readonly signal: AbortSignal;

@@ -28,7 +28,7 @@ export interface JobClaim extends Claim {
   readonly lastError: string | undefined;
 }
 
-/** What a take asks for. */
+/** The queue and the terms of a take. */
 export interface Take {
   readonly prefix: string;
   readonly ttlMs: number;

@@ -2,7 +2,7 @@ import type { Ask } from "../claim.ts";
 import { hasCode } from "../errors.ts";
 import { now, onAbort, soon } from "../time.ts";
 
-/** What a line needs to get jobs. */
+/** The dependencies of a `TakeLine`. */
 export interface TakeLineOptions<Job> {
   /** Asks for 1 to `count` jobs. Resolves to none if the request must be sent again. */
   readonly send: (count: number, ask: Pick<Ask, "waitMs" | "call">) => Promise<readonly Job[]>;

@@ -13,7 +13,7 @@ const retryMsMax = 60_000;
 const lookMsMin = 50;
 const lookMsMax = 1000;
 
-/** What the steps need to know of their worker. */
+/** The parts of a worker that these steps use. */
 export interface WorkerContext {
   readonly caller: Caller;
   readonly setbacks: Setbacks;

@@ -1,4 +1,4 @@
-/** What becomes of a job whose attempt has failed; see "Queues" in README.md. */
+/** Decides the fate of a job whose attempt has failed; see "Queues" in README.md. */
 import {
   afterFailure,
   type QueueJobState,

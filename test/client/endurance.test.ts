@@ -10,7 +10,7 @@ import { FlotillaClient } from "../../client/flotilla.ts";
 import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 
-/** What goes wrong for a while. */
+/** A fault that lasts for a while. */
 interface Fault {
   readonly name: string;
   readonly isPermanent?: boolean;

@@ -1,4 +1,4 @@
-// What becomes of a job after each way in which its function or its command can end.
+// Tests the fate of a job after each way in which its function or its command can end.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe, test } from "node:test";

@@ -1,4 +1,4 @@
-/** What stands between the workers of `bad-jobs.ts` and the nodes: nginx, and a login with JWTs. */
+/** Puts nginx and a login with JWTs between the workers of `bad-jobs.ts` and the nodes. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";

@@ -79,6 +79,7 @@ async function workOff(context: TestContext, from: string, url: string): Promise
 test("Workers and nodes of this version and of the previous release", async (context) => {
   const release = await temporaryDirectory(context);
   if ((await unpackRelease(previousRelease, release)) === null) {
+    // A shallow clone or a source archive has no history. In the gate, a skip is a failure.
     return context.skip(`this copy lacks the commit ${previousRelease.commit}`);
   }
 

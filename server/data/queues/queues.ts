@@ -26,7 +26,7 @@ export interface QueueServiceOptions {
   readonly work?: Pick<WorkObserver, "onJob"> | null;
 }
 
-/** What a client asks of a take. */
+/** The members of a take that its client chooses. */
 type Wanted = Omit<TakeRequest, keyof WaitSignals | "choices" | "bury">;
 
 /** The report of a failed attempt. */

@@ -33,7 +33,7 @@ export const atForm =
 export const jobStateDescription =
   "Copies a job: its `job_state` from a list, in place of `delay`.";
 
-/** What a put says about its job. At most one member may be set. */
+/** The members of a put that concern its job. At most one may be set. */
 export interface JobMembers {
   readonly delay: number | "keep" | null;
   readonly at: number | null;

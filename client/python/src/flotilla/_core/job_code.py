@@ -1,4 +1,4 @@
-"""What a worker can tell about the function of a job from the outside."""
+"""Lets a worker observe the function of a job from the outside."""
 
 import contextvars
 import functools

@@ -181,7 +181,7 @@ class AsyncDriver:
 
 
 class _Lanes:
-    """What the calls of one event loop share."""
+    """The state that the calls of one event loop share."""
 
     def __init__(self, pool: Pool):
         self.turns = asyncio.Semaphore(_TURNS)
