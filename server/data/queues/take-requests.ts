@@ -365,7 +365,7 @@ export class TakeRequests {
 
   /** Returns the line of a queue. The first request starts the watch that wakes the line. */
   #lineOf(prefix: Uint8Array): WaitingLine {
-    const name = Buffer.from(prefix).toString("latin1");
+    const name = latin1Of(prefix);
     const known = this.#lines.get(name);
     if (known !== undefined) {
       return known;
