@@ -174,7 +174,8 @@ class Program {
   }
 
   async start(warnings: readonly string[], keepCode: () => void): Promise<void> {
-    const [settings, log] = [this.#settings, this.#log];
+    const settings = this.#settings;
+    const log = this.#log;
     this.#exitAtSignal();
     handleSignals(
       () => this.#reload(),

@@ -29,7 +29,8 @@ function recordModules(path: string): string {
 }
 
 test("a plain node and `flotilla get` load no module that only other uses need", async () => {
-  const [ofNode, ofGet] = [join(folder, "node.txt"), join(folder, "get.txt")];
+  const ofNode = join(folder, "node.txt");
+  const ofGet = join(folder, "get.txt");
   const main = join(import.meta.dirname, "../server/main.ts");
   const flags = [`--data=${folder}/data`, "--http-port=0", "--peer-port=0"];
   const node = spawn(process.execPath, [recordModules(ofNode), main, ...flags], {
@@ -67,7 +68,8 @@ test("a plain node and `flotilla get` load no module that only other uses need",
 });
 
 test("a node runs one bundle, whose places lead back to the sources", async () => {
-  const [list, profiles] = [join(folder, "bundled.txt"), join(folder, "profiles")];
+  const list = join(folder, "bundled.txt");
+  const profiles = join(folder, "profiles");
   const main = join(import.meta.dirname, "../server/main.mjs");
   const options = [recordModules(list), "--cpu-prof", `--cpu-prof-dir=${profiles}`];
   const flags = [`--data=${folder}/bundled`, "--http-port=0", "--peer-port=0"];

@@ -114,7 +114,8 @@ class NodeCompaction {
       const message = status.detail || "the node has restarted during the compaction";
       throw new NotDoneError({ code: "compaction_failed", message });
     }
-    const [beforeBytes, afterBytes] = [status.beforeBytes ?? 0, status.afterBytes ?? 0];
+    const beforeBytes = status.beforeBytes ?? 0;
+    const afterBytes = status.afterBytes ?? 0;
     return { nodeId, ok: true, beforeBytes, afterBytes };
   }
 

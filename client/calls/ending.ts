@@ -25,8 +25,14 @@ export function interruptible<T>(
   };
   return Object.assign(items, {
     next: () => next().catch(endIfLeft),
-    return: (value: unknown) => (leave(), end(value)),
-    throw: (error: unknown) => (leave(), fail(error)),
+    return: (value: unknown) => {
+      leave();
+      return end(value);
+    },
+    throw: (error: unknown) => {
+      leave();
+      return fail(error);
+    },
     [Symbol.asyncDispose]: async () => void (await items.return(undefined)),
   });
 }

@@ -120,7 +120,8 @@ function limitText(limit: User["limit"]): string {
 
 /** Adds a login rule to a user. */
 export async function addLogin(input: Input, { caller }: Connection): Promise<void> {
-  const [user, issuer] = [input.argument(0), input.argument(1)];
+  const user = input.argument(0);
+  const issuer = input.argument(1);
   const body = { issuer, claims: input.rest.map(claimOf) };
   const rule = await callJson(caller, "POST", userPath(user, "/logins"), {}, body).catch(
     explainOldNode,

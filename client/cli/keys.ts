@@ -197,7 +197,8 @@ export async function ls(input: Input, { client, caller }: Connection): Promise<
   const options = input.has("snapshot")
     ? ({ consistency: "snapshot" } as const)
     : readOptionsOf(input);
-  const [start, end] = [input.text("start"), input.text("end")];
+  const start = input.text("start");
+  const end = input.text("end");
   const range = { prefix: input.args[0] ?? "", start, end, ...options };
   if (input.has("count")) {
     input.refuse(["limit"], "does not go with --count");

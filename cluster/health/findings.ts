@@ -318,7 +318,8 @@ export const rules = {
     alert: "FlotillaDiskFilling",
     find: (situation) =>
       situation.state.nodes.flatMap(({ id, load }) => {
-        const [free, size] = [load?.freeBytes ?? 0, load?.sizeBytes ?? 0];
+        const free = load?.freeBytes ?? 0;
+        const size = load?.sizeBytes ?? 0;
         return when(free < freeShareMin * size && !load?.isDiskLow, [
           `The disk of ${id} has only ${sizeText(free)} of ${sizeText(size)} free.`,
           makeRoom(situation),

@@ -197,7 +197,8 @@ function rowsOf(load: Load, options: BenchOptions): readonly Row[] {
 async function measureRow(row: Row, store: Store, all: readonly Store[]): Promise<RowSample> {
   await settle(all, row.load.seconds / 4);
   const others = all.filter(({ urls }) => urls !== store.urls);
-  const [cpuSeconds, startedMs] = [cpuSecondsOf(others), performance.now()];
+  const cpuSeconds = cpuSecondsOf(others);
+  const startedMs = performance.now();
   const sample = await measure(store, row.load, row.generate);
   return {
     ...sample,

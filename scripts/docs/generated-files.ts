@@ -42,7 +42,8 @@ export function dashboardFiles(): ReadonlyMap<string, string> {
 /** Returns the page with the new list between the markers of `name`. */
 function pageWith(path: string, name: string, list: string): string {
   const page = readFileSync(new URL(path, root), "utf8");
-  const [begin, end] = [`<!-- ${name} -->`, `<!-- /${name} -->`];
+  const begin = `<!-- ${name} -->`;
+  const end = `<!-- /${name} -->`;
   if (!page.includes(begin) || !page.includes(end)) {
     throw new Error(`${path} must have the lines ${begin} and ${end}`);
   }

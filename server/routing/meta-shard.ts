@@ -52,7 +52,8 @@ export interface MetaShardOptions {
 
 const proposeTimeoutMs = 5000;
 /** Time that a quorum gets for `confirm`, and the interval between two attempts. */
-const [confirmMs, pauseMs] = [2000, 50];
+const confirmMs = 2000;
+const pauseMs = 50;
 const noJobs: readonly Job[] = [];
 
 /** Reads the meta shard as far as this node has applied it, and proposes commands to its leader. */

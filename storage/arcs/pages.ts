@@ -91,7 +91,8 @@ export function changesPage(
   isLive: boolean,
 ): RowPage {
   const rows = new Map<string, MovedRow>();
-  let [bytes, change] = [0, first];
+  let bytes = 0;
+  let change = first;
   let next = changes.at(change);
   for (; next !== null && bytes < pageBytesMax && change - first < changesMax;) {
     const { table, key } = next;
@@ -119,7 +120,8 @@ export function changesPage(
 /** Returns the next rows that a shard must purge, without their bodies. */
 export async function leftoversPage(source: MovingRows, from: RowCursor): Promise<RowPage> {
   const rows: MovedRow[] = [];
-  let [bytes, sum] = [0, noRows];
+  let bytes = 0;
+  let sum = noRows;
   const tables = [
     ...scratchTables,
     ...(hasForeignRows(source.transfer, source) ? source.tables.keys() : []),

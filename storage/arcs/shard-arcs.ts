@@ -137,7 +137,9 @@ export class ShardArcs {
   }
 
   async holding({ arcs, from }: HoldingQuery, ledger: Pick<Ledger, "parts">): Promise<ArcHolding> {
-    const [store, tables, ownership] = [this.#store, this.#tables, this.#ownership];
+    const store = this.#store;
+    const tables = this.#tables;
+    const ownership = this.#ownership;
     const stamps = [...ledger.parts.values()].map(({ attempt }) => attempt.stamp);
     return {
       status: this.status,
@@ -210,7 +212,8 @@ export class ShardArcs {
 
   /** Replaces the transfer. Null ends it. */
   set(transfer: ArcTransfer | null): void {
-    const [from, to] = [this.#transfer?.stage ?? "none", transfer?.stage ?? "none"] as const;
+    const from = this.#transfer?.stage ?? "none";
+    const to = transfer?.stage ?? "none";
     assert(
       nextStages[from].includes(to),
       `an arc move of shard ${this.#store.shard} goes from the stage ${from} to ${to}`,

@@ -136,7 +136,8 @@ export async function eachIn<Item, Result>(
   items: readonly Item[],
   work: (item: Item) => Promise<Result>,
 ): Promise<Result[]> {
-  const [results, waiting] = [new Array<Result>(), items.entries()];
+  const results = new Array<Result>();
+  const waiting = items.entries();
   const worker = async (): Promise<void> => {
     for (const [at, item] of waiting) {
       results[at] = await work(item);
@@ -406,7 +407,8 @@ export function refuseSeveral(why: string, histories: readonly ClusterHistory[])
 
 /** Returns the keys and the times of a history, for people. */
 export function describeHistory(history: ClusterHistory): string {
-  const [{ fromMs, untilMs }, changes] = [timesOf(history), changesOf(history)];
+  const { fromMs, untilMs } = timesOf(history);
+  const changes = changesOf(history);
   const [from, until] = [fromMs, untilMs].map((ms) => new Date(ms).toJSON() as string | null);
   const parts = [
     `keys in its last backup: ${keysOf(history)}`,

@@ -181,7 +181,8 @@ function parse(path: string, text: string): StoredIdentity {
     throw damaged("a field is missing or malformed");
   }
   if (identity.featureLevel > newestFeatureLevel) {
-    const [found, known] = [identity.featureLevel, newestFeatureLevel];
+    const found = identity.featureLevel;
+    const known = newestFeatureLevel;
     throw otherFormat(path, `feature level ${found}`, `levels up to ${known}`);
   }
   return format === currentFormat ? identity : { ...identity, isOldFormat: true };

@@ -37,7 +37,8 @@ export function findBlocks(content: Buffer, table: LiveTable): FoundBlocks {
   for (let offset = 0, isInGap = false; blocks.at(-1)?.last.equals(table.last) !== true;) {
     const size = sizeOfBlock(content, offset);
     const keys = size === null ? null : keysOf(content, { offset, size });
-    const [first, last] = [keys?.at(0), keys?.at(-1)];
+    const first = keys?.at(0);
+    const last = keys?.at(-1);
     if (size === null || keys === null || (offset === 0 && first?.equals(table.first) === false)) {
       loseUpTo(table.last);
       break;
@@ -56,7 +57,8 @@ export function findBlocks(content: Buffer, table: LiveTable): FoundBlocks {
 
 /** A block ends where a type of compression, 0 or 1, is followed by the checksum up to there. */
 function sizeOfBlock(content: Buffer, offset: number): number | null {
-  let [crc, summed] = [0, offset];
+  let crc = 0;
+  let summed = offset;
   for (let end = offset + 4; end + blockTrailerBytes <= content.length; end++) {
     if ((content[end] ?? 0) <= 1) {
       crc = crc32c(content, crc, summed, end + 1);
@@ -109,7 +111,8 @@ function indexOf(blocks: readonly DataBlock[]): Buffer {
   restarts.writeUInt32LE(blocks.length, 4 * blocks.length);
   let offset = 0;
   const entries = blocks.map((block, at) => {
-    const [key, value] = [block.last, bytesOf(block)];
+    const key = block.last;
+    const value = bytesOf(block);
     const entry = Buffer.from([0, ...varint(key.length), value.length, ...key, ...value]);
     restarts.writeUInt32LE(offset, 4 * at);
     offset += entry.length;

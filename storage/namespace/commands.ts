@@ -188,7 +188,8 @@ function fenced(
 }
 
 function clear(tables: NamespaceTables, command: CommandOf<"load_clear">): null {
-  const [{ history, leases }, all] = [tables, { start: noValue, end: null }];
+  const { history, leases } = tables;
+  const all = { start: noValue, end: null };
   drop(tables, { type: "load_drop", keys: history.list(all, clearedKeysMax) });
   if (history.count(all) === 0) {
     command.leases.forEach((id) => leases.get(id) !== null && leases.end(id));

@@ -122,7 +122,8 @@ function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
   if (query.from.revision <= history.counters.swept) {
     return rejection("compacted");
   }
-  let [created, deleted] = [0, 0];
+  let created = 0;
+  let deleted = 0;
   const next = walk(history, query, query.last, ({ version }) => {
     created += Number(version === 1);
     deleted += Number(version === 0);
@@ -163,7 +164,9 @@ function walk(
   visit: (change: Change, at: Position) => number,
 ): Position {
   let at = from;
-  for (let [rows, bytes] = [0, 0]; at.revision <= last && rows < rowsMax && bytes < bytesMax;) {
+  let rows = 0;
+  let bytes = 0;
+  while (at.revision <= last && rows < rowsMax && bytes < bytesMax) {
     const change = history.change(at);
     if (change !== null) {
       const isBelowEnd = end === null || Buffer.compare(change.key, end) < 0;

@@ -267,7 +267,10 @@ test("a link that reports an error never costs a published backup its files", as
   const { link } = fs;
   const mocked = context.mock.method(fs, "link");
   syncBuiltinESMExports();
-  context.after(() => (mocked.mock.restore(), syncBuiltinESMExports()));
+  context.after(() => {
+    mocked.mock.restore();
+    syncBuiltinESMExports();
+  });
   const failing = (code: string, act: typeof link | null) => {
     mocked.mock.mockImplementation(async (from, to) => {
       await act?.(from, to);
@@ -304,7 +307,10 @@ test("a replaced file counts as stored only after its folder is synced", async (
     return handle;
   });
   syncBuiltinESMExports();
-  context.after(() => (mocked.mock.restore(), syncBuiltinESMExports()));
+  context.after(() => {
+    mocked.mock.restore();
+    syncBuiltinESMExports();
+  });
   await assert.rejects(target.replace("record", Buffer.of(1)), /the disk is gone/);
 });
 
@@ -316,7 +322,8 @@ test("a directory that cannot be created is refused", async (context) => {
 });
 
 test("a link in place of a chain is a folder, and fails if it leads nowhere", async (context) => {
-  const [folder, chain] = [await temporaryDirectory(context), "changes-5bac58ad5c76-1"];
+  const folder = await temporaryDirectory(context);
+  const chain = "changes-5bac58ad5c76-1";
   await mkdir(join(folder, "backups"));
   await mkdir(join(folder, "disk/000000001"), { recursive: true });
   for (const name of [chain, "latest"]) {

@@ -273,7 +273,8 @@ describe("Among several clusters,", () => {
   test("a quiet one restores its own recent moment at once, and stores no segment", async () => {
     const { site, cluster, store, content } = await begin();
     const segments = () => site.target.paths().filter((path) => path.startsWith(chain));
-    const [before, staging] = [segments(), site.found().start()];
+    const before = segments();
+    const staging = site.found().start();
     const atMs = await store(staging, "a", "staging");
     await store(staging, "busy");
     assert.equal(await content(atMs, cluster), "a=1");
@@ -542,7 +543,10 @@ describe("Empty folders of expired segments", () => {
       void (isEmpty(Number(path.split("/")[1])) && site.target.lose(path));
     }
     const counted = { requests: 0 };
-    const target = site.target.behind(async (_kind, effect) => (counted.requests++, effect()));
+    const target = site.target.behind(async (_kind, effect) => {
+      counted.requests++;
+      return effect();
+    });
     return { target, counted, id: cluster.disk.id };
   }
 

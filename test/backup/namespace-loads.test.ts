@@ -35,7 +35,10 @@ test("an import must fit into the quota, and a restore need not, but keeps it", 
     const settings = { quotaBytes: name === "import" ? 0 : 200, historyMs: 0 };
     const head = { type: "namespace", name, ...settings, revision: 5, keys: 3 } as const;
     const request = { step, run: null, shard: shards.get(name) ?? 0, records: [head, ...items] };
-    const done = (shard: number | null) => (shards.set(name, shard ?? 0), "done");
+    const done = (shard: number | null) => {
+      shards.set(name, shard ?? 0);
+      return "done";
+    };
     return cluster.run(
       "n1",
       ({ restorer }) => restorer.loadNamespace(request, cluster.context("n1")).then(done, String),
@@ -88,7 +91,8 @@ test("the check before an import names each limit, and the way out", () => {
 });
 
 test("a restore begins above all revisions since its backup", () => {
-  const [mondayMs, hourMs] = [Date.UTC(2026, 0, 5), 3_600_000];
+  const mondayMs = Date.UTC(2026, 0, 5);
+  const hourMs = 3_600_000;
   const first = restoredRevision(90, mondayMs);
   assert.ok(first > 90 + 1e12 && first < 2 ** 51);
   // An hour of 100,000 writes per second, and a recovery.

@@ -55,7 +55,8 @@ test("a restore through nginx", { skip }, async (context) => {
     const config = `server { listen ${proxyAddress}; ${limit} location / { proxy_pass ${urls[0]}; } }`;
     return flotillaWith(cwd, { FLOTILLA_ENDPOINTS: await startProxy(context, "nginx", config) });
   };
-  const [usual, narrow] = [await through(""), await through("client_max_body_size 64k;")];
+  const usual = await through("");
+  const narrow = await through("client_max_body_size 64k;");
   const checkValues = async () => {
     for (const [at, value] of values.entries()) {
       assert.ok(value.equals((await client.get(`{g}${at}`))?.value ?? Buffer.of()), `value ${at}`);

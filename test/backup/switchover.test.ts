@@ -8,7 +8,8 @@ import { jsonClosure } from "../../server/protocols/http/restore/routes.ts";
 import { chainName } from "../../storage/backup/chains.ts";
 import type { Closure } from "../../storage/commands/closure.ts";
 
-const [sourceId, standbyId] = ["a".repeat(32), "b".repeat(32)];
+const sourceId = "a".repeat(32);
+const standbyId = "b".repeat(32);
 const chain = chainName(sourceId, 1);
 const final = { chain, number: 8, stamp: "s8", revision: 80 };
 

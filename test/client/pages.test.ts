@@ -12,7 +12,10 @@ const pageOf = (more: boolean) => ({ items: [{ key: "k" }], more, next_cursor: "
 test("a list requests one page ahead after its first, and cancels it when it ends early", async () => {
   const signals: AbortSignal[] = [];
   const body = Buffer.from(JSON.stringify(pageOf(true)));
-  const pages = pagesOf((_, { signal }) => (signals.push(signal), Promise.resolve(body)));
+  const pages = pagesOf((_, { signal }) => {
+    signals.push(signal);
+    return Promise.resolve(body);
+  });
   await pages.next();
   await nextTurn();
   assert.equal(signals.length, 1);

@@ -79,7 +79,8 @@ test("export and import keep the state of jobs", async (context) => {
 test("a backup does not count the states of jobs as kept answers", async (context) => {
   const url = async () =>
     (await startCluster(context, { nodes: 1, shards: 1, replicationFactor: 1 })).urls[0] ?? "";
-  const [source, empty] = [await url(), await url()];
+  const source = await url();
+  const empty = await url();
   const { run } = await startShell(context, source);
   for (const headers of [{}, {}, { "idempotency-key": "one" }]) {
     const init = { method: "PUT", body: "job", headers };

@@ -16,7 +16,10 @@ async function load(keys: readonly string[], valueBytes: number, own: Partial<Pa
     handle: async (items) => {
       await new Promise<void>((resolve) => open.push(resolve));
       assert.ok(!items.some(({ key }) => key.toString() === "refused"));
-      return items.map(({ key, line }) => (stored.set(key.toString(), line), "stored"));
+      return items.map(({ key, line }) => {
+        stored.set(key.toString(), line);
+        return "stored";
+      });
     },
     ...own,
   });

@@ -53,7 +53,9 @@ const routes = {
 
 const key = Buffer.from("a");
 const leader = { name: key, key, rev: 1 };
-const [ok, failedPrecondition, unavailable] = ["0", "9", "14"];
+const ok = "0";
+const failedPrecondition = "9";
+const unavailable = "14";
 
 /** For each of etcd's methods, its requests with the status of gRPC that they get. */
 const methods: Record<string, [message: object, status: string][]> = {

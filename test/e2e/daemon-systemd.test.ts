@@ -27,7 +27,8 @@ describe("a node under a service manager", () => {
   });
 
   test("names the nodes that it waits for, and keeps its status current", async (context) => {
-    const [machine, port] = [await newMachine(context), await freePorts(2)];
+    const machine = await newMachine(context);
+    const port = await freePorts(2);
     const founders = `--initial-cluster=n1=127.0.0.1:${port},n2=127.0.0.1:${port + 1}`;
     const start = (at: number) =>
       startNode(machine, [founders, `--node-id=n${at + 1}`, `--peer-port=${port + at}`], managed);
@@ -117,7 +118,8 @@ describe("a node under a service manager", () => {
 
   test("knows the file systems of fstab that are not mounted", async (context) => {
     const { folder } = await newMachine(context);
-    const [planned, mounted] = [join(folder, "fstab"), join(folder, "mounts")];
+    const planned = join(folder, "fstab");
+    const mounted = join(folder, "mounts");
     await writeFile(planned, "# a /old\na / ext4\nb\t/data/ xfs\nc /my\\040disk xfs\nd /var xfs\n");
     await writeFile(mounted, "1 0 8:1 / / rw - ext4 a rw\n2 1 8:2 / /var rw - xfs d rw\n");
     const paths = ["/data", "/data/n1", "/my disk/n1", "/database", "/old/n1", "/var/lib"];
@@ -127,10 +129,13 @@ describe("a node under a service manager", () => {
 
   test("does not take a folder that is bound onto itself for its disk", async (context) => {
     const { folder } = await newMachine(context);
-    const [planned, mounted] = [join(folder, "fstab"), join(folder, "mounts")];
-    const [disk, root] = ["LABEL=a /d/e ext4 nofail", "1 0 8:1 /@ / ro - btrfs a subvol=/@"];
+    const planned = join(folder, "fstab");
+    const mounted = join(folder, "mounts");
+    const disk = "LABEL=a /d/e ext4 nofail";
+    const root = "1 0 8:1 /@ / ro - btrfs a subvol=/@";
     const bound = "2 1 8:1 /@/d/e /d/e rw shared:1 - btrfs a rw,subvol=/@";
-    const [real, outer] = ["2 1 8:2 / /d/e rw - ext4 b rw", "2 1 8:2 / /d rw - ext4 b rw"];
+    const real = "2 1 8:2 / /d/e rw - ext4 b rw";
+    const outer = "2 1 8:2 / /d rw - ext4 b rw";
     for (const [line, mounts, isLate] of [
       [disk, [bound], true],
       [disk, [bound, bound.replace("2 1", "3 2")], true],

@@ -47,7 +47,10 @@ async function startPair(
     const started = await startCluster(context, options);
     const client = new Flotilla({ endpoints: started.urls, timeout: limits.settleMs });
     const etcd = new Etcd3({ hosts: `127.0.0.1:${port}` });
-    context.after(() => (etcd.close(), client.close()));
+    context.after(() => {
+      etcd.close();
+      return client.close();
+    });
     return { ...started, client, etcd, url: started.urls[0] ?? "", all: started.urls.join() };
   };
   const sides = await Promise.all([start(3), start(2, second)]);
@@ -88,7 +91,8 @@ async function startProxy(
 ) {
   const server = createServer((request, response) => {
     const pass = async () => {
-      const [{ method = "GET", url: path }, bytes] = [request, await buffer(request)];
+      const { method = "GET", url: path } = request;
+      const bytes = await buffer(request);
       await onRequest(`${method} ${path}`);
       const body = method === "GET" ? null : bytes;
       const answer = await fetch(url + path, {
@@ -158,7 +162,10 @@ test("ten switchovers under bank transfers lose no write, and apply none twice",
     await Promise.all(clients.map((client) => client.close()));
   };
   const tellers = [1, 2, 3].map(teller);
-  context.after(() => ((state.isOver = true), Promise.all(tellers)));
+  context.after(() => {
+    state.isOver = true;
+    return Promise.all(tellers);
+  });
   const transferred = (sinceMs = performance.now()) =>
     eventually("a transfer", limits.settleMs, async () => state.lastMs > sinceMs || null);
   const killed = random.sample([...Array(10).keys()], 3);
@@ -249,12 +256,15 @@ test("a switchover", async (context) => {
     assert.ok(stale < 0);
   });
 
-  const [held, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-  const to = await startProxy(context, second.url, (line) =>
-    line.includes("/finish") && !line.includes("dry_run")
-      ? (held.resolve(), release.promise)
-      : null,
-  );
+  const held = Promise.withResolvers<void>();
+  const release = Promise.withResolvers<void>();
+  const to = await startProxy(context, second.url, (line) => {
+    if (!line.includes("/finish") || line.includes("dry_run")) {
+      return null;
+    }
+    held.resolve();
+    return release.promise;
+  });
   const late = launch(first, "switchover", `--to=${to}`, "--timeout=2m");
   await Promise.race([held.promise, late.ended.then(() => assert.fail(late.said))]);
 
@@ -458,7 +468,8 @@ test("a switchover can be repeated after it has turned access control on", async
 
 test("a follower with the standby's first token", async (context) => {
   const folder = await temporaryDirectory(context);
-  const [file, first] = [join(folder, "first"), randomBytes(24).toString("hex")];
+  const file = join(folder, "first");
+  const first = randomBytes(24).toString("hex");
   await writeFile(file, first, { mode: 0o600 });
   const pair = await startPair(context, 1, "300ms", [`--bootstrap-token-file=${file}`]);
   const { sides, flotilla, archived, follow } = pair;
@@ -494,7 +505,8 @@ test("a standby follows an old snapshot of its source only with --discard", asyn
     await work();
     await source.cluster.restart("n1");
   };
-  const [data, snapshot] = [join(source.directory, "n1"), join(folder, "snapshot")];
+  const data = join(source.directory, "n1");
+  const snapshot = join(folder, "snapshot");
   await source.client.put("old", "1");
   await archived(source);
   await whileStopped(() => cp(data, snapshot, { recursive: true }));

@@ -42,7 +42,8 @@ test("a user meets one limit on all ports of a node", async (context) => {
     await json(admin, "PUT", `users/${name}`, { roles: ["all"] });
     return (await json(admin, "POST", `users/${name}/tokens`, {})).token;
   };
-  const [shop, other] = [await tokenFor("shop"), await tokenFor("other")];
+  const shop = await tokenFor("shop");
+  const other = await tokenFor("other");
   const limit = async (rates: object) =>
     assert.ok((await send(admin, "PUT", "users/shop/limit", rates)).ok);
   const counted = async (name: string) => {

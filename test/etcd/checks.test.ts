@@ -239,7 +239,8 @@ test("a watch has its range and its start, and each message has the fields of et
   );
   const create_request = { key: b("a"), range_end: b("c"), start_revision: 6, prev_kv: true };
   const requests = [requestType.decode(requestType.encode({ create_request }).finish())];
-  const [added, sent]: unknown[][] = [[], []];
+  const added: unknown[] = [];
+  const sent: unknown[] = [];
   const events = [
     { current: kv, previous: null },
     { current: { ...kv, version: 0 }, previous: kv },

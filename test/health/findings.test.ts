@@ -13,7 +13,8 @@ import { recoveryJump } from "../../cluster/types.ts";
 import { isReport } from "../../server/telemetry/findings/examiner.ts";
 
 const five = ["n1", "n2", "n3", "n4", "n5"];
-const [three, four] = [five.slice(0, 3), five.slice(0, 4)];
+const three = five.slice(0, 3);
+const four = five.slice(0, 4);
 const MiB = 2 ** 20;
 
 /** A cluster with one shard. By default it has three sound nodes, and n1 leads. */

@@ -112,7 +112,8 @@ test("copying is faster if the group lacks a replica, or if its log grows", () =
 
 test("the copy of a missing replica does not pause while clients write nearly as much", () => {
   const status = { configuration: votersOf(n1, n2, n3), progress: new Map() };
-  const [missing, moving] = [transferShare(status, n3, 0), transferShare(status, NodeId("n4"), 0)];
+  const missing = transferShare(status, n3, 0);
+  const moving = transferShare(status, NodeId("n4"), 0);
   assert.equal(isOutrun(missing, 100, 50), true);
   assert.equal(isOutrun(missing, 100, 10), false);
   assert.equal(isOutrun(moving, 100, 50), false);
@@ -147,7 +148,8 @@ test("overlapping transfers hold only their own entries, and hurry after holding
 test("a copy progresses while it flows or waits for its turn, but not while it repeats failures", () => {
   let nowMs = 0;
   const progress = new CopyProgress(() => nowMs);
-  const [flowing, queued] = [{}, {}] as [Replica, Replica];
+  const flowing = {} as Replica;
+  const queued = {} as Replica;
   const to = NodeId("b");
   const progressing = () => [flowing, queued].map((each) => progress.receivers(each).length);
   for (let attempt = 0; attempt < 3; attempt++) {

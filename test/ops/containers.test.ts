@@ -262,7 +262,8 @@ describe("a cluster in containers", { skip: reason ?? false }, () => {
       assert.equal(answer.status, 200);
       return (await answer.json()) as { kvs?: { value: string }[] };
     };
-    const [key, value] = [btoa("greeting"), btoa("hello")];
+    const key = btoa("greeting");
+    const value = btoa("hello");
     await cluster.start("etcd");
     await eventually("the etcd port is ready", limits.settleMs, async () => {
       return (await isReady(cluster.etcdUrl)) || null;

@@ -71,7 +71,8 @@ async function serveControl(context: TestContext, cluster: LocalCluster): Promis
 /** Starts a node with TLS and a token, and lets the command save a context for it. */
 async function startSecure(context: TestContext, folder: string): Promise<NodeJS.ProcessEnv> {
   const { folder: certificates, ca } = await newCertificates(context, ["n1"]);
-  const [token, contexts] = [join(folder, "token"), join(folder, "contexts.json")];
+  const token = join(folder, "token");
+  const contexts = join(folder, "contexts.json");
   await writeFile(token, randomBytes(32).toString("base64url"));
   const flags = [`--bootstrap-token-file=${token}`];
   const options = { nodes: 1, shards: 1, replicationFactor: 1, certificates, flags };

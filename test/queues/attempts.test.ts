@@ -76,12 +76,18 @@ test("A job", { concurrency: true }, async (context) => {
 
   const cases: Readonly<Record<string, () => Promise<void>>> = {
     async "stays if its function returns after seeing its signal"() {
-      const result = await workOn({}, ({ signal }, stop) => (stop(), signal.aborted));
+      const result = await workOn({}, ({ signal }, stop) => {
+        stop();
+        return signal.aborted;
+      });
       assert.deepEqual(result, { ...done, left: ["waiting 0"], reported: ["aborted"] });
     },
     async "is done during a stop if its function ignores the signal, or finishes it"() {
       assert.deepEqual(await workOn({}, (_job, stop) => stop()), done);
-      const finishing = (job: Job, stop: () => void) => (stop(), job.signal && job.finish());
+      const finishing = (job: Job, stop: () => void) => {
+        stop();
+        return job.signal && job.finish();
+      };
       assert.deepEqual(await workOn({}, finishing), done);
     },
     async "is not disturbed by a loop whose wait is over"() {

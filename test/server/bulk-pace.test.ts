@@ -14,7 +14,12 @@ class Loop {
   readonly options = {
     clock: () => this.nowMs,
     idleMs: () => this.#idleMs,
-    timers: { after: (_ms: number, run: () => void) => (this.due.push(run), { cancel() {} }) },
+    timers: {
+      after: (_ms: number, run: () => void) => {
+        this.due.push(run);
+        return { cancel() {} };
+      },
+    },
   };
 
   async passOneMs(isIdle: boolean): Promise<void> {

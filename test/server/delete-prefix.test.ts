@@ -193,7 +193,8 @@ describe("DELETE /v1/kv?prefix=", () => {
 
 test("deletions are added up by user, address and prefix, for at most five seconds", (context) => {
   context.mock.timers.enable({ apis: ["setTimeout"] });
-  const [records, details]: unknown[][] = [[], []];
+  const records: unknown[] = [];
+  const details: unknown[] = [];
   const record = (it) =>
     records.push(`${it.principal.user} ${it.client} ${it.deletedKeys} ${it.outcome}`);
   const onEvent = ({ detail }) => details.push(detail);

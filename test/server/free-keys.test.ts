@@ -152,7 +152,8 @@ test("a search that an arc move or an election overtakes reserves no key", async
       return search(...terms);
     };
     assert.equal(await choose(), "not the leader");
-    [machine.freeKeys, state.leads] = [search, true];
+    machine.freeKeys = search;
+    state.leads = true;
     assert.equal(await choose(), "q/1");
   }
 });

@@ -42,7 +42,8 @@ describe("the keyspace applies its rules without HTTP", () => {
   });
 
   test("keys and values beyond the limits are refused in every operation", async () => {
-    const [key, call] = [bytes("123456789"), server.call()];
+    const key = bytes("123456789");
+    const call = server.call();
     const tooLong = { code: "key_too_long" };
     const { keyspace } = server;
     const large = make.put("a", "12345");

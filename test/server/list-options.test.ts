@@ -77,7 +77,9 @@ test(`every mix of list options agrees with a sorted array (seed ${seed})`, asyn
     ]);
     const own: Query = Object.fromEntries(chosen);
     const query = { ...(own["consistency"] === undefined && others), ...own } as Query;
-    const [before, what, listed] = [new Map(keys), JSON.stringify(query), new Array<string>()];
+    const before = new Map(keys);
+    const what = JSON.stringify(query);
+    const listed = new Array<string>();
     let count = 0;
     for (let place: Query | null = {}; place !== null;) {
       const answer = await ask(server, { ...query, ...place });

@@ -49,7 +49,9 @@ async function useProxy(context: TestContext, listener: (socket: Socket) => void
 
 test("a JWT finds its key without a kid of its own, or of the key", async (context) => {
   const { clock, issuer, verify, check } = await start(context);
-  const [bare, other, twice] = [newKey(undefined), newKey(undefined), newKey("twice")];
+  const bare = newKey(undefined);
+  const other = newKey(undefined);
+  const twice = newKey("twice");
   const forEncryption = newKey("twice");
   Object.assign(forEncryption.jwk, { use: "enc" });
   issuer.keys = [other, bare, forEncryption, twice, twice];
@@ -59,7 +61,8 @@ test("a JWT finds its key without a kid of its own, or of the key", async (conte
   assert.equal(await check({ aud: "other" }, bare), "audience");
 
   const logins = [await verify({}, bare), await verify({}, other)];
-  [issuer.keys, clock.nowMs] = [[bare], clock.nowMs + 30_000];
+  issuer.keys = [bare];
+  clock.nowMs = clock.nowMs + 30_000;
   await check({}, newKey("unknown"));
   assert.deepEqual(
     logins.map((login) => "isSigned" in login && login.isSigned()),
@@ -71,7 +74,9 @@ test("a new key under the old kid causes a fetch, and forgeries one in 30 s", as
   const { clock, issuer, check } = await start(context);
   assert.equal(await check(), "ok");
   const renewed = newKey("first");
-  [issuer.keys, issuer.requests, clock.nowMs] = [[renewed], [], clock.nowMs + 30_000];
+  issuer.keys = [renewed];
+  issuer.requests = [];
+  clock.nowMs = clock.nowMs + 30_000;
   assert.equal(await check({}, renewed), "ok");
   assert.deepEqual([await check(), await check()], ["signature", "signature"]);
   assert.equal(issuer.requests.length, 2);
@@ -187,7 +192,8 @@ test("a node does not start with a file that has no authority", async (context) 
 
 test("the proxy of the process is for issuers, but not for the API server", async (context) => {
   await useProxy(context, (socket) => socket.resume().end("HTTP/1.1 403 Forbidden\r\n\r\n"));
-  const [corp, kubernetes] = [await start(context), await start(context, true)];
+  const corp = await start(context);
+  const kubernetes = await start(context, true);
   assert.deepEqual([await corp.check(), await kubernetes.check()], ["no_keys", "ok"]);
 });
 

@@ -35,7 +35,8 @@ async function start(
   const seen = { nowMs: Date.now(), questions: 0, results: [] as string[], fetches: 0 };
   const wallClock = () => seen.nowMs;
   const issuer = await startIssuer(context, wallClock);
-  const [lines, audited]: [Line[], string[]] = [[], []];
+  const lines: Line[] = [];
+  const audited: string[] = [];
   const write = (fields: object) => void lines.push({ ...fields });
   const settings = defaultConfig({
     loginAudience: "test",
@@ -70,7 +71,8 @@ async function start(
   const identities = new Identities(access.control, audit, "n");
   /** Resolves to the user of a token on a port of etcd, or to the code of its refusal. */
   const etcd = async (token: string, client = "10.0.0.1") => {
-    const [credentials, call] = [{ token, certified: null }, { client }] as const;
+    const credentials = { token, certified: null };
+    const call = { client };
     const found =
       identities.known(credentials) ?? (await identities.confirmed(credentials, call as never));
     return found instanceof ServiceError ? found.code : found.user;
@@ -97,7 +99,8 @@ async function start(
 test("a wrong JWT is refused on both kinds of ports, and the log has only its cause", async (context) => {
   const { issuer, access, seen, lines, audited, rule, http, etcd } = await start(context);
   const good = await issuer.sign();
-  const [claims, now] = [decodeJwt(good), Math.floor(seen.nowMs / 1000)];
+  const claims = decodeJwt(good);
+  const now = Math.floor(seen.nowMs / 1000);
   const symmetric = new SignJWT(claims).setProtectedHeader({ alg: "HS256", kid: "first" });
   access.grant("ops", []);
   rule("ops", { groups: "platform" });
@@ -119,7 +122,8 @@ test("a wrong JWT is refused on both kinds of ports, and the log has only its ca
     ["no_rule", await issuer.sign({ sub: "bob" })],
   ] as const;
   for (const [cause, token] of cases) {
-    const [questions, logged] = [seen.questions, lines.length];
+    const questions = seen.questions;
+    const logged = lines.length;
     // An unknown key is final only after a fetch, and fetches are 30 s apart.
     seen.nowMs += cause === "key" ? 30_000 : 1000;
     assert.deepEqual([await http(token), await etcd(token)], Array(2).fill("unauthenticated"));
@@ -212,10 +216,8 @@ for (const [how, end] of Object.entries(endings)) {
     const { issuer, access, serve } = node;
     const { server, url } = await serve();
     const token = await issuer.sign();
-    const [headers, signal] = [
-      { authorization: `Bearer ${token}` },
-      AbortSignal.timeout(limits.settleMs),
-    ];
+    const headers = { authorization: `Bearer ${token}` };
+    const signal = AbortSignal.timeout(limits.settleMs);
     const events = Array.fromAsync(readEvents(`${url}/v1/watch?prefix=a`, headers, signal));
     await until("the watch", () => server.keyspace.callLimits.load.watchers === 1);
     const before = access.control.principalOf(token) ?? assert.fail();
@@ -246,7 +248,8 @@ test("a leader refuses a forwarded request whose rule is deleted, and sees no JW
 test("keys rotate, and a flood of unknown keys causes one fetch in 30 s", async (context) => {
   const { issuer, seen, etcd, refresh } = await start(context);
   await refresh();
-  const [second, third] = [newKey("second"), newKey("third")];
+  const second = newKey("second");
+  const third = newKey("third");
   issuer.keys.push(second);
   const flood = await Promise.all(
     Array.from({ length: 50 }, (_, at) => issuer.sign({}, { ...second, kid: `k${at}` })),
@@ -305,7 +308,9 @@ test("a node takes no keys from a wrong answer", async (context) => {
 
 test("a flood of forged JWTs displaces neither known JWTs nor other clients", async (context) => {
   const { issuer, seen, lines, etcd } = await start(context);
-  const [known, fresh, forger] = [await issuer.sign(), await issuer.sign(), newKey("first")];
+  const known = await issuer.sign();
+  const fresh = await issuer.sign();
+  const forger = newKey("first");
   await etcd(known);
   const forged = await Promise.all(
     Array.from({ length: 200 }, (_, jti) => issuer.sign({ jti }, forger)),

@@ -13,7 +13,8 @@ import { RecentLoads } from "../../server/routing/recent-loads.ts";
 import { idleLoad } from "../support/loads.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-const [n1, n2] = [NodeId("n1"), NodeId("n2")];
+const n1 = NodeId("n1");
+const n2 = NodeId("n2");
 
 /** Two nodes whose event loops are busy for `share` of the time. n2 was started at `startedMs`. */
 function cluster(share: number) {
@@ -74,7 +75,10 @@ test("a node that uses all the time of its container is saturated on an idle mac
       return { ...idleLoad, ...times, processorMs: cores * nowMs, processorLimit: 0.5 };
     };
     const loads = new RecentLoads(n1, { own, of: () => Promise.resolve(null) }, () => nowMs);
-    return [1000, 2000].map((ms) => ((nowMs = ms), loads.of(n1)))[1];
+    return [1000, 2000].map((ms) => {
+      nowMs = ms;
+      return loads.of(n1);
+    })[1];
   };
   assert.deepEqual(useAt(0.5), { eventLoop: 1, idleProcessors: 0, leaderships: 0 });
   assert.deepEqual(useAt(0.125), { eventLoop: 0.25, idleProcessors: 0.75, leaderships: 0 });
@@ -110,7 +114,8 @@ test("the limit of a container is the lowest one of its groups and its cpuset", 
 });
 
 test("the memory of a container is the lowest limit of its groups", async (context) => {
-  const [v1, v2] = ["sys/fs/cgroup/memory", "sys/fs/cgroup"];
+  const v1 = "sys/fs/cgroup/memory";
+  const v2 = "sys/fs/cgroup";
   const whole = memoryLimit(await machineWith(context, "", {}));
   assert.ok(whole > 2 ** 28 && whole <= totalmem());
   for (const [groups, files, limit] of [

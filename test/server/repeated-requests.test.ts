@@ -47,7 +47,8 @@ describe("A request on a prefix with an Idempotency-Key", () => {
 
   test("adds one job with a large value", async () => {
     const enqueue = () => send("PUT", "/v1/queues/q/", "a", "x".repeat(1_200_000));
-    const [first, second] = [await enqueue(), await enqueue()];
+    const first = await enqueue();
+    const second = await enqueue();
     assert.equal(second.payload, first.payload);
     assert.deepEqual(await keys(), [first.json<{ key: string }>().key]);
   });

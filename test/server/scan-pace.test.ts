@@ -6,7 +6,12 @@ import { ScanPace } from "../../server/routing/scan-pace.ts";
 /** Returns how many of eight scans begin in each wave, after a scan that has found some keys. */
 async function wavesOf(foundKeys: number, limit: number): Promise<readonly number[]> {
   const due: (() => void)[] = [];
-  const pace = new ScanPace({ after: (_ms, run) => (due.push(run), { cancel: () => {} }) });
+  const pace = new ScanPace({
+    after: (_ms, run) => {
+      due.push(run);
+      return { cancel: () => {} };
+    },
+  });
   pace.ended(foundKeys);
   const begun: null[] = [];
   for (let scan = 0; scan < 8; scan++) {

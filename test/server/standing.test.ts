@@ -17,7 +17,8 @@ import { change, found, node } from "../support/maps.ts";
 import { noAnswer } from "../transport/harness.ts";
 
 const founded = found({});
-const [n1, n2] = [NodeId("n1"), NodeId("n2")];
+const n1 = NodeId("n1");
+const n2 = NodeId("n2");
 /** The cluster map at epoch 2. A new instance has replaced the instance of n2. */
 const map = change(founded, {
   type: "putNode",

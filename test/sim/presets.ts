@@ -134,9 +134,12 @@ function all(seed: number, random: Prng): Plan {
   const hasSubject = (name: typeof subject, share: number): boolean =>
     subject === null ? has(share) : subject === name;
   const recovers = subject !== null || random.chance(0.5);
-  const [restores, reshards] = [hasSubject("restore", 0.25), hasSubject("shards", 0.5)];
-  const [hasTenants, hasLarge] = [hasSubject("tenants", 0.2), hasSubject("large", 0.3)];
-  const [hasVoter, hasReader] = [has(0.27), has(0.21)];
+  const restores = hasSubject("restore", 0.25);
+  const reshards = hasSubject("shards", 0.5);
+  const hasTenants = hasSubject("tenants", 0.2);
+  const hasLarge = hasSubject("large", 0.3);
+  const hasVoter = has(0.27);
+  const hasReader = has(0.21);
   const scenario = wildScenario(seed, random, has, {
     // A recovery or a restore would take the administrator's token away.
     mayNeedTokens: !recovers && !restores,
@@ -178,21 +181,26 @@ function all(seed: number, random: Prng): Plan {
     ...[hasTransactions && transactions(false), hasLarge && large(false)],
     ...[has(0.15) && namespaces, hasTenants && tenants, has(0.3) && watches],
   ];
-  // These have a generator of their own, so that the other parts of each seed stay as they are.
-  const own = new Prng(seed ^ 0xfeed);
-  const moments: Parts = [
-    own.chance(0.4 * density) && archive,
-    own.chance(0.2 * density) && snapshotLists,
-  ];
   const distant = new Prng(seed ^ 0xd157).chance(0.15) && leaders;
   const flips = !recovers && !parts.includes(factor) && new Prng(seed ^ 0xb17).chance(0.6);
-  moments.push(flips && flippedBits, new Prng(seed ^ 0x511).chance(0.4) && silence);
-  moments.push(new Prng(seed ^ 0x9e0).chance(0.45 * density) && queues);
-  moments.push(new Prng(seed ^ 0xb01).chance(0.35 * density) && bulk);
-  moments.push(new Prng(seed ^ 0x2e8).chance(0.35 * density) && repeated);
+  const later = laterParts(seed, density, flips);
   const placed = drawMachines(scenario);
   const machines = placed.machines !== undefined && sharedMachines;
-  return planOf(placed, random, [distant, ...parts, ...moments, machines], { reshapesAtEnd: true });
+  return planOf(placed, random, [distant, ...parts, ...later, machines], { reshapesAtEnd: true });
+}
+
+/** Draws parts with generators of their own, so that a seed's other parts stay as they are. */
+function laterParts(seed: number, density: number, flips: boolean): Parts {
+  const own = new Prng(seed ^ 0xfeed);
+  return [
+    own.chance(0.4 * density) && archive,
+    own.chance(0.2 * density) && snapshotLists,
+    flips && flippedBits,
+    new Prng(seed ^ 0x511).chance(0.4) && silence,
+    new Prng(seed ^ 0x9e0).chance(0.45 * density) && queues,
+    new Prng(seed ^ 0xb01).chance(0.35 * density) && bulk,
+    new Prng(seed ^ 0x2e8).chance(0.35 * density) && repeated,
+  ];
 }
 
 const subjects = [
@@ -219,8 +227,10 @@ function wildScenario(
   has: (share: number) => boolean,
   terms: { readonly mayNeedTokens: boolean; readonly hasFixedNodes: boolean },
 ): Scenario {
-  const [wild, nodes] = [drawScenario(seed), random.pick([3, 3, 3, 3, 4, 4, 5])];
-  const [hasNemesis, oldNodes] = [has(0.35), has(0.18) ? random.between(1, nodes) : 0];
+  const wild = drawScenario(seed);
+  const nodes = random.pick([3, 3, 3, 3, 4, 4, 5]);
+  const hasNemesis = has(0.35);
+  const oldNodes = has(0.18) ? random.between(1, nodes) : 0;
   const oldLevel = random.pick([firstFeatureLevel, 2, newestFeatureLevel - 1]);
   const some = (weight: number): number => (has(0.6) ? weight : 0);
   // Idempotency keys of the first level keep their shard from giving up arcs until they expire.
@@ -269,11 +279,9 @@ function node(seed: number, _random: Prng, isOdd: boolean): Plan {
 
 function resharding(seed: number, random: Prng): Plan {
   const kind = random.pick(["calm", "harms", "harms", "harms", "replicas", "replicas", "dead"]);
-  const [isCalm, movesReplicas, isDead] = [
-    kind === "calm",
-    /replicas|dead/.test(kind),
-    kind === "dead",
-  ];
+  const isCalm = kind === "calm";
+  const movesReplicas = /replicas|dead/.test(kind);
+  const isDead = kind === "dead";
   const scenario = calmScenario(seed, random, {
     nodes: movesReplicas ? random.pick([4, 4, 5]) : random.pick([3, 3, 4]),
     ...(isCalm && { retainedEntries: 1000, retainedBytes: 1_000_000, logDiskBytes: 2_000_000 }),

@@ -1,10 +1,8 @@
 import type { PresetName } from "./presets.ts";
 
 const preset = (name: PresetName) => async (): Promise<World> => {
-  const [{ runSeed }, { summarise }] = [
-    await import("./presets.ts"),
-    await import("./engine/run.ts"),
-  ];
+  const { runSeed } = await import("./presets.ts");
+  const { summarise } = await import("./engine/run.ts");
   return { runSeed: (...seed) => runSeed(name, ...seed), summarise };
 };
 

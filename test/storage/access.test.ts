@@ -381,10 +381,8 @@ describe("users and roles in the meta shard", () => {
     harness.changeAccess(token("ann", 1));
     harness.changeAccess(user("eve", "admin"));
     const by = { kind: "user", name: "eve" } as const;
-    const [promotion, removal] = [
-      user("bob", "admin"),
-      { type: "delete_user", name: "eve" },
-    ] as const;
+    const promotion = user("bob", "admin");
+    const removal = { type: "delete_user", name: "eve" } as const;
     const promoted = harness.changeAccess(promotion, { by, id: "promotion" });
     const removed = harness.changeAccess(removal, { by, id: "removal" });
     harness.changeAccess(user("bob"));

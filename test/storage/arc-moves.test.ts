@@ -300,7 +300,8 @@ test("writers that are faster than the copy are slowed, and freed if the mover h
   const shards = await MovingShards.create();
   const { donor } = shards;
   const value = "x".repeat(100_000);
-  let [written, refused] = [0, 0];
+  let written = 0;
+  let refused = 0;
   const abort = new AbortController();
   shards.before = () => {
     for (let count = 0; count < 4; count++) {
@@ -397,7 +398,8 @@ test("a mover that was refused activates the arcs if another mover has released 
   const shards = await MovingShards.create();
   const { donor, taker } = shards;
   donor.run(make.put(key, "v"));
-  const [earlier, move] = [shards.plan(), shards.plan()];
+  const earlier = shards.plan();
+  const move = shards.plan();
   const cancel = { type: "arcs_cancel", id: earlier.id } as const;
   taker.run({ type: "arcs_open", move: earlier, owned: [], routing: [] });
   shards.once("arcs_cancel", async () => {
@@ -439,12 +441,18 @@ test("two shards that move arcs to and fro answer like one shard", async () => {
     async (steps) => {
       const shards = await MovingShards.create();
       const { donor, taker } = shards;
-      const [model, follower] = [await ShardHarness.create(), (await MovingShards.create()).donor];
+      const model = await ShardHarness.create();
+      const follower = (await MovingShards.create()).donor;
       // The follower writes its rows at other entries, and must still reach the donor's digest.
       const apply = donor.applyEntry.bind(donor);
-      donor.applyEntry = (payload) => (follower.applyEntry(payload), apply(payload));
+      donor.applyEntry = (payload) => {
+        follower.applyEntry(payload);
+        return apply(payload);
+      };
       const left = [...steps];
-      let [isBack, isCancelled, abort] = [false, false, new AbortController()];
+      let isBack = false;
+      let isCancelled = false;
+      let abort = new AbortController();
       shards.before = async () => {
         const { writes = [], event = "none" } = left.shift() ?? {};
         for (const command of writes) {
@@ -472,11 +480,9 @@ test("two shards that move arcs to and fro answer like one shard", async () => {
           .catch((error: unknown) => assert.equal(error, abort.signal.reason));
         if (end !== undefined) {
           assert.notEqual(end.type, "refused");
-          [isBack, isCancelled, abort] = [
-            isBack !== (end.type === "done"),
-            false,
-            new AbortController(),
-          ];
+          isBack = isBack !== (end.type === "done");
+          isCancelled = false;
+          abort = new AbortController();
           move = shards.plan(isBack);
         }
       }

@@ -58,10 +58,8 @@ test("a directory records its format and its feature level", async (context) => 
 });
 
 test("two new directories have different instances", async (context) => {
-  const [a, b] = [
-    await DataDirectory.open(await optionsFor(context)),
-    await DataDirectory.open(await optionsFor(context)),
-  ];
+  const a = await DataDirectory.open(await optionsFor(context));
+  const b = await DataDirectory.open(await optionsFor(context));
   assert.notEqual(a.identity.instanceId, b.identity.instanceId);
   await Promise.all([a.close(), b.close()]);
 });

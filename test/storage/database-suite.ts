@@ -142,10 +142,8 @@ export function databaseSuite(
       const database = await open(context);
       await write(database, { a: "1", c: "3" });
       const range = { gte: bytes("a"), lt: bytes("b") };
-      const [part, all] = [
-        await database.sizeOf(range),
-        await database.sizeOf({ ...range, lt: bytes("d") }),
-      ];
+      const part = await database.sizeOf(range);
+      const all = await database.sizeOf({ ...range, lt: bytes("d") });
       assert.ok(part >= 0 && part <= all, `${part} of ${all} bytes`);
     });
 

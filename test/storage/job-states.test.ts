@@ -236,13 +236,15 @@ describe("A search for free jobs", () => {
   });
 
   it(`agrees with a sorted list, also if keys change meanwhile (seed ${seed})`, async () => {
-    const [harness, random] = [await ShardHarness.create(), new Prng(seed)];
+    const harness = await ShardHarness.create();
+    const random = new Prng(seed);
     // Long names let the remembered keys reach their limit.
     const names = Array.from({ length: 200 }, (_, at) => `q/${100 + at}`.padEnd(2000, "x"));
     const ready = new Set<string>();
     const change = (count: number) => {
       for (let left = count; left > 0; left--) {
-        const [name, kind] = [random.pick(names), random.pick([0, 1, 2])];
+        const name = random.pick(names);
+        const kind = random.pick([0, 1, 2]);
         harness.run(
           kind === 0 ? make.put(name, "") : kind === 1 ? delayed(name, 9) : make.delete(name),
         );

@@ -36,7 +36,8 @@ export class LossyDatabase {
       // data that remains does no harm.
       clear: async () => undefined,
       batch: () => {
-        const [kept, doubtful] = [sound.batch(), lossy.batch()];
+        const kept = sound.batch();
+        const doubtful = lossy.batch();
         let hasTurn = false;
         return {
           put: (key, value) => {

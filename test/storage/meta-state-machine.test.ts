@@ -327,7 +327,8 @@ describe("meta commands", () => {
   it("lead to the same bytes on every replica", async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(anyChange, { maxLength: 20 }), async (steps) => {
-        const [left, right] = [await MetaHarness.create(), await MetaHarness.create()];
+        const left = await MetaHarness.create();
+        const right = await MetaHarness.create();
         const commands: readonly MapCommand[] = [
           { type: "found", map: founding() },
           ...steps.map((step) => change(step)),

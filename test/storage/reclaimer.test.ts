@@ -168,7 +168,8 @@ test("scrubbing reports a damaged table with its keys, but no replaced table", a
 /** Returns the size of a range in a store of 100 GB, whose 10^8 rows have 1000 bytes each. */
 function hugeSize({ gte, lt }: { gte: Uint8Array; lt: Uint8Array }): Promise<number> {
   const rank = (key: Uint8Array): number => {
-    let [low, high] = [0, 1e8];
+    let low = 0;
+    let high = 1e8;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
       [low, high] = Buffer.compare(keyOf(middle), key) < 0 ? [middle + 1, high] : [low, middle];

@@ -76,7 +76,8 @@ test("late and repeated commands of a restore change nothing", async () => {
 });
 
 test("a replica that saw the shard empty loads the same state as one that began later", async () => {
-  const [early, late] = [await ShardHarness.create(), await ShardHarness.create()];
+  const early = await ShardHarness.create();
+  const late = await ShardHarness.create();
   const keys = Array.from({ length: 900 }, (_, at) => key(`k${at}`));
   // The cache learns that a key is missing.
   assert.equal(early.machine.get(bytes("k0")), null);
@@ -108,7 +109,8 @@ test("watchers get a write that shares its entry with the opening", async () => 
 });
 
 test("a snapshot carries the stage of a shard", async () => {
-  const [shard, other] = [await ShardHarness.create(), await ShardHarness.create()];
+  const shard = await ShardHarness.create();
+  const other = await ShardHarness.create();
   shard.run(stage(1, "loading"), load(1, [key("a")]));
   await shard.persist();
   await shard.sendSnapshot(other);

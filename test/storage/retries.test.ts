@@ -301,7 +301,8 @@ describe("the answer to an idempotency key", () => {
 
   it("fits into three quarters of the space at 1,000 requests per second", async () => {
     const harness = await ShardHarness.create();
-    const [count, client] = [100, "2001:db8:1234:5678::/64"];
+    const count = 100;
+    const client = "2001:db8:1234:5678::/64";
     for (let number = 0; number < count; number++) {
       const key = `5b1e6a52-8d0c-4a3e-9f0e-2f5f4f3c${1000 + number}`;
       const put = make.put(`customers/17/orders/${number}`, "x".repeat(1000));

@@ -55,10 +55,8 @@ for (const { name, open } of databases) {
       harness.run(make.put("d", "3"), make.put("b", "3"), make.delete("g"), make.put("g", "3"));
       const expected = ["a=1", "b=3", "c=2", "d=3", "g=3"];
       const during = scan(harness);
-      const [reversed, counted] = [
-        scan(harness, { mode: "reverse" }),
-        scan(harness, { mode: "count", limit: 3 }),
-      ];
+      const reversed = scan(harness, { mode: "reverse" });
+      const counted = scan(harness, { mode: "count", limit: 3 });
       assert.deepEqual((await during).pairs, expected);
       assert.deepEqual((await reversed).pairs, expected.toReversed());
       assert.deepEqual(
@@ -198,7 +196,8 @@ it("A scan finds exactly the keys of its range, for random keys in the database 
           await harness.persist();
         }
       }
-      const [start, end] = [Buffer.from(from), Buffer.from(to)];
+      const start = Buffer.from(from);
+      const end = Buffer.from(to);
       const { items } = await scan(harness, { start, end });
       const expected = [...model.values()]
         .filter((name) => Buffer.compare(name, start) >= 0 && Buffer.compare(name, end) < 0)

@@ -252,7 +252,8 @@ for (const [kind, outcome] of [
       tables.find(({ smallest }) => smallest[0] < recordKind.state),
     );
     // The key of a row stands first in its back reference, and then in the row itself.
-    const [bytes, mark] = [await readFile(path), keys[100].subarray(-100, -80)];
+    const bytes = await readFile(path);
+    const mark = keys[100].subarray(-100, -80);
     await flipBit(path, kind === "state" ? bytes.lastIndexOf(mark) : bytes.indexOf(mark));
     if (kind === "state") {
       const { damage } = await openAndClose(options);
@@ -311,11 +312,9 @@ test("keys stay lost if their table returns after its compaction", async (contex
 test("an unreadable sector is cut out, and returns when the disk recovers", async (context) => {
   const { options, path, victim } = await damagedOnlyCopy(context, (bytes) => bytes);
   await using file = await open(path);
-  const [{ ino }, bad, prototype] = [
-    await file.stat(),
-    victim.bytes >> 1,
-    Object.getPrototypeOf(file),
-  ];
+  const { ino } = await file.stat();
+  const bad = victim.bytes >> 1;
+  const prototype = Object.getPrototypeOf(file);
   const { read } = prototype;
   context.mock.method(prototype, "read", function (buffer, offset, length, position) {
     const from = position ?? offset;

@@ -111,7 +111,8 @@ test("a flipped bit anywhere in a table gives right answers or errors", async (c
     errors += isInKey && at < key + 2 ? await unlessDamaged(round % 8 === 1 ? list : count) : 0;
     for (let row = 0; row < rows; row++) {
       errors += await unlessDamaged(() => {
-        const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
+        const found = level.getSync(keyOf(row));
+        const wanted = expected.get(row);
         assert.equal(found && hex(found), wanted && hex(wanted), `round ${round}, row ${row}`);
       });
     }
@@ -230,7 +231,8 @@ test("a filter that is damaged after its first use hides no key", async (context
     nowMs += 1001;
     for (let row = 0; row < rows; row++) {
       await unlessDamaged(() => {
-        const [found, wanted] = [level.getSync(keyOf(row)), expected.get(row)];
+        const found = level.getSync(keyOf(row));
+        const wanted = expected.get(row);
         assert.equal(found && hex(found), wanted && hex(wanted));
       });
     }

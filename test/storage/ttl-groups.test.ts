@@ -194,7 +194,8 @@ it("changes of a TTL group give the same state in one log entry as in several", 
     make.put("c", "own"),
     keep(6000),
   ];
-  const [together, apart] = [await withGroup(), await withGroup()];
+  const together = await withGroup();
+  const apart = await withGroup();
   together.apply(commands.map((command) => plain(command)));
   apart.run(...commands);
   assert.equal(together.machine.digest, apart.machine.digest);

@@ -80,7 +80,8 @@ function offsetIn(zone: string): number {
 
 /** Returns a moment as local time with its zone, and as the text that `--at` takes anywhere. */
 export function momentText(atMs: number): string {
-  const [zone, exact] = [localZone(), new Date(atMs).toISOString()];
+  const zone = localZone();
+  const exact = new Date(atMs).toISOString();
   const local = new Date(atMs + (zone?.offsetMs(atMs) ?? 0)).toISOString();
   return `${local.slice(0, 19).replace("T", " ")} ${zone?.name ?? "UTC"} (${exact})`;
 }

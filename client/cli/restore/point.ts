@@ -99,10 +99,8 @@ export async function withPoint<T>(
   };
   signals.forEach((signal) => process.once(signal, onSignal));
   try {
-    const [folded, own] = [
-      new DirectoryTarget(folder),
-      { secret: randomBytes(32), source: "of this command" },
-    ];
+    const folded = new DirectoryTarget(folder);
+    const own = { secret: randomBytes(32), source: "of this command" };
     const progress = startProgress("Reading segments", null);
     await foldPoint(point, keys, (stream) => writeBackup(folded, stream, { key: own }), {
       onSegment: () => progress.advance(1),

@@ -95,8 +95,11 @@ export class StandbySource {
     given?: string,
     discard?: string,
   ) {
-    [this.#target, this.name, this.#options] = [target, name, { keys }];
-    [this.#given, this.#discard] = [given, discard];
+    this.#target = target;
+    this.name = name;
+    this.#options = { keys };
+    this.#given = given;
+    this.#discard = discard;
   }
 
   get target(): Target {
@@ -121,7 +124,8 @@ export class StandbySource {
 
   /** Resolves to the newest point of the cluster that has taken over in a switchover. */
   async newestAfter({ standby_id: id, final }: Closing): Promise<Point> {
-    const [archive, given] = [await this.#survey(), this.#given ?? id];
+    const archive = await this.#survey();
+    const given = this.#given ?? id;
     const isKnown = this.#given !== undefined || archive.histories.some((it) => isNamed(it, id));
     const point =
       isKnown &&
@@ -191,7 +195,8 @@ export class StandbySource {
       [undefined, sign.manifest.lineage?.stamp].includes(standby.stamp);
     if (isOwn && sign.untilMs !== idle.plan.atMs) {
       idle.plan = { type: "current", atMs: sign.untilMs };
-      [idle.looks, idle.due] = [0, quietLooks(sign.manifest)];
+      idle.looks = 0;
+      idle.due = quietLooks(sign.manifest);
     }
     return !((await segmentManifest(chain, standby.applied + 1)) instanceof BackupError);
   }
@@ -231,11 +236,13 @@ export class StandbySource {
     isPromotion: boolean,
     allowsOlder: boolean,
   ): Promise<Extract<Plan, { type: "gap" }> | null> {
-    const [given, wantsLatest] = [this.#given, isPromotion && !allowsOlder];
+    const given = this.#given;
+    const wantsLatest = isPromotion && !allowsOlder;
     if (this.#settled === standby.chain || (given === undefined && !wantsLatest)) {
       return null;
     }
-    const [archive, chain] = [await this.#survey(), this.#chainOf(standby)];
+    const archive = await this.#survey();
+    const chain = this.#chainOf(standby);
     // If the chain has expired, the standby may be of any branch of its cluster.
     const isKin = (it: ClusterHistory) => chain !== null && it.clusterId.startsWith(chain.cluster);
     const kin = archive.histories.filter(isKin);

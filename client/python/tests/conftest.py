@@ -25,7 +25,8 @@ class Awaited:
     """Makes an object of the asyncio client block, so that one test serves both clients."""
 
     def __init__(self, inner, runner):
-        self._inner, self._runner = inner, runner
+        self._inner = inner
+        self._runner = runner
 
     def _wrap(self, value):
         if inspect.isawaitable(value):

@@ -119,7 +119,8 @@ def test_a_cancelled_task_releases_its_lock(key):
 
 
 def test_a_cancelled_take_gives_back_a_job_whose_answer_does_not_arrive(proxy, key):
-    is_granted, is_over = threading.Event(), threading.Event()
+    is_granted = threading.Event()
+    is_over = threading.Event()
 
     def hold_back(piece):
         if b'"record"' in piece:

@@ -111,7 +111,8 @@ def test_a_worker_shares_takes_and_finishes_and_holds_only_jobs_that_run(
     kind, observer, proxy, key
 ):
     observer.batch([flotilla.Put(f"{key}{at:02}", "x") for at in range(48)])
-    seen, taken = [], []
+    seen = []
+    taken = []
 
     def run(job, _stop):
         seen.append(job.name)

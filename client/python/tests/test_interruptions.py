@@ -71,7 +71,8 @@ def test_a_cancellation_between_the_grant_and_its_answer_leaves_nothing(
     name = observer.enqueue(key, "a") if method == "take" else key
 
     async def main():
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+        loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         at_first_answer(proxy, lambda: loop.call_soon_threadsafe(task.cancel))
         async with flotilla.AsyncClient(proxy.url) as client, getattr(client, method)(key, ttl=600):
             await asyncio.sleep(PATIENCE)

@@ -133,7 +133,8 @@ def test_a_file_is_whole_when_its_upload_is_repeated(connect, client, refusing, 
 
 @pytest.mark.parametrize("make", [pieces_of, lambda data: iter([data[:9], data[9:]]), Continuing])
 def test_a_source_that_was_read_is_refused(client, key, make):
-    failed, stored = make(DATA[:200_000]), make(DATA[:200_000])
+    failed = make(DATA[:200_000])
+    stored = make(DATA[:200_000])
     with pytest.raises(flotilla.ConditionFailedError):
         client.upload(key, failed, if_revision=7)
     client.upload(key, stored)
@@ -144,7 +145,8 @@ def test_a_source_that_was_read_is_refused(client, key, make):
 
 
 def test_a_source_that_is_unread_or_begins_anew_can_be_repeated(connect, client, refusing, key):
-    unread, again = pieces_of(b"ab"), [b"a", b"b"]
+    unread = pieces_of(b"ab")
+    again = [b"a", b"b"]
     with pytest.raises(flotilla.NotDoneError):
         connect(refusing).upload(key, unread, timeout=0.05)
     for source, expected in (unread, b"ab"), (again, b"ab"), (again, b"ab"), (pieces_of(b""), b""):
@@ -208,7 +210,8 @@ def test_a_file_without_a_size_is_stored_whole(client, key, path):
 
 
 def test_a_pause_of_a_pipe_does_not_count_and_ends_with_the_client(connect, client, silent, key):
-    ends, waiting = os.pipe(), connect(silent)
+    ends = os.pipe()
+    waiting = connect(silent)
     pool = getattr(waiting, "_driver", None)
     with open(ends[0], "rb") as pipe, open(ends[1], "wb", 0) as writer:
         writer.write(b"a")
@@ -251,7 +254,8 @@ def test_a_pipe_is_stored_with_what_its_buffer_holds(client, key):
 
 
 def test_a_cancelled_upload_does_not_wait_for_a_blocking_read(key):
-    reading, freed = threading.Event(), threading.Event()
+    reading = threading.Event()
+    freed = threading.Event()
 
     def pieces():
         reading.set()

@@ -39,10 +39,13 @@ def query_of(step):
 
 def run(plan, *answers):
     """Answers the requests of a plan in turn. Returns them, and the result or the error."""
-    sent, left, outcome = [], list(answers), None
+    sent = []
+    left = list(answers)
+    outcome = None
     try:
         while True:
-            step, outcome = plan.send(outcome), None
+            step = plan.send(outcome)
+            outcome = None
             if isinstance(step, Send):
                 sent.append(step)
                 if not left:
@@ -163,7 +166,8 @@ def test_each_option_of_an_operation_reaches_the_body():
         (Increment("k", -2, ttl="keep"), {"op": "increment", "by": "-2", "ttl": "keep"}),
         (Append("k", b"\xff", ttl=5), {"op": "append", **binary, "ttl": "5000ms"}),
     ]
-    operations, compare = [each for each, _ in cases], [Compare("k", "number", "<=", 3)]
+    operations = [each for each, _ in cases]
+    compare = [Compare("k", "number", "<=", 3)]
     step = next(several.txn(CLUSTER, operations, compare=compare, failure=[Get("k")]))
     assert json.loads(step.body) == {
         "compare": [{**KEY, "target": "number", "op": "<=", "value": "3"}],
@@ -244,7 +248,8 @@ def test_later_pages_are_long_unless_the_node_refuses_that():
 
 
 def test_a_group_may_be_new_after_a_lost_answer():
-    lost, old = Miss("unreachable", "lost", unknown=True), answer({"created": False})
+    lost = Miss("unreachable", "lost", unknown=True)
+    old = answer({"created": False})
     cases = [[old], [answer({"created": True})], [lost, old]]
     assert [run(keys.renew_group(CLUSTER, "k", 5), *each)[1] for each in cases] == [
         False,

@@ -54,7 +54,8 @@ def test_groups_locks_and_requeues_are_applied_once(connect, proxy, key):
 
 
 def test_forgotten_idle_connections_cost_one_call(proxy, key):
-    carriers, together = set(), threading.Barrier(5)
+    carriers = set()
+    together = threading.Barrier(5)
 
     def gather(piece):
         if threading.current_thread() not in carriers:
@@ -170,7 +171,8 @@ def test_a_closed_client_sends_nothing(client, key):
 def test_a_batch_keeps_a_write_that_a_later_round_cannot_confirm(proxy, key):
     later = '{"code":"no_leader","applied":"no","retryable":true}'
     done = '{"value":"1","revision":"7"}'
-    first, rest = f'{{"results":[{done},{later}]}}', f'{{"results":[{later},{done}]}}'
+    first = f'{{"results":[{done},{later}]}}'
+    rest = f'{{"results":[{later},{done}]}}'
     bodies = iter([first])
     proxy.change = lambda _: answer(200, next(bodies, rest), "application/json")
     with flotilla.Client(proxy.url) as client:
@@ -217,7 +219,8 @@ def limited(ms: int) -> Miss:
 def test_a_limited_call_waits_on_its_node_and_ends_as_not_done():
     cluster = calls.Cluster(["http://a", "http://b"], 60)
     plan = calls.call(cluster, calls.Request("PUT", "/v1/kv/a").once(None))
-    url, current = next(plan).url, cluster.current
+    url = next(plan).url
+    current = cluster.current
     assert 3 <= plan.send(limited(3000)).seconds <= 3.6
     assert (next(plan).url, cluster.current) == (url, current)
     with pytest.raises(flotilla.NotDoneError) as raised:

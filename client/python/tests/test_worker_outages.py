@@ -136,7 +136,8 @@ def test_a_worker_ends_only_for_errors_that_no_wait_can_heal(
     left = [(code, answer) for code, answer in refusals() if code != result]
     passing = sorted(code for code, _ in left if code not in LASTING)
     mock.fault = lambda asked, _: asked == route and left and left.pop()[1]
-    client, ended = {"endpoints": mock.url}, []
+    client = {"endpoints": mock.url}
+    ended = []
     while not mock.finished:
         try:
             work(kind, "q/", lambda _job, stop: left or stop.set(), client=client, ttl=600)

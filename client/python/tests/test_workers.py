@@ -27,7 +27,8 @@ def first_line(text):
 
 
 def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, key):
-    queue, dead = key + "jobs/", key + "dead/"
+    queue = key + "jobs/"
+    dead = key + "dead/"
     policy = {"attempts": 2, "backoff": 0.01, "failed": dead}
     client.enqueue(queue, "bad")
     client.enqueue(queue, "later", delay=3600)
@@ -47,7 +48,8 @@ def test_an_exception_counts_as_an_attempt_and_an_interruption_does_not(client, 
 
 @pytest.mark.parametrize("concurrency", [None, 3])
 def test_a_worker_goes_on_after_a_failure_only_with_retries(kind, concurrency, key, caplog):
-    queue, dead = key + "jobs/", key + "dead/"
+    queue = key + "jobs/"
+    dead = key + "dead/"
 
     def run(job, stop):
         if job.attempt == 2:
@@ -191,7 +193,8 @@ def test_a_job_stays_if_its_function_has_seen_the_stop(kind, observer, key, capl
 
 
 def test_a_job_is_done_if_only_the_main_thread_has_seen_the_stop(observer, key):
-    stop, seen = threading.Event(), threading.Event()
+    stop = threading.Event()
+    seen = threading.Event()
     observer.enqueue(key, "ignores the stop")
     with ThreadPoolExecutor() as pool:
         pool.submit(observer.work, key, lambda _: stop.set() or seen.wait(PATIENCE), stop=stop)
@@ -288,7 +291,8 @@ def test_the_error_of_a_job_has_its_causes_and_its_calls_within_the_limit(kind, 
 
 
 def test_a_job_that_hangs_costs_an_attempt_and_the_next_one_runs(kind, observer, key):
-    is_over, jobs = threading.Event(), []
+    is_over = threading.Event()
+    jobs = []
 
     def run(job, _stop):
         jobs.append(job)
@@ -296,7 +300,8 @@ def test_a_job_that_hangs_costs_an_attempt_and_the_next_one_runs(kind, observer,
             return is_over.wait(PATIENCE) if kind == "blocking" else asyncio.sleep(PATIENCE)
         return None
 
-    queue, dead = key + "jobs/", key + "dead/"
+    queue = key + "jobs/"
+    dead = key + "dead/"
     for value in "hangs", "good":
         observer.enqueue(queue, value)
     with pytest.raises(flotilla.NotDoneError, match="has not ended"):
@@ -378,7 +383,8 @@ def test_until_empty_waits_for_other_workers_and_retries_but_not_for_delays(kind
 
 
 def test_a_function_fails_its_job_for_good_or_names_its_next_attempt(client, key, caplog):
-    queue, dead = key + "jobs/", key + "dead/"
+    queue = key + "jobs/"
+    dead = key + "dead/"
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     wishes = [{"final": True}, {"delay": timedelta(hours=2)}, {"at": tomorrow}]
     for wish in wishes:

@@ -198,7 +198,8 @@ export class Snapshots {
     meter: Meter,
   ): AsyncGenerator<Uint8Array> {
     const { nodeId, clock, after, loadOf } = this.#host;
-    let [startedMs, writtenBefore] = [clock(), this.#host.writtenBytes()];
+    let startedMs = clock();
+    let writtenBefore = this.#host.writtenBytes();
     for await (const chunk of chunks) {
       yield chunk;
       const loads = [loadOf(nodeId), loadOf(to)];

@@ -242,7 +242,8 @@ export class JobRequests implements ClusterOperations {
   async previewReshape(change: ShardChange): Promise<Job> {
     const options = this.#options;
     const [loads, sizes] = await Promise.all([options.loads(), options.sizes(), options.catchUp()]);
-    const [map, jobs] = [options.map() ?? this.#map(), this.jobs()];
+    const map = options.map() ?? this.#map();
+    const jobs = this.jobs();
     requireFeature(map, "shard_jobs", "a change of the shards or of the replication factor");
     const same = sameJob(jobs, change);
     if (same !== undefined) {

@@ -305,7 +305,8 @@ export class MajorityRecovery implements RecoveryService {
   }
 
   #map(): ClusterMap {
-    const [{ nodeId }, { map, newestMap }] = [this.#core.env, this.#core.meta];
+    const { nodeId } = this.#core.env;
+    const { map, newestMap } = this.#core.meta;
     if (newestMap === null) {
       const advice = "if it has lost its data, ask another node";
       throw new ServiceError("starting", `${nodeId} does not know the cluster map yet: ${advice}`);

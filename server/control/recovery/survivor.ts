@@ -63,7 +63,8 @@ export class Survivor {
   #answer({ recovery, shards, lost }: RecoveryRequest, missed: Missed): SurvivorState {
     const { env, meta, replicas } = this.#core;
     const { nodeId, instanceId } = env;
-    const [{ multiRaft }, { map }] = [replicas, meta];
+    const { multiRaft } = replicas;
+    const { map } = meta;
     const objections =
       recovery?.shards
         .filter(({ shard, node }) => node === nodeId && shards.includes(shard))

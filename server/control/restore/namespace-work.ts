@@ -83,7 +83,8 @@ export class NamespaceWork {
     if (step === "end") {
       await this.#checkCount(head, found.id);
       // An import continues the revisions of its source. A restore brings the sender's clock.
-      const [{ revision }, used] = [head, this.#loader.lastJump()];
+      const { revision } = head;
+      const used = this.#loader.lastJump();
       const above = used < revision ? revision : jumped(used, revision, recoveryJump);
       loads.push(
         head.quotaBytes === 0 ? { type: "import_end", revision } : this.#endOf(above, head.keys),

@@ -109,7 +109,8 @@ export class Cursor {
   async #crossLarge(source: EventSource, isLate: boolean): Promise<number> {
     const wanted = { ...this.#wanted, wantPrevious: false };
     const spans = new Map<FeedReader, RevisionPart>();
-    const [first, next] = [this.next, this.next + 1];
+    const first = this.next;
+    const next = this.next + 1;
     for (let from: Position = { revision: first, sub: 0 }; ; await source.shard.pause()) {
       const page = await readPage(source, wanted, from);
       const { revision, oldest, next: to } = page;

@@ -125,7 +125,8 @@ export async function readRevisions(
   const skips: Skip[] = [];
   let from = { revision: first, sub: 0 };
   let gathered: Page | null = null;
-  for (let [pages, bytes] = [1, 0]; bytes < revisionBytesMax; pages++) {
+  let bytes = 0;
+  for (let pages = 1; bytes < revisionBytesMax; pages++) {
     const page = await readPage(source, wanted, from, pages === 1 ? waitMs : 0);
     // Neither a sweep nor a replica that trails takes away the revisions that are complete.
     if (gathered !== null && (page.oldest > first || page.revision < gathered.revision)) {

@@ -79,7 +79,8 @@ async function prolong(
       { prefix: lock, start: lock, limit: 1, consistency },
       call,
     );
-    const [owner, ttlMs] = [locks[0]?.lock.holder?.owner ?? "", moveMsOf(bytes)];
+    const owner = locks[0]?.lock.holder?.owner ?? "";
+    const ttlMs = moveMsOf(bytes);
     await keyspace.execute({ type: "lock_keep_alive", lock, owner, token, ttlMs }, call);
   }
 }

@@ -289,7 +289,8 @@ export class Member {
   #follow(map: ClusterMap): void {
     const { home, log, events } = this.#node;
     this.#joinRequests.follow(map);
-    const [from, to] = [this.#featureLevel, map.featureLevel];
+    const from = this.#featureLevel;
+    const to = map.featureLevel;
     this.#featureLevel = to;
     if (to > from) {
       const detail = `the feature level has risen from ${from} to ${to}, so nodes of a lower level can no longer take part`;
@@ -343,7 +344,8 @@ export class Member {
    */
   #forgetFounding(): void {
     const { home, log } = this.#node;
-    const [{ map }, { multiRaft }] = [this.#core.meta, this.#core.replicas];
+    const { map } = this.#core.meta;
+    const { multiRaft } = this.#core.replicas;
     const { nodeId, accepted } = home.identity;
     if (accepted === null || map === null || this.#isForgetting) {
       return;

@@ -77,11 +77,14 @@ function retireIfExpired(connection: PortConnection): void {
 
 /** Returns `countLasting` for a session: it allows one more stream for each watcher. */
 function growingLimit(session: ServerHttp2Session): (change: number) => void {
-  let [lasting, allowed, isAsking] = [0, 0, false];
+  let lasting = 0;
+  let allowed = 0;
+  let isAsking = false;
   const count = (change: number): void => {
     lasting += change;
     if (lasting > allowed + callsMax / 4 && !isAsking && !session.closed && !session.destroyed) {
-      [allowed, isAsking] = [lasting, true];
+      allowed = lasting;
+      isAsking = true;
       session.settings({ maxConcurrentStreams: callsMax + allowed }, () => {
         isAsking = false;
         count(0);

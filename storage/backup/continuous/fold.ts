@@ -47,7 +47,8 @@ export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Arr
   const { manifest } = await segments.open(segments.first);
   const baseMs = Math.max(takenAtMs(base.manifest), earliestIn(manifest));
   const fold = new Fold(request, await LastChanges.find(segments, terms), baseMs);
-  const [writer, counts] = [new RecordWriter(), { ...noRecords }];
+  const writer = new RecordWriter();
+  const counts = { ...noRecords };
   for await (const records of fold.records()) {
     for (const record of records) {
       writer.add(record);
@@ -117,10 +118,8 @@ class Fold {
     for await (const records of batchesOf(this.#request.base)) {
       for (const record of records) {
         if (record.type === "group") {
-          const [name, time] = [
-            new Uint8Array(record.name),
-            this.#changes.timeLeft(record, this.#baseMs),
-          ];
+          const name = new Uint8Array(record.name);
+          const time = this.#changes.timeLeft(record, this.#baseMs);
           this.#groups.set(latin1Of(name), { type: "group", name, ...time });
         } else if (record.type === "namespace") {
           section = this.#continued(record);

@@ -148,8 +148,10 @@ export class LastChanges {
    * whatever their own times say, so the state is never torn. An impossible time is ignored.
    */
   async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: MomentCut): Promise<Map<number, number>> {
-    const [{ atMs, baseRevision }, { first, last }] = [this.#terms, this.#segments];
-    const [bounds, doubts] = [new Map([[0, baseRevision]]), new Map<number, number>()];
+    const { atMs, baseRevision } = this.#terms;
+    const { first, last } = this.#segments;
+    const bounds = new Map([[0, baseRevision]]);
+    const doubts = new Map<number, number>();
     const raise = (map: Map<number, number>, namespace: number, revision: number): unknown =>
       map.set(namespace, Math.max(map.get(namespace) ?? 0, revision));
     /** The lowest revisions that were clearly made after the moment. */
@@ -198,7 +200,8 @@ export class LastChanges {
   }
 
   #take(record: ChangeRecord, ordinal: number): ChangedKeys | null {
-    const [{ change, atMs }, namespace] = [record, sectionOf(record)];
+    const { change, atMs } = record;
+    const namespace = sectionOf(record);
     const { key, revision } = change;
     if (change.type === "group") {
       this.#setGroup({

@@ -194,7 +194,8 @@ export function newestPoint(history: ClusterHistory, { needsChain = false } = {}
 
 /** Like `newestPoint`, but passes over backups that are damaged or have another key. */
 async function newestIntact(history: ClusterHistory, options: ReadChain): Promise<Point> {
-  const [points, passed] = [newestPoints(history), new Array<string>()];
+  const points = newestPoints(history);
+  const passed = new Array<string>();
   const doubtful = doubtfulBackups(history).at(-1);
   if (doubtful !== undefined) {
     const lines = [
@@ -288,7 +289,8 @@ async function pointOfSegment(
   choice: HistoryChoice,
   { signal }: ReadChain,
 ): Promise<Point> {
-  const [name, number] = [id.split("/")[0], Number(id.split("/")[1])];
+  const name = id.split("/")[0];
+  const number = Number(id.split("/")[1]);
   const history = archive.histories.find((it) =>
     it.chains.some(({ chain }) => chain.name === name),
   );
@@ -381,10 +383,8 @@ async function crossingsNear(
   number: number,
   isLater: (manifest: Manifest) => boolean,
 ): Promise<number[]> {
-  const [low, high] = [
-    Math.max(first, number - neighboursMax),
-    Math.min(last, number + neighboursMax),
-  ];
+  const low = Math.max(first, number - neighboursMax);
+  const high = Math.min(last, number + neighboursMax);
   const numbers = Array.from({ length: high - low + 1 }, (_, at) => low + at);
   const sides = await eachIn(chain.target, numbers, async (each) => {
     const found = await segmentManifest(chain, each);
@@ -406,7 +406,8 @@ function noPoint(
   ]);
   const beforeMs = Math.max(...borders.filter((ms) => ms < atMs));
   const afterMs = Math.min(...borders.filter((ms) => ms > atMs));
-  const [before, after] = [beforeMs > -Infinity, afterMs < Infinity];
+  const before = beforeMs > -Infinity;
+  const after = afterMs < Infinity;
   const place = !before ? "before the oldest" : after ? "in a gap between the" : "after the newest";
   const chains = histories.flatMap((history) => history.chains);
   const others = archive.histories.length > histories.length;

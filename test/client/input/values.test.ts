@@ -78,12 +78,10 @@ test("The client", async (context) => {
   });
 
   await context.test("refuses a stream that the program has used up", async () => {
-    const [node, web, cancelled, locked] = [
-      streams.node(),
-      streams.web(),
-      streams.web(),
-      streams.web(),
-    ];
+    const node = streams.node();
+    const web = streams.web();
+    const cancelled = streams.web();
+    const locked = streams.web();
     await Promise.all([text(node), text(web), cancelled.cancel(), locked.getReader()]);
     for (const stream of [node, web, cancelled, locked]) {
       await assert.rejects(silent.put("k", stream), /read already/);
@@ -198,7 +196,8 @@ test("The client", async (context) => {
   await context.test("refuses what has no bytes and no JSON, in every call", async () => {
     await using handle = await open(import.meta.filename);
     const detached = new Uint8Array(4);
-    const [view, { buffer }] = [new DataView(detached.buffer), detached];
+    const view = new DataView(detached.buffer);
+    const { buffer } = detached;
     structuredClone(buffer, { transfer: [buffer] });
     const resizable = new ArrayBuffer(4, { maxByteLength: 4 });
     const beyond = new Uint8Array(resizable, 0, 4);

@@ -120,7 +120,8 @@ test("a large job becomes a dead letter on another shard, although its claim is 
   const { router } = cluster.node("n1");
   const isApart = (name: string) =>
     router.shardOf(bytes(name)) !== router.shardOf(bytes(name.replace("q", "failed")));
-  const [name, value] = [names.find(isApart) ?? "", Buffer.alloc(3_000_000, "large")];
+  const name = names.find(isApart) ?? "";
+  const value = Buffer.alloc(3_000_000, "large");
   const copy = await use(cluster, async (keyspace, call, queues) => {
     const body = (async function* () {
       yield value;
@@ -221,7 +222,8 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   };
   const { node } = standby.process("n1");
   const world = { time: standby.time, target: source.target, keys: [], send };
-  const [follower, earliestMs] = [new StandbyCommand(world, "first"), standby.time.now + leftMs];
+  const follower = new StandbyCommand(world, "first");
+  const earliestMs = standby.time.now + leftMs;
   void follower.follow();
   await standby.until(() => (placeOf(node.restorer.mark)?.applied ?? 0) >= point.last, 60_000);
   await standby.pass(22_000);

@@ -137,7 +137,10 @@ export class ModelCluster {
       () => true,
     );
     const executeShard = (_shard: number, gate: GateCommand) =>
-      send(() => (this.writeGate.set(gate), { value: { result: { type: "done" } } }));
+      send(() => {
+        this.writeGate.set(gate);
+        return { value: { result: { type: "done" } } };
+      });
     const router = { featureLevel: this.disk.level, executeShard };
     const env = { clock: () => this.#around.time.now, log: { debug() {} } };
     return new Closures({ env, meta, router } as never, null as never);
@@ -166,7 +169,8 @@ export class ModelCluster {
 
   /** Loses the changes that wait in the feed. */
   overflow(): void {
-    [this.disk.gone, this.disk.feed] = [this.disk.revision, []];
+    this.disk.gone = this.disk.revision;
+    this.disk.feed = [];
   }
 
   /** Does what a whole restore does. */
@@ -194,7 +198,8 @@ export class ModelCluster {
 
   start(): this {
     const { time, target, random } = this.#around;
-    const [start, bornMs] = [++this.#starts, time.now];
+    const start = ++this.#starts;
+    const bornMs = time.now;
     const isAlive = (): boolean => this.#starts === start && this.isRunning;
     const never = new Promise<never>(() => {});
     const gate: Gate = (kind, effect) =>
@@ -277,7 +282,8 @@ export class ModelCluster {
   }
 
   #shards(propose: (command: Command) => Promise<unknown>, isAlive: () => boolean) {
-    const [disk, map] = [() => this.disk, () => this.#map()];
+    const disk = () => this.disk;
+    const map = () => this.#map();
     let closed = "";
     const meta = {
       access: { isOn: false, epoch: 0, roles: new Map(), users: new Map() },

@@ -64,7 +64,9 @@ class Course {
   }
 
   async run(): Promise<void> {
-    const [site, judge, { random }] = [this.#site, this.#judge, this.#site];
+    const site = this.#site;
+    const judge = this.#judge;
+    const { random } = site;
     this.#found().start();
     for (let step = 0; step < steps; step++) {
       const isBusy = step % 18 < 13;
@@ -104,7 +106,9 @@ class Course {
   }
 
   async #disturb(fault: string): Promise<void> {
-    const [site, judge, { random }] = [this.#site, this.#judge, this.#site];
+    const site = this.#site;
+    const judge = this.#judge;
+    const { random } = site;
     const cluster = random.pick(judge.running);
     this.#note(`faults: ${fault}`, cluster.disk.id.slice(0, 4));
     if (fault === "clocks") {
@@ -174,7 +178,8 @@ class Course {
 
   /** Starts an empty or a restored cluster: in place of another one, or beside it. */
   async #addCluster(cluster: ModelCluster): Promise<void> {
-    const [site, { random }] = [this.#site, this.#site];
+    const site = this.#site;
+    const { random } = site;
     if (random.chance(0.6)) {
       cluster.stop();
     }

@@ -57,7 +57,8 @@ export class StandbyCommand {
   #onKill: ((value: null) => void) | null = null;
 
   constructor(world: World, name: string) {
-    [this.#world, this.#name] = [world, name];
+    this.#world = world;
+    this.#name = name;
     this.killed = new Promise((resolve) => (this.#onKill = resolve));
     const call = async (request: ApiRequest) => {
       const document = await this.#alive(() => world.send(request));
@@ -181,7 +182,8 @@ function routesOf(node: ClusterNode): Map<string, Handler> {
 
 /** Returns how a promoted cluster differs from a state. Keys that can expire may be absent. */
 export function oddities(state: readonly BackupRecord[], found: readonly BackupRecord[]): string[] {
-  const [expected, present] = [itemsIn(state), itemsIn(found)];
+  const expected = itemsIn(state);
+  const present = itemsIn(found);
   return [
     ...[...present.keys()].filter((item) => !expected.has(item)).map((item) => `has ${item}`),
     ...[...expected].flatMap(([item, isMortal]) =>

@@ -37,7 +37,8 @@ export function beginOf(revision: number, clusterId = "5bac58ad5c76"): BackupRec
 }
 
 function changesOf(name: string, text: string | null, revision: Revision): FeedChange[] {
-  const [key, value] = [Buffer.from(name.replace("shop:", "")), Buffer.from(text ?? "")];
+  const key = Buffer.from(name.replace("shop:", ""));
+  const value = Buffer.from(text ?? "");
   const numbers = { createRevision: revision, version: Number(text !== null) };
   if (name.startsWith("shop:")) {
     return [{ type: "version", key, revision, ...numbers, lease: 0n, ttlSeconds: 0, value }];
@@ -129,7 +130,8 @@ export class Scene {
 
   /** Makes changes in the source. A namespace exists while it has keys. */
   async change(writes: Writes): Promise<void> {
-    const [shop, revision] = [this.#shop, Revision(this.origin.last + 2)];
+    const shop = this.#shop;
+    const revision = Revision(this.origin.last + 2);
     const records = Object.entries(writes).flatMap(([name, text]) => {
       const namespace = name.startsWith("shop:") ? shop.shard : 0;
       if (namespace !== 0) {
@@ -170,7 +172,10 @@ export class Scene {
   }
 
   command(key = this.origin.key, target = this.origin.target): StandbyCommand {
-    const send = async (request: ApiRequest) => (await this.onRequest(request), this.send(request));
+    const send = async (request: ApiRequest) => {
+      await this.onRequest(request);
+      return this.send(request);
+    };
     const world = { time: this.cluster.time, target, keys: key ? [key] : [], send };
     return new StandbyCommand(world, String(++this.#runs));
   }

@@ -233,8 +233,13 @@ test("a promotion that is refused or killed leaves the follower running", async 
   await scene.write({ e: "1" });
   await scene.reaches();
   const killed = scene.command();
-  scene.onRequest = ({ path }) =>
-    /finish.*promote-/.test(path) && (killed.kill(), new Promise(() => {}));
+  scene.onRequest = ({ path }) => {
+    if (!/finish.*promote-/.test(path)) {
+      return false;
+    }
+    killed.kill();
+    return new Promise(() => {});
+  };
   await scene.ended(Promise.race([killed.promote(), killed.killed]));
   scene.onRequest = () => {};
   await scene.write({ f: "1" });
@@ -277,7 +282,8 @@ test("after a crash at any request, a standby is whole or says why not, and goes
   const { scene, follower, origin } = await Scene.start(start);
   follower.kill();
   const refusals = new Set<string>();
-  for (let [count, isOver] = [1, false]; !isOver; count++) {
+  let isOver = false;
+  for (let count = 1; !isOver; count++) {
     const writes = {
       a: `${count}`,
       "shop:a": `${count}`,
@@ -289,7 +295,8 @@ test("after a crash at any request, a standby is whole or says why not, and goes
       () => scene.gap({ ...writes, c: `${count}` }),
     ]) {
       await change();
-      const [doomed, state] = [scene.follow(), 1000 * origin.last];
+      const doomed = scene.follow();
+      const state = 1000 * origin.last;
       let left = count;
       scene.onRequest = () => --left === 0 && doomed.kill();
       await scene.ended(doomed.killed);

@@ -54,8 +54,10 @@ export class Switchovers {
   }
 
   async run(): Promise<void> {
-    const [site, { random }] = [this.#site, this.#site];
-    let [source, next] = [site.found(), site.found()];
+    const site = this.#site;
+    const { random } = site;
+    let source = site.found();
+    let next = site.found();
     source.put("k0", "0");
     source.start();
     for (let round = 0, hasCopy = false; round < rounds && !hasCopy; round++) {
@@ -104,7 +106,8 @@ export class Switchovers {
 
   /** Lets time pass. A client writes whenever the source lets it. */
   async #watch(pair: Pair, ms: number): Promise<void> {
-    const [site, { source }] = [this.#site, pair];
+    const site = this.#site;
+    const { source } = pair;
     for (let part = 0; part < 6; part++) {
       await site.run(ms / 6);
       if (!source.writeGate.isClosed) {
@@ -137,7 +140,8 @@ export class Switchovers {
   }
 
   async #settled<T>(work: Promise<T>): Promise<T> {
-    const [{ time }, state] = [this.#site, { isOver: false }];
+    const { time } = this.#site;
+    const state = { isOver: false };
     void work.finally(() => (state.isOver = true)).catch(() => {});
     await time.runUntil(time.now + 20 * intervalMs, () => state.isOver);
     check(state.isOver, "a switchover ends", () => "the command hangs");
@@ -176,7 +180,10 @@ export class Switchovers {
     const send: Send = async <T>(effect: () => T): Promise<Awaited<T>> => {
       if (this.#happens("late")) {
         this.#note("switchovers: late requests");
-        const late = async () => (await time.pause(random.next() * 8000), effect());
+        const late = async () => {
+          await time.pause(random.next() * 8000);
+          return effect();
+        };
         void late().catch(() => {});
       }
       if (this.#happens("kill")) {
@@ -188,7 +195,10 @@ export class Switchovers {
       await delay();
       return result;
     };
-    const closures = pair.source.closures(async (effect) => (await delay(), effect()));
+    const closures = pair.source.closures(async (effect) => {
+      await delay();
+      return effect();
+    });
     const closingOf = (it: Closure | null) => (jsonClosure(it).switchover ?? null) as Closing;
     const source: SourceSide = {
       id: pair.source.disk.id,
@@ -231,7 +241,11 @@ export class Switchovers {
         const source = { name: "", target, keys };
         await leaveRecord({ run, clusterId: pair.next.disk.id, standby, source }, () => {}, number);
         await send(() => (pair.standby = { ...own(run), needs_records: false }));
-        await send(() => (own(run), (pair.isOpen = true)));
+        await send(() => {
+          own(run);
+          pair.isOpen = true;
+          return true;
+        });
       },
     };
   }

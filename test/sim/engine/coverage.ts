@@ -57,8 +57,11 @@ export class Coverage {
 }
 
 function overlap(ones: readonly Span[], others: readonly Span[]): boolean {
-  for (let [at, otherAt] = [0, 0]; ;) {
-    const [one, other] = [ones[at], others[otherAt]];
+  let at = 0;
+  let otherAt = 0;
+  for (;;) {
+    const one = ones[at];
+    const other = others[otherAt];
     if (one === undefined || other === undefined) {
       return false;
     } else if (one[1] < other[0]) {

@@ -89,8 +89,11 @@ export class Stage {
   #settings: Partial<Config> = {};
 
   constructor(plan: Plan, trace: Trace) {
-    const [{ scenario }, { time, machines, doubles }] = [plan, this];
-    [this.plan, this.scenario, this.#trace] = [plan, scenario, trace];
+    const { scenario } = plan;
+    const { time, machines, doubles } = this;
+    this.plan = plan;
+    this.scenario = scenario;
+    this.#trace = trace;
     this.random = new Prng(scenario.seed ^ 0x5eed);
     this.network = new Network({
       scenario: scenario.network,
@@ -231,7 +234,8 @@ export class Stage {
     run: (node: ClusterNode, call: Call) => Promise<T>,
     machine = this.#operators.pickMachine(),
   ): Promise<Ending<T> & { readonly detail?: string }> {
-    const [sinceMs, loop] = [this.time.now, machine.process?.loop];
+    const sinceMs = this.time.now;
+    const loop = machine.process?.loop;
     let detail = "";
     const asked = this.#operators.ask(machine, true, (node, context, gone) =>
       withCall(node, context, gone, (call) => run(node, call)).catch((error: unknown) => {
@@ -291,9 +295,11 @@ export class Stage {
     const values: T[] = [];
     await this.until(promise, async () => {
       const ending = await this.operate(null, run);
-      return ending.type === "done"
-        ? (values.push(ending.value), null)
-        : `${ending.reason}: ${ending.detail}`;
+      if (ending.type !== "done") {
+        return `${ending.reason}: ${ending.detail}`;
+      }
+      values.push(ending.value);
+      return null;
     });
     return values[0] as T;
   }

@@ -162,7 +162,8 @@ test("a watch from the last revision of an import is compacted, and one from the
   // The source's last revision is 4. It has stored the key, or has deleted another one.
   for (const modRevision of [4, 3]) {
     const { harness, add, told } = await openOnMachine(context);
-    const [key, value] = [Buffer.from("a"), Buffer.from("v")];
+    const key = Buffer.from("a");
+    const value = Buffer.from("v");
     const kvs = [{ key, value, createRevision: 2, modRevision, version: 2, lease: 0n }];
     harness.send({ type: "load_begin" });
     harness.send({ type: "load", leases: [], kvs, quotaBytes: null });

@@ -11,7 +11,8 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { singleItems } from "../../support/watch-items.ts";
 
 const patient = { shards: 2, replaceAfterMs: 3_600_000 };
-const [first, second] = [ShardId(1), ShardId(2)];
+const first = ShardId(1);
+const second = ShardId(2);
 
 async function retire(cluster: ScriptedCluster, shard: ShardId, name = "n1"): Promise<void> {
   const { id } = await reshape(cluster, { type: "remove", shard }, name);

@@ -19,7 +19,8 @@ import {
   write,
 } from "./transaction-operations.ts";
 
-const [one, two] = [ShardId(1), ShardId(2)];
+const one = ShardId(1);
+const two = ShardId(2);
 
 const step = (cluster: ScriptedCluster, action: ClosureRequest["action"], number = 1) =>
   on(cluster, "n2", ({ restorer }, context) =>
@@ -122,7 +123,8 @@ test("a node that lags closes a namespace which has opened just before", async (
     cluster.node(name).multiRaft.replica(metaShard)?.raft.isLeader === false;
   const name = ["n2", "n3"].find(isFollower) ?? "";
   const { meta, multiRaft } = cluster.node(name);
-  const [{ propose }, onFrame] = [meta, multiRaft.inbox.onFrame.bind(multiRaft.inbox)];
+  const { propose } = meta;
+  const onFrame = multiRaft.inbox.onFrame.bind(multiRaft.inbox);
   const slowly: typeof propose = async (command) => {
     Object.assign(meta, { propose });
     multiRaft.inbox.onFrame = (from, frame) => {

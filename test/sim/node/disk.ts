@@ -215,7 +215,8 @@ export class Disk {
     }
     copy.#payloads = this.#payloads.copy();
     copy.#identity = this.#identity;
-    [copy.starts, copy.seen] = [this.starts, new Map(this.seen)];
+    copy.starts = this.starts;
+    copy.seen = new Map(this.seen);
     copy.terms = new Map(this.terms);
     copy.hasRotted = this.hasRotted;
     copy.incarnationStep = this.incarnationStep + 1;
@@ -227,9 +228,14 @@ export class Disk {
 
   /** Returns to the data of an earlier `copy`. No process may be using the disk. */
   rollBack(copy: Disk): void {
-    [this.#image, this.#payloads, this.#identity] = [copy.#image, copy.#payloads, copy.#identity];
-    [this.#witness, this.#witnessCached] = [copy.#witness, copy.#witness];
-    [this.starts, this.seen, this.#damagedKeys] = [copy.starts, copy.seen, copy.#damagedKeys];
+    this.#image = copy.#image;
+    this.#payloads = copy.#payloads;
+    this.#identity = copy.#identity;
+    this.#witness = copy.#witness;
+    this.#witnessCached = copy.#witness;
+    this.starts = copy.starts;
+    this.seen = copy.seen;
+    this.#damagedKeys = copy.#damagedKeys;
     this.#older = this.#image.freeze();
     this.terms = copy.terms;
     this.#rollBacks += 1;
@@ -255,7 +261,8 @@ export class Disk {
     this.#older = this.#image.freeze();
     this.#payloads = new PayloadDisk();
     this.#identity = null;
-    [this.starts, this.seen] = [null, new Map()];
+    this.starts = null;
+    this.seen = new Map();
     this.terms = new Map();
     this.#rewindsBefore = -1;
     this.#witness = 0;
@@ -312,7 +319,8 @@ export class Disk {
     const keys = recordsOf(this.#image.freeze(), random.pick(folders)).map(([key]) => key);
     const first = random.between(0, Math.max(0, keys.length - 1));
     const table = keys.slice(first, first + random.between(1, 30));
-    const [gte, last] = [table[0], table.at(-1)];
+    const gte = table[0];
+    const last = table.at(-1);
     if (gte !== undefined && last !== undefined) {
       table.filter(() => random.chance(0.7)).forEach((key) => this.#image.delete(key));
       this.#damagedKeys = [...this.#damagedKeys, { gte, lt: Buffer.concat([last, Buffer.of(0)]) }];
@@ -326,7 +334,8 @@ export class Disk {
   flipBit(choose: (keys: readonly Uint8Array[]) => readonly Uint8Array[]): boolean {
     const keys = recordsOf(this.#image.freeze(), "state").map(([key]) => key);
     const block = choose(keys.filter((key) => key[0] === recordKind.state));
-    const [gte, last] = [block[0], block.at(-1)];
+    const gte = block[0];
+    const last = block.at(-1);
     if (gte === undefined || last === undefined) {
       return false;
     }

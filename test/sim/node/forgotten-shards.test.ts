@@ -7,7 +7,8 @@ import { arrange, freeze, lose, on, recover } from "./going-back.ts";
 import { change, ended, fill, leaderOf, moveMs } from "./moving.ts";
 import { checkFilled, reshape, startElastic } from "./reshaping.ts";
 
-const [old, added] = [ShardId(1), ShardId(2)];
+const old = ShardId(1);
+const added = ShardId(2);
 const config = { shards: 1, replaceAfterMs: 3_600_000 };
 
 test("a recovery ends although a shard of its plan is deleted meanwhile", async () => {

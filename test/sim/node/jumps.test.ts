@@ -115,7 +115,8 @@ test("a recovery and a restore continue above the operator's minimum", async () 
   assert.ok((await tokenOf(cluster, "n4", "restored")) > 3e15);
   assert.ok((await revisionOf(cluster, "shop")) >= 3e15);
   await arrange(cluster, [one, ShardId(shard ?? 0)]);
-  const [{ id }, operator] = [await lose(cluster), new Operator(cluster)];
+  const { id } = await lose(cluster);
+  const operator = new Operator(cluster);
   assert.ok(!((await operator.apply("n2", id, [], { minRevision: 4e15 })) instanceof ServiceError));
   assert.ok((await tokenOf(cluster, "n2", "recovered")) > 4e15);
   assert.ok((await revisionOf(cluster, "shop")) >= 4e15);

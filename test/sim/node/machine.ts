@@ -180,7 +180,8 @@ export class Machine {
     this.#starts += 1;
     this.agreedLevel = Math.max(this.agreedLevel, this.featureLevel);
     events.note(`${this.place} starts with level ${this.featureLevel}`);
-    const [loop, { archive }] = [this.#newLoop(), events];
+    const loop = this.#newLoop();
+    const { archive } = events;
     const home = disk.open(loop);
     const transport: MemoryTransport = new MemoryTransport({
       network: this.#options.network.memory,

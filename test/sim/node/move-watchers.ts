@@ -111,7 +111,8 @@ export class CountingWatcher {
     } else if (item.type === "reset") {
       this.resets += 1;
       this.#seen.clear();
-      [this.isSynced, this.#isInitial] = [false, true];
+      this.isSynced = false;
+      this.#isInitial = true;
     } else {
       this.isSynced = true;
     }

@@ -35,7 +35,8 @@ async function read(cluster: ScriptedCluster, name: string, consistency = linear
     async ({ router }) => {
       // Simulated time jumps to the next event before it runs the first continuation.
       await Promise.resolve();
-      const [startedMs, context] = [cluster.time.now, cluster.context(name)];
+      const startedMs = cluster.time.now;
+      const context = cluster.context(name);
       const served = await router.query(key, { type: "get", key }, consistency, context);
       return { ...served, ms: cluster.time.now - startedMs };
     },

@@ -342,7 +342,8 @@ export class Nemesis {
     if (process === null || disk.isOldCopy) {
       return;
     }
-    const [copy, { durableTurn }] = [disk.copy(), process.node.replicas.store];
+    const copy = disk.copy();
+    const { durableTurn } = process.node.replicas.store;
     time.after(200 + random.next() * 1500, () => {
       const isKnown = machines.every((other) => {
         const seen = other.disk.seen.get(id);

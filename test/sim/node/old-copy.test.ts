@@ -46,7 +46,10 @@ async function start(count = 3, replicationFactor = count, config: Partial<Confi
     snapshot: (name: string) => {
       const { disk } = cluster.machine(name);
       const copy = disk.copy();
-      return () => (scene.stop(name), disk.rollBack(copy));
+      return () => {
+        scene.stop(name);
+        disk.rollBack(copy);
+      };
     },
     accept: (acceptOldCopy = true) =>
       cluster.machines.forEach((each) => each.configure({ acceptOldCopy })),
@@ -315,7 +318,8 @@ test("an old copy elects no second leader for a term that it has forgotten", asy
 
 test("a process that has gone back with its memory stops", async () => {
   const { cluster } = await start();
-  const [n1, n2] = [NodeId("n1"), NodeId("n2")];
+  const n1 = NodeId("n1");
+  const n2 = NodeId("n2");
   const { seen } = cluster.machine(n1).disk;
   const position = seen.get(n2) ?? assert.fail();
   seen.set(n2, { ...position, turn: position.turn + 10 });

@@ -47,7 +47,8 @@ for (const count of [1, 3]) {
   test(`accepted copies of ${count} nodes use no revision and no watch id again`, async () => {
     const { token, revision, snapshot, restart, issuer, undone } = await start(count);
     const rollBack = snapshot();
-    const [lost, lostIssuer] = [await token("lost"), issuer()];
+    const lost = await token("lost");
+    const lostIssuer = issuer();
     await restart(true, rollBack);
     assert.deepEqual(undone(lostIssuer), Array(count).fill(true));
     assert.deepEqual(undone(issuer()), Array(count).fill(false));

@@ -237,7 +237,8 @@ test("a node that was lost during its drain gets the map when it returns empty",
 
 test("a recovery waits for a node that it has admitted with an empty directory", async () => {
   const { cluster, operator } = await afterLoss(3, ["n2", "n3"]);
-  const [n2, n3] = [cluster.machine("n2"), cluster.machine("n3")];
+  const n2 = cluster.machine("n2");
+  const n3 = cluster.machine("n3");
   const id = accepted(await operator.plan("n1")).id ?? "";
   // A deadline that has passed ends the request between shard 0 and the data shard.
   const { loop, node } = cluster.process("n1");

@@ -19,7 +19,8 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
  * the survivor has stopped at a moment of its own. Clients write from the beginning to the end.
  */
 
-const [donor, taker] = [ShardId(1), ShardId(2)];
+const donor = ShardId(1);
+const taker = ShardId(2);
 const filled = Array.from({ length: 100 }, (_, at) => `k${at}`);
 /** The moments of a move. Those in the middle lie just before the first step of that name. */
 type Moment = "start" | "open" | "copy" | "release" | "activate" | "purge" | "end";

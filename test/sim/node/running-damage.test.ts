@@ -181,7 +181,8 @@ async function loneWithEverything(): Promise<ScriptedCluster> {
     const settings = { name: "shop", quotaBytes: 50_000_000, historyMs: 0 };
     const head = { type: "namespace", ...settings, revision: 90, keys: 3 } as const;
     const kvs = ["a", "b", "c"].map((name, at): BackupRecord => {
-      const [key, lease] = [Buffer.from(name), name === "b" ? 7n : 0n];
+      const key = Buffer.from(name);
+      const lease = name === "b" ? 7n : 0n;
       const revisions = { createRevision: 10 + at, modRevision: 10 + at, version: 1 };
       return { type: "namespace_key", key, value: key, ...revisions, lease };
     });

@@ -18,7 +18,11 @@ import {
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 
 const shard = ShardId(1);
-const [a, b, c, d, e] = [NodeId("n1"), NodeId("n2"), NodeId("n3"), NodeId("n4"), NodeId("n5")];
+const a = NodeId("n1");
+const b = NodeId("n2");
+const c = NodeId("n3");
+const d = NodeId("n4");
+const e = NodeId("n5");
 const failing = { chunkMs: 100, failsAfter: 2 };
 const never = 600_000;
 

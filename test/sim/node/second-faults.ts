@@ -80,7 +80,8 @@ class SecondFaults {
   }
 
   async run(first: (typeof starts)[number]): Promise<void> {
-    const [cluster, random] = [this.#cluster, this.#random];
+    const cluster = this.#cluster;
+    const random = this.#random;
     // Copies take a few seconds, so that faults can hit them.
     const chunkMs = random.pick([0, 100, 300]);
     const machine = random.pick(cluster.machines);
@@ -195,7 +196,8 @@ class SecondFaults {
 
   /** Ends all faults, and cancels the jobs for which there are too few nodes. */
   async #heal(): Promise<void> {
-    const [cluster, checks] = [this.#cluster, this.#checks];
+    const cluster = this.#cluster;
+    const checks = this.#checks;
     cluster.onNote("healing");
     for (const machine of cluster.machines) {
       machine.copyFault = null;
@@ -226,7 +228,8 @@ class SecondFaults {
   }
 
   async #checkResult(): Promise<void> {
-    const [cluster, { jobs, map }] = [this.#cluster, this.#checks];
+    const cluster = this.#cluster;
+    const { jobs, map } = this.#checks;
     for (const { id, state } of map?.nodes ?? []) {
       const last = jobs.findLast(({ node, kind }) => node === id && kind !== "replace");
       const isDrained = last?.kind === "drain" && last.state === "done";

@@ -349,7 +349,8 @@ function pairOutput({
 
 /** Returns the common value of the two keys of a pair. Throws if their values differ. */
 function same<T>(first: T, second: T): T {
-  const [a, b] = [JSON.stringify(first), JSON.stringify(second)];
+  const a = JSON.stringify(first);
+  const b = JSON.stringify(second);
   if (a !== b) {
     throw new Error(`a pair was torn: ${a} and ${b}`);
   }

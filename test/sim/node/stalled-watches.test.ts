@@ -129,8 +129,10 @@ test("watches fail on every kind of node while one shard has no majority, and re
 test("a leader and its last follower fail their watches, and the others deliver", async () => {
   const cluster = await start(5, { shards: 1, replicationFactor: 5, replaceAfterMs: 600_000 });
   const { leader, followers } = rolesOf(cluster);
-  const [few, many] = [[leader, ...followers.slice(0, 1)], followers.slice(1)];
-  const [cutOff, served] = [await watchOn(cluster, few), await watchOn(cluster, many)];
+  const few = [leader, ...followers.slice(0, 1)];
+  const many = followers.slice(1);
+  const cutOff = await watchOn(cluster, few);
+  const served = await watchOn(cluster, many);
   separate(cluster, few, many);
   await allFail(cluster, cutOff);
   await put(cluster, many[0] ?? "", "new");

@@ -111,7 +111,8 @@ test("a watch that stalls at any record of its state gets the other keys after t
 
 test("a watch is reset if its id does not lead to all changes, and only then", async () => {
   const { cluster, writes } = await begin(1, { shards: 2, replicationFactor: 1 });
-  const [early, narrow] = [await watch(cluster, everything), await watch(cluster, only("k1"))];
+  const early = await watch(cluster, everything);
+  const narrow = await watch(cluster, only("k1"));
   [early, narrow].forEach((watcher) => watcher.disconnect());
   const live = await watch(cluster, everything);
   await writes.write(keys);
@@ -139,7 +140,8 @@ test("a watch is reset if its id does not lead to all changes, and only then", a
 
 test("a watch is reset if a shard has forgotten moves that the watch has not passed", async () => {
   const { cluster, writes } = await begin(1, { shards: 1, replicationFactor: 1 });
-  const [stopped, live] = [await watch(cluster, everything), await watch(cluster, everything)];
+  const stopped = await watch(cluster, everything);
+  const live = await watch(cluster, everything);
   stopped.disconnect();
   for (let id = 2; id <= 34; id++) {
     await reshape(cluster, add(1, `${id}`));

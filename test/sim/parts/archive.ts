@@ -65,7 +65,8 @@ export class Archiving implements Part {
 
   disturb(): void {
     const { time } = this.#stage;
-    [this.#isDisturbed, this.#isStormy] = [true, this.#random.chance(0.7)];
+    this.#isDisturbed = true;
+    this.#isStormy = this.#random.chance(0.7);
     this.#loops.repeat(
       100,
       () => (this.#lacksBase || this.#random.chance(0.1)) && this.#takeBase(),
@@ -123,7 +124,8 @@ export class Archiving implements Part {
         const segment = segmentId(stretch.chain.name, number);
         return foldFrom(await findPoint(archive, { segment }, { isWhole: true }), stretch.bases[0]);
       };
-      const [start, end] = [await fold(first), await fold(chain.length)];
+      const start = await fold(first);
+      const end = await fold(chain.length);
       this.#onLegacy({ chain, first, start, end, target: this.#target } as Legacy);
     }
   }
@@ -137,7 +139,8 @@ export class Archiving implements Part {
   }
 
   #weather(machine: Machine, timers: Timers): Gate {
-    const [random, { time, outcasts, coverage }] = [this.#random, this.#stage];
+    const random = this.#random;
+    const { time, outcasts, coverage } = this.#stage;
     return async (kind, effect) => {
       const isDown = outcasts.has(machine) || (this.#isStormy && time.now < this.#downUntilMs);
       const isWrite = kind === "publish" || kind === "write";
@@ -195,7 +198,8 @@ export class Archiving implements Part {
     };
     const point = await findPoint(await surveyArchive(this.#target), "latest", choice);
     const folded = essenceOf(await foldFrom(point, point.bases.at(-1)));
-    const [first, second] = [essenceOf(before), essenceOf((await this.#takeBase()) ?? [])];
+    const first = essenceOf(before);
+    const second = essenceOf((await this.#takeBase()) ?? []);
     if (String(first) !== String(second)) {
       return "keys still change";
     }
@@ -255,7 +259,8 @@ export class Archiving implements Part {
       base.manifest.revision,
       ...changes.filter((it) => it.atMs < atMs).map((it) => it.revision),
     );
-    const [model, found] = [statesIn(base.records), statesIn(folded)];
+    const model = statesIn(base.records);
+    const found = statesIn(folded);
     const wrongKey = () =>
       [...model.keys(), ...found.keys()].find((key) => model.get(key) !== found.get(key));
     let objection: string | undefined;

@@ -72,8 +72,11 @@ export class Disaster implements Part {
   #doubts = 0;
 
   constructor(stage: Stage, manner: Manner, aims: readonly string[]) {
-    [this.#founders, this.#aims] = [stage.machines.map(({ id }) => id), aims];
-    [this.#stage, this.#random, this.#manner] = [stage, stage.random.fork(), manner];
+    this.#founders = stage.machines.map(({ id }) => id);
+    this.#aims = aims;
+    this.#stage = stage;
+    this.#random = stage.random.fork();
+    this.#manner = manner;
   }
 
   disturb(): void {
@@ -193,7 +196,8 @@ export class Disaster implements Part {
   }
 
   async #run(): Promise<void> {
-    const [stage, random] = [this.#stage, this.#random];
+    const stage = this.#stage;
+    const random = this.#random;
     const { time, scenario, coverage } = stage;
     for (let left = random.chance(0.12) ? 2 : 1; left > 0; left--) {
       const isAimed = this.#manner === "aimed";
@@ -211,7 +215,8 @@ export class Disaster implements Part {
         count === 0 ? 0 : random.pick([50, 400, 1200]),
         (next) => isOwn(next) && --count <= 0,
       );
-      const [loss, lostMs] = [random.pick<Loss>(["ended", "ended", "parted", "wiped"]), time.now];
+      const loss = random.pick<Loss>(["ended", "ended", "parted", "wiped"]);
+      const lostMs = time.now;
       this.#lose(loss);
       await time.pause(random.next() * random.pick([200, 1500]));
       const hasRecovered = await this.#recover();
@@ -230,7 +235,8 @@ export class Disaster implements Part {
     withinMs: number,
     fits: (step: AppliedStep) => boolean,
   ): Promise<AppliedStep | null> {
-    const [{ time }, random] = [this.#stage, this.#random];
+    const { time } = this.#stage;
+    const random = this.#random;
     const found = await new Promise<AppliedStep | null>((resolve) => {
       time.after(withinMs, () => resolve(null));
       this.#trigger = (step) => {
@@ -247,7 +253,8 @@ export class Disaster implements Part {
 
   /** Chooses the survivors. One of them must have a sound replica of the meta shard. */
   #choose(step: AppliedStep | null): boolean {
-    const [{ machines, logs }, random] = [this.#stage, this.#random];
+    const { machines, logs } = this.#stage;
+    const random = this.#random;
     const sound = votersOf(machines).filter(({ id, process }) => {
       const replica = process?.node.multiRaft.replica(metaShard);
       const isKnown = process?.node.meta.map?.nodes.some((it) => it.id === id && !isBanned(it));
@@ -272,7 +279,8 @@ export class Disaster implements Part {
 
   /** Each survivor keeps up, is cut off, or misses the entries of some shards. */
   #lag(aimed: ShardId | null): void {
-    const [{ network, note, count, time }, random] = [this.#stage, this.#random];
+    const { network, note, count, time } = this.#stage;
+    const random = this.#random;
     for (const machine of this.#kept) {
       const kind = this.#manner === "aimed" ? "this shard" : random.pick(lags);
       const missed = new Map<ShardId, boolean>();
@@ -340,7 +348,8 @@ export class Disaster implements Part {
 
   /** Follows the messages until no shard is lost. Resolves to whether a plan was applied. */
   async #recover(): Promise<boolean> {
-    const [stage, random] = [this.#stage, this.#random];
+    const stage = this.#stage;
+    const random = this.#random;
     const first = this.#plans.size;
     let open: RecoveryPlan | null = null;
     let isAccepted = false;
@@ -417,7 +426,8 @@ export class Disaster implements Part {
   }
 
   #crashSoon(): void {
-    const [{ time, count }, random] = [this.#stage, this.#random];
+    const { time, count } = this.#stage;
+    const random = this.#random;
     time.after(random.next() * random.pick([3, 60, 120, 600]), () => {
       count("faults", "interrupted recovery");
       for (const machine of random.sample(this.#kept, random.pick([1, this.#kept.length]))) {
@@ -440,7 +450,9 @@ export class Disaster implements Part {
       machines.push(machine);
       machine.isGone = false;
       machine.featureLevel = Math.max(...machines.map(({ featureLevel }) => featureLevel));
-      [machine.space, machine.disk.isFull, machine.disk.slowMs] = ["ok", false, 0];
+      machine.space = "ok";
+      machine.disk.isFull = false;
+      machine.disk.slowMs = 0;
       // A node that was lost before it had joined is not banned, and may have joined since.
       const instance = machine.disk.identity?.instanceId;
       const hasJoined = map?.nodes.some(({ instanceId }) => instanceId === instance);

@@ -51,7 +51,9 @@ export class NamespaceWork implements Part {
       ...{ random: stage.random.fork(), asking: stage.clientsOf("namespaces") },
       ...{ chronicle: new Chronicle(), highest: { answered: 1, compacted: -1 } },
     };
-    [this.#stage, this.#generation, this.#shared] = [stage, generation, shared];
+    this.#stage = stage;
+    this.#generation = generation;
+    this.#shared = shared;
     this.#requests = new Requests(shared);
     this.#clients = new Clients(shared);
     this.#watchers = [null, this.#requests, this.#requests].map((own) => new Watcher(shared, own));
@@ -64,7 +66,8 @@ export class NamespaceWork implements Part {
   }
 
   work(): void {
-    const [{ random }, loops] = [this.#shared, this.#loops];
+    const { random } = this.#shared;
+    const loops = this.#loops;
     const first = [...this.#requests.first()];
     const pauseMs = () => (this.#isOpen ? random.next() * random.pick([1, 8, 200]) : 50);
     loops.repeat(pauseMs, async () => {

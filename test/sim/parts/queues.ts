@@ -58,7 +58,9 @@ export class Queues implements Part {
   #names = 0;
 
   constructor(stage: Stage, random: Prng) {
-    [this.#stage, this.#generation, this.#random] = [stage, stage.generation, random];
+    this.#stage = stage;
+    this.#generation = stage.generation;
+    this.#random = random;
     this.#loops = new Loops(stage, random);
     const { suffix } = stage.generation;
     this.#queue = random.pick([`mail${suffix}/`, `{mail${suffix}}/`]);
@@ -141,7 +143,8 @@ export class Queues implements Part {
 
   /** Writes a job under this key, or under a name that each repetition proposes anew. */
   async #add(key: string | null): Promise<void> {
-    const [value, delayMs] = [this.#name(), this.#random.pick([0, 0, 0, 150, 600])];
+    const value = this.#name();
+    const delayMs = this.#random.pick([0, 0, 0, 150, 600]);
     const job: Job = {
       ...{ isBad: this.#random.chance(0.25), isAcknowledged: false, mayFinish: false },
       notBeforeMs: [this.#after(this.#stage.time.now, delayMs)],
@@ -154,7 +157,8 @@ export class Queues implements Part {
     const answer = await this.#repeat(async ({ keyspace, queues }, call, once) => {
       const at = isTimed && keyspace.hasJobStarts && { atMs };
       const delay = delayMs > 0 && { job: { ...newJob, delayMs, ...at } };
-      const [prefix, proposed] = [bytes(this.#queue), bytes(this.#name())];
+      const prefix = bytes(this.#queue);
+      const proposed = bytes(this.#name());
       const name = key ?? text(await queues.keyOfNewJob(prefix, proposed, call, once));
       const served = await keyspace.execute({ ...make.put(name, value), ...delay }, call, once);
       return [name, served.value.result.revision];
@@ -234,7 +238,8 @@ export class Queues implements Part {
       return;
     }
     job.mayFinish = true;
-    const [deletion, fence] = [make.delete(text(key)), { lock: key, token }];
+    const deletion = make.delete(text(key));
+    const fence = { lock: key, token };
     const success = [deletion, make.put(`result${this.#generation.suffix}`, "done")];
     const together = { type: "transaction", compares: [], success, failure: [], fence } as const;
     const command = random.chance(0.3) ? together : { ...deletion, fence };
@@ -274,7 +279,8 @@ export class Queues implements Part {
   #started(taken: TakenKey | null): TakenKey | null {
     const { time } = this.#stage;
     if (taken !== null && !this.#generation.isOver) {
-      const [value, failures] = [text(taken.record.value), taken.record.job?.attempts ?? 0];
+      const value = text(taken.record.value);
+      const failures = taken.record.job?.attempts ?? 0;
       const earlyMs = (this.#jobs.get(value)?.notBeforeMs[failures] ?? 0) - time.now;
       this.#stage.guard(() => {
         check(earlyMs <= 0, "no job starts early", () => `${value} by ${earlyMs} ms`);
@@ -285,7 +291,8 @@ export class Queues implements Part {
   }
 
   async #requeue(): Promise<void> {
-    const [from, to] = [bytes(this.#failed), bytes(this.#queue)];
+    const from = bytes(this.#failed);
+    const to = bytes(this.#queue);
     await this.#send(({ keyspace }, call) =>
       requeue(keyspace, { from, to, start: from, limit: 3 }, call),
     );

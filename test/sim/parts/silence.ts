@@ -91,7 +91,9 @@ class PatientWatch {
   #pausedMs = 0;
 
   constructor(stage: Stage, machine: Machine, process: Process) {
-    [this.#stage, this.#machine, this.#process] = [stage, machine, process];
+    this.#stage = stage;
+    this.#machine = machine;
+    this.#process = process;
     process.loop.enter("io", () => {
       const context = { requestId: "watch", principal: nodeItself, deadlineMs: Infinity };
       void withCall(process.node, context, this.#abort.signal, (call) => this.#read(call))

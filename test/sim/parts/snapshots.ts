@@ -28,11 +28,9 @@ export function snapshotLists(stage: Stage): Part {
   const lists: SeenList[] = [];
   let turns = 0;
   const list = async (): Promise<void> => {
-    const [known, limit, seen] = [
-      chronicle.revision,
-      random.pick([3, 10, 1000]),
-      new Array<SeenKey>(),
-    ];
+    const known = chronicle.revision;
+    const limit = random.pick([3, 10, 1000]);
+    const seen = new Array<SeenKey>();
     const range = { ...allKeys, limit };
     const reverse = turns++ % 3 === 1;
     let place: Pick<ScanRequest, "start" | "end" | "moment"> = { start: bytes(""), end: null };
@@ -61,7 +59,8 @@ export function snapshotLists(stage: Stage): Part {
         return;
       }
       seen.push(...ending.value.page);
-      [place, hasMore] = [ending.value, ending.value.hasMore];
+      place = ending.value;
+      hasMore = ending.value.hasMore;
     }
     const revision = place.moment?.revision ?? assert.fail("a snapshot has a moment");
     check(
@@ -105,7 +104,8 @@ async function checkCount(
     if (ending.type !== "done" || stage.recoveryTerm > 0) {
       return;
     }
-    [sum, next] = [sum + ending.value.count, ending.value.next];
+    sum = sum + ending.value.count;
+    next = ending.value.next;
   }
   check(sum === listed, "snapshots", () => `${listed} keys count as ${sum}`);
   stage.count("checked", "snapshot counts");

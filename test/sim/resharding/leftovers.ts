@@ -50,7 +50,8 @@ export async function checkLeftovers({ meta, replicas }: ClusterNode): Promise<t
       check(runs, "deadlines run", () => `${text(key)} will never expire in shard ${id}`);
     }
     await none("answers", (row) => answersOfRow(row).some((it) => !ownership.owns(it.resource)));
-    const [names, all] = [await rowsOf(state, "groupNames"), await rowsOf(state, "groups")];
+    const names = await rowsOf(state, "groupNames");
+    const all = await rowsOf(state, "groups");
     check(names.length === all.length, "no leftovers", () => `shard ${id} has other group names`);
     await state.close();
   }

@@ -108,7 +108,8 @@ export class Readers {
       stones.length > 0 ? "stale" : "lease",
     ] as const);
     const prefix = type === "stale" ? "stone" : random.pick(["stone", "stone", "", "{"]);
-    const [limit, turn] = [random.pick([7, 1000]), this.#lists++ % 4];
+    const limit = random.pick([7, 1000]);
+    const turn = this.#lists++ % 4;
     return turn === 3 && stones.length > 0
       ? this.#countStones(limit === 7 ? 1 : limit, { type })
       : this.list(prefix, limit, { type }, turn === 1);
@@ -125,7 +126,8 @@ export class Readers {
       if (page === null) {
         return;
       }
-      [sum, next] = [sum + page.count, page.next];
+      sum = sum + page.count;
+      next = page.next;
     }
     check(sum === stones.length, "lists", () => `${stones.length} stones count as ${sum}`);
     count("checked", "counts");

@@ -207,8 +207,10 @@ export class Clients {
   /** Appends twice to a key that may expire while it is locked. */
   async #useMortal(): Promise<void> {
     const { random, prefix } = this.#options;
-    const [key, ttlMs] = [random.pick(this.mortals), random.pick([5, 20, 100])];
-    const [group, isAlone] = [bytes(`{${prefix}group}`), key === this.mortals[0]];
+    const key = random.pick(this.mortals);
+    const ttlMs = random.pick([5, 20, 100]);
+    const group = bytes(`{${prefix}group}`);
+    const isAlone = key === this.mortals[0];
     if (!isAlone) {
       await this.#once({ type: "group_keep", group, ttlMs });
     }
@@ -257,7 +259,8 @@ export class Clients {
     const name = `t${call}`;
     const succeeded = answer?.succeeded ?? true;
     const steps = (succeeded ? success : failure).flatMap((operation, at): readonly ListStep[] => {
-      const [key, result] = [text(operation.key), answer?.results[at]];
+      const key = text(operation.key);
+      const result = answer?.results[at];
       if (operation.type !== "append") {
         return result?.type === "get" ? [{ type: "read", key, list: listOf(result.record) }] : [];
       }

@@ -86,7 +86,8 @@ test("nothing sees the keys of a deletion in progress, and no write passes it", 
 });
 
 test("the end of a large lease continues after a restart, a snapshot and a recovery", async () => {
-  const [first, second] = [await filled(4500), await NamespaceHarness.create()];
+  const first = await filled(4500);
+  const second = await NamespaceHarness.create();
   first.send({ type: "revoke", id: 1n });
   first.lead(100);
   await first.restart();

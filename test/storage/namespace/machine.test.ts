@@ -194,7 +194,8 @@ describe("The state machine of a namespace", () => {
   });
 
   it("loads the records of another namespace, even twice, but not over its own", async () => {
-    const [source, target] = [await NamespaceHarness.create(), await NamespaceHarness.create()];
+    const source = await NamespaceHarness.create();
+    const target = await NamespaceHarness.create();
     source.send(grant(7n, 5));
     source.run(put("a"), put("b", "v", 7n), put("c"));
     source.run(remove("c"));

@@ -126,7 +126,8 @@ test("steady overwrites take less than twice the space, and few values are moved
   await first.close();
   const limits = { ...smallLimits, fileBytesMax: 40_000, quietMs: Infinity };
   const store = new PayloadStore({ ...inner, files: disk.open(async (run) => run()), limits });
-  const [rows, writes] = [600, 3000];
+  const rows = 600;
+  const writes = 3000;
   let bytesMax = 0;
   for (let at = 0; at < rows + writes; at += 1) {
     const value = Buffer.alloc(1000, at);
@@ -316,7 +317,8 @@ test(`damage is found, yields no wrong value, and survives a collection (seed ${
 /** Writes and collects, with power failures. Returns the number of deleted files. */
 async function survivePowerFailures(random: Prng, isSyncMissing: boolean): Promise<number> {
   const disk = new PayloadDisk();
-  const [log, state] = [new SimulatedDisk(), new SimulatedDisk()];
+  const log = new SimulatedDisk();
+  const state = new SimulatedDisk();
   /** For each row, the acknowledged value and possibly one that was being written. */
   const allowed = new Map<number, (Buffer | null)[]>();
   for (let life = 0; life < 12; life += 1) {

@@ -25,8 +25,14 @@ async function open(historyBytes = 1_000_000, level = newestFeatureLevel) {
   const reads = { now: 0, ahead: 0 };
   const files: typeof real = {
     ...real,
-    readSync: (read) => (reads.now++, real.readSync(read)),
-    read: (all) => ((reads.ahead += all.length), real.read(all)),
+    readSync: (read) => {
+      reads.now++;
+      return real.readSync(read);
+    },
+    read: (all) => {
+      reads.ahead += all.length;
+      return real.read(all);
+    },
   };
   const readAhead = { isCold: true, load: async () => true };
   const inner = Object.assign(new MemoryDatabase(), { readAhead });

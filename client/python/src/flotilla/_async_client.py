@@ -33,7 +33,8 @@ class AsyncLock(claims.Held):
 
     def __init__(self, client: "AsyncClient", claim: claims.Claim):
         super().__init__(claim)
-        self._driver, self._cluster = client._driver, client._cluster
+        self._driver = client._driver
+        self._cluster = client._cluster
         self._lost = asyncio.Event()
         self._keeper = asyncio.create_task(self._keep())
 
@@ -110,10 +111,12 @@ class _Block(claims.Block, Generic[L]):
         self, client: "AsyncClient", plan: Callable[[], Plan[claims.Claim]], kind: type[L]
     ):
         super().__init__(plan)
-        self._client, self._kind = client, kind
+        self._client = client
+        self._kind = kind
 
     async def __aenter__(self) -> L:
-        driver, cluster = self._client._driver, self._client._cluster
+        driver = self._client._driver
+        cluster = self._client._cluster
         with Delay() as delay:
             claim = await driver.run(self._use(), delay)
             if delay.is_cancelled():
@@ -147,7 +150,9 @@ class _Block(claims.Block, Generic[L]):
 
 class _Pieces(AsyncIterator[bytes]):
     def __init__(self, items: Items[bytes], size: int):
-        self._items, self._missing, self.aclose = items, size, items.aclose
+        self._items = items
+        self._missing = size
+        self.aclose = items.aclose
 
     async def __anext__(self) -> bytes:
         try:

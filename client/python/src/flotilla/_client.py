@@ -37,7 +37,9 @@ class Lock(claims.Held):
 
     def __init__(self, keeper: Keeper, claim: claims.Claim):
         super().__init__(claim)
-        self._pool, self._cluster, self._keeper = keeper.pool, keeper.cluster, keeper
+        self._pool = keeper.pool
+        self._cluster = keeper.cluster
+        self._keeper = keeper
 
     @property
     def lost(self) -> threading.Event:
@@ -85,7 +87,8 @@ class Job(Lock, claims.Taken):
 class _Block(claims.Block, Generic[L]):
     def __init__(self, client: "Client", plan: Callable[[], Plan[claims.Claim]], kind: type[L]):
         super().__init__(plan)
-        self._client, self._kind = client, kind
+        self._client = client
+        self._kind = kind
 
     def __enter__(self) -> L:
         plan = self._use()
@@ -145,7 +148,9 @@ def _is_deferred(result: object) -> bool:
 
 class _Pieces(Iterator[bytes]):
     def __init__(self, items: Items[bytes], size: int):
-        self._items, self._missing, self.close = items, size, items.close
+        self._items = items
+        self._missing = size
+        self.close = items.close
 
     def __next__(self) -> bytes:
         if (piece := next(self._items, None)) is None:

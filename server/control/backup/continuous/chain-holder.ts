@@ -124,7 +124,8 @@ export class ChainHolder {
   }
 
   get needsBase(): boolean {
-    const [base, state] = [this.#base?.manifest, this.#last?.state];
+    const base = this.#base?.manifest;
+    const state = this.#last?.state;
     const changes = state?.baseRevision === base?.revision ? state?.changesSinceBase : 0;
     const keys = base ? allKeysOf(base.counts) : 0;
     const isOutgrown = (changes ?? 0) > Math.max(changesPerBaseMin, keys);
@@ -179,7 +180,9 @@ export class ChainHolder {
       }
     } catch (error) {
       if (error instanceof Gap) {
-        [this.#gap, this.#last, this.#confirmed] = [error, null, null];
+        this.#gap = error;
+        this.#last = null;
+        this.#confirmed = null;
       }
       if (hasCode(error, "exists") || hasCode(error, "unknown")) {
         this.#newestChain = null;
@@ -228,7 +231,8 @@ export class ChainHolder {
 
   /** Finds the segment that the next one must follow. Throws a `Gap` if none can. */
   async #findEnd(work: Work): Promise<void> {
-    const [store, known] = [this.#store, this.#last];
+    const store = this.#store;
+    const known = this.#last;
     const newest = await store.newestChain(work);
     if (known !== null && newest === this.#newestChain && (await store.isEnd(known, work))) {
       return;
@@ -238,23 +242,30 @@ export class ChainHolder {
     const descent = await findDescent(store, own, work);
     const { ancestor, end, isOvertaken } = descent;
     const last = end && !isOvertaken && this.#gap === null ? await store.open(end, work) : null;
-    [this.#descent, this.#newestChain] = [descent, newest];
+    this.#descent = descent;
+    this.#newestChain = newest;
     if (isOvertaken && !this.#gap?.isFork) {
       throw copied();
     } else if (this.#gap === null && ancestor !== null && last === null) {
       throw new Gap("the last segment in the target is missing or cannot be read");
     }
     if (last === null || known === null || !isSameSegment(last.manifest, known.manifest)) {
-      [this.#last, this.#lookedMs, this.#confirmed, this.#lost] = [last, null, null, null];
+      this.#last = last;
+      this.#lookedMs = null;
+      this.#confirmed = null;
+      this.#lost = null;
     }
   }
 
   async #findBackups(work: Work): Promise<void> {
-    const [store, before, subject] = [this.#store, this.#backups, this.#subject];
+    const store = this.#store;
+    const before = this.#backups;
+    const subject = this.#subject;
     const { scheduled, manual } = this.#core.meta.backups;
     const base = scheduled && (await store.base(basename(scheduled.target), work));
     if (base?.manifest.backup_id !== before?.scheduled?.manifest.backup_id) {
-      [this.damage, this.#confirmed] = [null, null];
+      this.damage = null;
+      this.#confirmed = null;
     }
     const reported =
       before?.subject === subject
@@ -319,7 +330,9 @@ export class ChainHolder {
 
   /** Returns the lineage of the last segment, or the one with which a new chain begins. */
   async #lineageSoFar(work: Work): Promise<Lineage> {
-    const [last, store, { meta }] = [this.#last, this.#store, this.#core];
+    const last = this.#last;
+    const store = this.#store;
+    const { meta } = this.#core;
     const first = { stamp: "", branch: firstBranch, fork: null, after: [], lost: [] };
     const empty = { ...first, interval_ms: 0, since_ms: 0, changes: 0, bases: [], spans: [] };
     if (last !== null) {
@@ -423,7 +436,8 @@ export class ChainHolder {
 
   /** Names the last segment, after a survey has found no later change in the closed shards. */
   async #noteFinal(closure: Closure): Promise<void> {
-    const [{ meta }, last] = [this.#core, this.#last];
+    const { meta } = this.#core;
+    const last = this.#last;
     if (last !== null && meta.map !== null) {
       const { revision, lineage } = last.manifest;
       const chain = chainName(meta.map.clusterId, last.chain);
@@ -446,7 +460,8 @@ export class ChainHolder {
 
   /** Confirms that the target restores the end of the chain. */
   async #inspect(work: Work): Promise<void> {
-    const [last, base] = [this.#last, this.#base];
+    const last = this.#last;
+    const base = this.#base;
     if (last === null || base === null) {
       this.#confirmed = null;
       return;
@@ -455,7 +470,9 @@ export class ChainHolder {
       const weight = this.#confirmed === null ? 1 : this.#rounds.all / roundsPerInspection;
       this.#rounds = { all: 0, checked: 0 };
       const { problem, lost } = await this.#store.inspect(last, base, weight, work);
-      [this.damage, this.#confirmed, this.#lost] = [problem, problem === null ? base : null, lost];
+      this.damage = problem;
+      this.#confirmed = problem === null ? base : null;
+      this.#lost = lost;
     }
   }
 }

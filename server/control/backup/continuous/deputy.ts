@@ -21,7 +21,8 @@ export class Deputy {
 
   /** Whether the present leader has recently appointed this node. */
   get isAppointed(): boolean {
-    const [appointment, { env, leaderOf }] = [this.#appointment, this.#core];
+    const appointment = this.#appointment;
+    const { env, leaderOf } = this.#core;
     return appointment?.by === leaderOf(metaShard) && env.clock() - appointment.atMs < termMs;
   }
 

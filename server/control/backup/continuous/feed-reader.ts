@@ -93,12 +93,15 @@ export class FeedSource {
     signal: AbortSignal,
   ): AsyncGenerator<readonly FeedRow[]> {
     // Rows that are written from now on do not count, or a busy shard would never end.
-    for (let [from, end]: [number | null, number] = [null, Infinity]; (from ?? -1) < end;) {
+    let from: number | null = null;
+    let end = Infinity;
+    while ((from ?? -1) < end) {
       const page = await this.#page({ shard, after, from }, signal);
       if (page.gone > after) {
         throw gapIn(shard);
       }
-      [from, end] = [page.next, Math.min(end, page.end)];
+      from = page.next;
+      end = Math.min(end, page.end);
       yield page.rows.map(decodeFeedRow);
     }
   }

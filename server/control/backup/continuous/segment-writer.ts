@@ -50,7 +50,10 @@ export class SegmentWriter {
   #locks = 0;
 
   constructor(core: NodeCore, feeds: FeedSource, plan: SegmentPlan, work: Work) {
-    [this.#core, this.#feeds, this.#plan, this.#work] = [core, feeds, plan, work];
+    this.#core = core;
+    this.#feeds = feeds;
+    this.#plan = plan;
+    this.#work = work;
     const revisions = plan.survey.shards.map(({ state }) => state.revision);
     // The revision of a backup also covers shard 0, which can be ahead of all data shards.
     const known = [plan.last?.manifest.revision ?? 0, plan.above, core.replicas.multiRaft.floor];
@@ -79,7 +82,8 @@ export class SegmentWriter {
   /** Resolves when the shard has made all its changes up to the revision. */
   async #close(shard: ShardId, lastMove: number): Promise<void> {
     const { env, router } = this.#core;
-    const [revision, { signal }] = [this.#revision, this.#work];
+    const revision = this.#revision;
+    const { signal } = this.#work;
     const context = ownContext(env.clock() + requestMs, { signal });
     await router.executeShard(shard, { type: "revision_close", revision }, context);
     for (;;) {
@@ -101,7 +105,9 @@ export class SegmentWriter {
   async *#blocks(): AsyncGenerator<Uint8Array> {
     const { place, last, survey } = this.#plan;
     const { map, access, takenAtMs } = survey;
-    const [{ clusterId, featureLevel }, revision, writer] = [map, this.#revision, this.#writer];
+    const { clusterId, featureLevel } = map;
+    const revision = this.#revision;
+    const writer = this.#writer;
     const backupId = segmentId(chainName(clusterId, place.chain), place.number);
     writer.add({
       type: "begin",

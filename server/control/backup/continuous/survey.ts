@@ -54,7 +54,8 @@ export async function surveyCluster(
   if (map === null || access === null) {
     throw new Error("this node is starting");
   }
-  const [takenAtMs, era] = [Math.floor(env.wallClock()), meta.recovery?.term ?? 0];
+  const takenAtMs = Math.floor(env.wallClock());
+  const era = meta.recovery?.term ?? 0;
   const clockMs = env.clock();
   const open = namespacesOf(map).filter(({ namespace }) => namespace.isOpen);
   const all = await eachShard(open, async ({ id, namespace: { name, quotaBytes, historyMs } }) => {
@@ -107,7 +108,8 @@ export function copied(): Gap {
 
 /** Returns why no segment can follow `last`, or null. */
 export function gapAfter(last: StoredSegment, survey: ClusterSurvey): Gap | null {
-  const [before, now] = [last.state, stateOf(survey, last)];
+  const before = last.state;
+  const now = stateOf(survey, last);
   if (now.era !== before.era) {
     return new Gap("the cluster has been recovered from a lost majority", { isFork: true });
   }

@@ -228,7 +228,9 @@ export class TargetArchive {
     weight: number,
     work: Work,
   ): Promise<Inspection | null> {
-    const [patrol, { chain }, { signal }] = [this.#patrol, stretch, work];
+    const patrol = this.#patrol;
+    const { chain } = stretch;
+    const { signal } = work;
     patrol.creditBytes = Math.min(patrolBytes, patrol.creditBytes + weight * patrolBytes);
     for (let left = patrolFiles; left > 0 && patrol.creditBytes > 0; left--) {
       const number = patrol.next;

@@ -206,7 +206,9 @@ class ArcMover {
   /** Reads the next rows. Resolves to null if the donor no longer exports them. */
   async #gather(from: RowCursor): Promise<RowPage | null> {
     const rows: MovedRow[] = [];
-    for (let [next, bytes] = [from, 0]; ;) {
+    let next = from;
+    let bytes = 0;
+    for (;;) {
       this.#control.signal.throwIfAborted();
       const { page } = await this.#donor.read("copy", next);
       this.#obstacle ??= page?.obstacle ?? null;
@@ -250,7 +252,8 @@ class ArcMover {
     const { publish, signal } = this.#control;
     // Another mover may have released the arcs after this one had decided to give up.
     this.#obstacle = null;
-    const [activating, publishing] = [this.#activate(released, last), publish()];
+    const activating = this.#activate(released, last);
+    const publishing = publish();
     this.#progress = { ...this.#progress, stage: "released" };
     await Promise.allSettled([activating, publishing]);
     const [taker] = await Promise.all([activating, publishing]);

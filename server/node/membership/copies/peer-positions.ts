@@ -40,7 +40,8 @@ export class PeerPositions {
   }
 
   #note(peer: NodeId, turn: number | undefined): void {
-    const [start, seen] = [this.#starts.get(peer), this.#positions.seen.get(peer)];
+    const start = this.#starts.get(peer);
+    const seen = this.#positions.seen.get(peer);
     if (start === undefined || turn === undefined) {
       return;
     }

@@ -97,7 +97,9 @@ export function kvDocs(
 ) {
   const whole = readDocs(read);
   const get = withRanges(whole);
-  const [put, head, post] = [putDocs(forms), headDocs(whole), postDocs(forms)];
+  const put = putDocs(forms);
+  const head = headDocs(whole);
+  const post = postDocs(forms);
   return {
     /** The key is in the path. */
     byPath: { put, get, head, post, delete: deleteDocs(forms) },

@@ -132,7 +132,8 @@ export function machineDocs(forms: ReturnType<typeof jobForms>) {
 
 /** Describes the routes about jobs for OpenAPI. */
 export function jobDocs(forms: ReturnType<typeof jobForms>) {
-  const [node, job] = [{ id: "n1" }, { id: 1 }];
+  const node = { id: "n1" };
+  const job = { id: 1 };
   return {
     drain: route("drainNode", "Move all replicas away from a node", {
       example: node,

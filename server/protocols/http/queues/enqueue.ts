@@ -82,7 +82,8 @@ export const enqueueRoutes: Routes = (app, kit) => {
  * the time, a counter for jobs of the same millisecond, and a random part.
  */
 function jobNames(): () => Uint8Array {
-  let [latestMs, count] = [0, 0];
+  let latestMs = 0;
+  let count = 0;
   return () => {
     const timeMs = Date.now();
     count = timeMs > latestMs ? 0 : count + 1;

@@ -34,7 +34,8 @@ const failures = { ...commonProblems, 414: problem("`key_too_long`") };
  */
 export const groupRoutes: Routes = (app, kit) => {
   const forms = groupForms(kit);
-  const [keep, end] = [keepDocs(forms), endDocs(forms)];
+  const keep = keepDocs(forms);
+  const end = endDocs(forms);
   const add = (url: string, docs: readonly [keep: RouteDocs, end: RouteDocs]): void => {
     app.put(url, { config: { access: "user", docs: docs[0] } }, (request, reply) =>
       onKeep(kit, forms, request, reply),

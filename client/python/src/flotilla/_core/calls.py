@@ -65,7 +65,8 @@ class Cluster:
     def first(self) -> int:
         """Returns the node to ask first. The children of one process spread over the nodes."""
         if self._process != this_process():
-            self._process, self.current = this_process(), chance.randrange(len(self.urls))
+            self.current = chance.randrange(len(self.urls))
+            self._process = this_process()
         return self.current
 
     def timeout(self, given: Duration | None) -> float:
@@ -112,7 +113,8 @@ class Attempts:
     """The attempts of one call: the node for the next one, the pause before it, and the end."""
 
     def __init__(self, cluster: Cluster, timeout: float, wait: float = 0, parting: bool = False):
-        self._cluster, self._parting = cluster, parting
+        self._cluster = cluster
+        self._parting = parting
         self._at = cluster.first()
         self.restart(timeout, wait)
 
@@ -150,7 +152,8 @@ class Attempts:
 
     def failed(self, miss: Miss) -> Plan[Miss | None]:
         """Turns to the next node. Returns the failure to report if the call must end instead."""
-        count, now = len(self._cluster.urls), monotonic()
+        count = len(self._cluster.urls)
+        now = monotonic()
         if miss.has_new_token and self._renewal_start <= now < self._last_start:
             self._renewal_start = now + self._renewal_gap
             return None
@@ -212,12 +215,14 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
     def attempt() -> Send:
         query = dict(request.query)
         wait = max(0.0, wait_end - monotonic())
-        silence, deadline = attempts.silence(request.silence, wait), attempts.deadline
+        silence = attempts.silence(request.silence, wait)
+        deadline = attempts.deadline
         if upload is None:
             # The node gives up first, so that it can still say that nothing was done.
             query["timeout"] = duration_text(silence - min(0.5, silence / 4))
         else:
-            silence, deadline = limit, float("inf")
+            silence = limit
+            deadline = float("inf")
         if wait > 0:
             query["wait"] = duration_text(wait)
         url = attempts.url + target(request.path, query.items())
@@ -225,7 +230,8 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
         step = Send(request.method, url, headers, body, wait + silence, deadline, waits=wait > 0)
         return replace(step, urgent=urgent, parting=request.parting, again=again)
 
-    unknown, sendings = False, 0
+    unknown = False
+    sendings = 0
     while True:
         outcome = yield attempt()
         if isinstance(outcome, Answer):
@@ -328,7 +334,8 @@ def _in_scope(name: str) -> str:
 
 
 def _encode(request: Request) -> tuple[Mapping[str, str], bytes | Upload | None]:
-    headers, body = dict(request.headers), request.body
+    headers = dict(request.headers)
+    body = request.body
     if request.idempotency_key is not None:
         headers["idempotency-key"] = _in_scope(request.idempotency_key)
     for name, text in headers.items():

@@ -147,7 +147,8 @@ class Held:
     """What the locks and jobs of both clients have in common."""
 
     def __init__(self, claim: Claim):
-        self._claim, self._check_process = claim, claim.check_process
+        self._claim = claim
+        self._check_process = claim.check_process
         self.name = claim.name
         self.owner = claim.owner
         #: The fencing token. It grows with each new holder.

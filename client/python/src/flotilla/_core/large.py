@@ -66,8 +66,10 @@ def download(
     `timeout` limits the time without progress. The last piece comes only if the SHA-256 is right.
     """
     name, revision = (key.key, key.revision) if isinstance(key, Entry) else (key, None)
-    path, limit = target("/v1/kv", [("key64", key64(name))]), cluster.timeout(timeout)
-    attempts, digest = Attempts(cluster, limit), hashlib.sha256()
+    path = target("/v1/kv", [("key64", key64(name))])
+    limit = cluster.timeout(timeout)
+    attempts = Attempts(cluster, limit)
+    digest = hashlib.sha256()
     entry: Entry | None = None
     done = 0
     while True:

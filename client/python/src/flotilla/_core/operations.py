@@ -130,7 +130,8 @@ def operation_json(operation: Operation) -> Document:
 
 
 def compare_json(compare: Compare) -> Document:
-    json, value = {"key64": key64(compare.key), "target": compare.target}, compare.value
+    json = {"key64": key64(compare.key), "target": compare.target}
+    value = compare.value
     if isinstance(value, int):
         member: Document = {"value": value if isinstance(value, bool) else str(value)}
     else:

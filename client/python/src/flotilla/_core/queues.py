@@ -60,7 +60,9 @@ def jobs(cluster: Cluster, prefix: Key, *, timeout: Duration | None = None) -> F
         page = yield from _page(cluster, {"key64": key64(prefix), "jobs": "true"}, page, timeout)
         for item in page["items"]:
             delay = timedelta(milliseconds=item["delay_ms"]) if "delay_ms" in item else None
-            state, attempts, error = item["state"], item["attempts"], item.get("last_error")
+            state = item["state"]
+            attempts = item["attempts"]
+            error = item.get("last_error")
             yield Emit(JobInfo(key_of(item), state, attempts, error, delay))
 
 
@@ -82,11 +84,13 @@ def requeue(
         body["key"] = key
     # All pages have one key, so that the whole call can be repeated with it.
     request = Request("POST", "/v1/requeue").once(idempotency_key)
-    count, has_more = 0, True
+    count = 0
+    has_more = True
     try:
         while has_more:
             answer = (yield from call(cluster, replace(request, body=body), timeout)).json()
-            count, has_more = count + answer["moved"], answer["more"]
+            count = count + answer["moved"]
+            has_more = answer["more"]
             body = {**body, "cursor": answer.get("next_cursor", "")}
     except NotDoneError as error:
         if count > 0:

@@ -91,7 +91,8 @@ class Taker:
 
 def _search(cluster: Cluster) -> Plan[None]:
     """Looks for the jobs of lost takes until none can appear. A process has one such search."""
-    process, own = this_process(), object()
+    process = this_process()
+    own = object()
     while cluster.lost_takes and cluster.searches.setdefault(process, own) is own:
         try:
             yield Sleep(_SEARCH_GAP)
@@ -120,7 +121,8 @@ def _leave_all(
     """Ends the claims of some owners below a prefix. Returns the failure, if there is one."""
     timeout = min(LEAVE_SECONDS, cluster.timeout(None))
     end = monotonic() + timeout
-    cursor, result = None, None
+    cursor = None
+    result = None
     while True:
         query = {"prefix": prefix, "cursor": cursor}
         request = Request("GET", "/v1/locks", query, silence=1, urgent=True, members=("items",))

@@ -71,7 +71,8 @@ def run_batch(
             if isinstance(error, OutcomeUnknownError):
                 uncertain.update(misses)
             break
-        earlier, results = results, answer.json()["results"]
+        earlier = results
+        results = answer.json()["results"]
         # A write that has succeeded stays so, even if its shard does not answer its repetition.
         for at, each in enumerate(earlier):
             if "code" not in each and not isinstance(given[at], Get):
@@ -106,7 +107,8 @@ def txn(
     timeout: Duration | None = None,
 ) -> Plan[TxnResult]:
     """Runs `success` if all comparisons hold, and otherwise `failure`, in one atomic step."""
-    then, otherwise = list(success), list(failure)
+    then = list(success)
+    otherwise = list(failure)
     conditions = list(compare)
     others = {
         "compare": [compare_json(each) for each in conditions],
@@ -146,7 +148,8 @@ def update(
     deadline = monotonic() + limit
     # A write without time for its answer would turn "not done" into "unknown".
     reserve = min(0.5, limit / 4)
-    pause, has_conflict = 0.005, False
+    pause = 0.005
+    has_conflict = False
     while (left := deadline - monotonic()) > reserve:
         entries = (yield from txn(cluster, reads, timeout=left)).results
         if (left := deadline - monotonic()) < reserve:

@@ -89,8 +89,11 @@ class _Watch:
         outage: float,
     ):
         self._cluster = cluster
-        self._query, self._initial, self._position = query, initial, position
-        self._idle, self._outage = idle, outage
+        self._query = query
+        self._initial = initial
+        self._position = position
+        self._idle = idle
+        self._outage = outage
         self._attempts = Attempts(cluster, cluster.timeout(None))
         self._has_begun = self._has_warned = False
         #: Whether a node has said that it gets no changes of a shard, and none has delivered since.

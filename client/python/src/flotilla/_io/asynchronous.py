@@ -67,7 +67,8 @@ class Delay:
 async def _wait(wait: Wait) -> None:
     if wait.descriptor is None and wait.bell is None:
         return await asyncio.sleep(wait.seconds)
-    loop, process = asyncio.get_running_loop(), this_process()
+    loop = asyncio.get_running_loop()
+    process = this_process()
     woken = loop.create_future()
 
     def wake() -> None:
@@ -93,7 +94,8 @@ async def _wait(wait: Wait) -> None:
 
 async def _pull(pull: Pull) -> bytes | None:
     """The source runs in the task of the program, because it may have scopes of that task open."""
-    loop, limit = asyncio.get_running_loop(), asyncio.timeout(None)
+    loop = asyncio.get_running_loop()
+    limit = asyncio.timeout(None)
     timer: asyncio.TimerHandle
 
     def look() -> None:
@@ -220,7 +222,8 @@ class Items(AsyncIterator[T]):
     """
 
     def __init__(self, driver: AsyncDriver, flow: Flow[T]):
-        self._driver, self._flow = driver, flow
+        self._driver = driver
+        self._flow = flow
         self._exchange = Exchange(driver.pool)
         self._process = this_process()
         self._running: tuple[Step, float, asyncio.Task[Outcome]] | None = None
@@ -279,7 +282,8 @@ class Items(AsyncIterator[T]):
     async def aclose(self) -> None:
         self._flow.close()
         self._rest.clear()
-        running, self._running = self._running, None
+        running = self._running
+        self._running = None
         task: asyncio.Task[Any] | None = running[2] if running else None
         if task is None or task.done() or self._process != this_process():
             self._exchange.close()

@@ -149,7 +149,8 @@ class Keeper:
     """
 
     def __init__(self, pool: Pool, cluster: Cluster, block: object):
-        self.pool, self.cluster = pool, cluster
+        self.pool = pool
+        self.cluster = cluster
         self.lost = threading.Event()
         self._process = this_process()
         self._ends = queue.SimpleQueue[object]()

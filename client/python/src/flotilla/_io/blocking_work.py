@@ -97,7 +97,8 @@ class Work(Generic[J]):
             keeper.end()
 
     def _take(self, count: int) -> None:
-        worker, own = self._worker, object()
+        worker = self._worker
+        own = object()
         self._takes.add(own)
         taken = []
         try:
@@ -133,7 +134,8 @@ class Work(Generic[J]):
                 self._worker.end(error)
 
     def _serve(self, claim: Claim) -> None:
-        worker, keeper = self._worker, self._keepers[id(claim)]
+        worker = self._worker
+        keeper = self._keepers[id(claim)]
         try:
             if not run(self._pool, worker.admit(claim)):
                 return

@@ -100,7 +100,8 @@ class Combiner:
             return token
         if (frame := _frame_of(step, f"/v1/{rest}")) is None:
             return None
-        part, own = _Part(frame), _Group(self._caller())
+        part = _Part(frame)
+        own = _Group(self._caller())
         name = lane, token, round(step.silence, 1)
         group = self._groups.setdefault(name, own)
         if group.has_left or len(group.parts) >= _PARTS_MAX or group.size >= _BYTES_MAX:

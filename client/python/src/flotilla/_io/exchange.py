@@ -34,7 +34,8 @@ class Exchange:
     """After `close` of the client, or once `is_stopped` says so, only parting requests are sent."""
 
     def __init__(self, pool: Pool, is_stopped: Callable[[], bool] = bool):
-        self.pool, self._is_stopped = pool, is_stopped
+        self.pool = pool
+        self._is_stopped = is_stopped
         self._process = this_process()
         self._stream: tuple[Send, Connection] | None = None
         # These describe the current step.
@@ -47,7 +48,8 @@ class Exchange:
             raise NotDoneError(message, "forked")
 
     def close(self) -> None:
-        stream, self._stream = self._stream, None
+        stream = self._stream
+        self._stream = None
         if stream is not None:
             stream[1].close()
 
@@ -65,7 +67,8 @@ class Exchange:
             return (yield from self._read(step.seconds))
         if step.stream:
             self.close()
-        self._silence, self._deadline = step.silence, max(step.deadline, monotonic() + 0.01)
+        self._silence = step.silence
+        self._deadline = max(step.deadline, monotonic() + 0.01)
         self._has_sent = False
         try:
             return (yield from self._send(step))
@@ -82,7 +85,8 @@ class Exchange:
     def _read(self, seconds: float) -> Waiting[bytes | Miss | None]:
         assert self._stream is not None
         step, connection = self._stream
-        self._silence, self._deadline = seconds, monotonic() + seconds
+        self._silence = seconds
+        self._deadline = monotonic() + seconds
         try:
             event = yield from self._receive(connection)
         except httpx.TimeoutException:
@@ -101,7 +105,8 @@ class Exchange:
         node = f"{url.scheme}://{url.netloc}"
         pooled = None if step.stream else self.pool.take(node)
         connection = pooled or (yield from self._connect(url))
-        is_kept, start = False, monotonic()
+        is_kept = False
+        start = monotonic()
         try:
             self._has_sent = True
             yield from self._request(connection, head, step)
@@ -111,10 +116,12 @@ class Exchange:
                 self._check_deadline()
             answer = http.answer_of(response)
             if step.stream and answer.status < 300:
-                is_kept, self._stream = True, (step, connection)
+                is_kept = True
+                self._stream = (step, connection)
                 self.pool.add_stream(connection)
                 return answer
-            pieces, received = [], 0
+            pieces = []
+            received = 0
             while isinstance(event := (yield from self._hear(connection, step)), h11.Data):
                 pieces.append(event.data)
                 received += len(event.data)
@@ -140,7 +147,8 @@ class Exchange:
                     self.pool.close_idle(start)
 
     def _request(self, connection: Connection, head: h11.Request, step: Send) -> Waiting[None]:
-        encode, body = connection.http.send, step.body
+        encode = connection.http.send
+        body = step.body
         try:
             if isinstance(body, Source):
                 yield from self._write(connection, encode(head))
@@ -201,7 +209,8 @@ class Exchange:
         return event
 
     def _connect(self, url: SplitResult) -> Waiting[Connection]:
-        host, has_tls = url.hostname or "", url.scheme == "https"
+        host = url.hostname or ""
+        has_tls = url.scheme == "https"
         deadline = self._deadline
         self._deadline = min(deadline, monotonic() + min(self._silence, _CONNECT_SECONDS))
         try:

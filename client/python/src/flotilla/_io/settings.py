@@ -93,7 +93,8 @@ def _saved(chosen: str | None, endpoints: str | None) -> dict[str, str]:
         if chosen or endpoints is None or (usable := _usable_context()) is None:
             raise
         warnings.warn(f"{error}. A token or a certificate in it may be ignored.", stacklevel=4)
-        current, contexts = "usable", {"usable": usable}
+        current = "usable"
+        contexts = {"usable": usable}
     name = chosen or current
     if name is None:
         return {}
@@ -296,7 +297,8 @@ class _TokenFile:
     """Keeps the last token while the file is missing or empty for a moment."""
 
     def __init__(self, path: str, token: str):
-        self._path, self._token = path, token
+        self._path = path
+        self._token = token
         self._gap_end: float | None = None
 
     def read(self) -> str:
@@ -307,7 +309,8 @@ class _TokenFile:
                 raise
             return self._token
         if found or not self._is_short_gap():
-            self._token, self._gap_end = found, None
+            self._token = found
+            self._gap_end = None
         return self._token
 
     def _is_short_gap(self) -> bool:

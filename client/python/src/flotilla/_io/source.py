@@ -67,7 +67,8 @@ class Source:
         ):
             raise TypeError("upload takes a file that is open with 'rb', or an iterable of bytes")
         file: Any = given
-        self._given, self._may_block = file, may_block
+        self._given = file
+        self._may_block = may_block
         self._earlier = _uses.get(id(given), (None, None))[1]
         self._use = _Use(0)
         self._pieces: Any = None
@@ -130,8 +131,10 @@ class Source:
 
     def rewind(self) -> None:
         """Prepares the next attempt."""
-        self.has_begun, self.is_complete = False, self.size == 0
-        self._digest, self._done = hashlib.sha256(), 0
+        self.has_begun = False
+        self.is_complete = self.size == 0
+        self._digest = hashlib.sha256()
+        self._done = 0
 
     def next(self, readable: Readable, must_stop: Callable[[], bool]) -> Waiting[bytes | None]:
         """Returns the next piece, or None at the end."""
