@@ -64,8 +64,8 @@ for (const isDrill of [true, false]) {
         await site.run(5 * intervalMs);
         assert.equal(source.takesWrites, isDrill, scene);
         source.stop();
-        // A late record has only an age, which cannot tell an older copy from a lost source.
-        for (const cluster of isDrill && isLate ? [source] : [source, ...copies]) {
+        await site.run(10 * intervalMs);
+        for (const cluster of [source, ...copies]) {
           cluster.start();
           await site.run(2000);
           assert.equal(cluster.takesWrites, isDrill, `${scene}: ${cluster.events.join("\n")}`);
