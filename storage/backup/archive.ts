@@ -241,11 +241,12 @@ export function parentOf(
  * restored, and the other one has been silent ever since.
  */
 export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
-  const distance = followsClock(revisionOf(later)) ? jumpMin / 2 : restoreJump;
+  const restored = restoredRevisionIn(later);
+  const distance = followsClock(restored) ? jumpMin / 2 : restoreJump;
   const isHeir =
     later.clusterId === earlier.clusterId
       ? later.branch > earlier.branch
-      : revisionOf(later) > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
+      : restored > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
   const end = headOf(earlier);
   // Without a sign of life, an idle cluster looks like one that has ended.
   if (
@@ -258,12 +259,7 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   }
   if (headOf(later) === null || changesOf(later) === null) {
     // It may have begun without a lineage. Then only times tell whether the other one had ended.
-    // An outage raises revisions, too. So another cluster begins with its first keys.
-    const isOther = later.clusterId !== earlier.clusterId;
-    const since = later.backups.find(
-      ({ manifest }) =>
-        manifest.revision > revisionOf(earlier) || (isOther && allKeysOf(manifest.counts) > 0),
-    );
+    const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
     return since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
   }
   const intervalMs = end.manifest.lineage?.interval_ms ?? defaultIntervalMs;
@@ -277,6 +273,12 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   );
   const livedMs = isAlive ? 0 : spans.reduce((sum, it) => sum + lengthOf(it, intervalMs), 0);
   return livedMs >= silentIntervals * intervalMs;
+}
+
+/** Outages raise revisions, too. So a revision stands for a restore only if no backup says more. */
+function restoredRevisionIn(history: ClusterHistory): number {
+  const said = history.backups.flatMap(({ manifest }) => manifest.restored_revision ?? []);
+  return said.length > 0 ? Math.max(...said) : revisionOf(history);
 }
 
 function keysOf({ backups }: ClusterHistory): number {

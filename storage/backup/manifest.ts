@@ -39,6 +39,8 @@ export interface Manifest {
    * neither writes nor reads it.
    */
   readonly lowest_revision?: number;
+  /** See `restoredRevision` in `BeginRecord`. */
+  readonly restored_revision?: number;
   /** Number of data shards. */
   readonly shards: number;
   /** Those of the `end` record, which release 0.4.0 compares. Show `contentsOf` to users. */
@@ -238,6 +240,7 @@ const checks: Readonly<Record<keyof Manifest, Check>> = {
   feature_level: isCount,
   revision: isCount,
   lowest_revision: isCountOrAbsent,
+  restored_revision: isCountOrAbsent,
   shards: isCount,
   counts: has({
     roles: isCount,

@@ -1,4 +1,3 @@
-import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
@@ -20,6 +19,7 @@ import {
   writeManifest,
 } from "../commands/manifest.ts";
 import type { RestoredAnswer } from "../commands/restore-commands.ts";
+import { beginField, type BeginRecord } from "./begin-record.ts";
 import { countRecord, differingCount, endField, type EndRecord, noRecords } from "./counts.ts";
 import { type ChunkRecord, LargeCheck, type UploadRecord } from "./large-records.ts";
 import {
@@ -70,29 +70,6 @@ export type BackupRecord =
   | DropRecord
   | EndRecord;
 
-/** Says which moment of which cluster the stream shows. */
-export interface BeginRecord {
-  readonly type: "begin";
-  readonly backupId: string;
-  readonly clusterId: string;
-  /** Wall-clock time of the moment, in milliseconds since 1970. */
-  readonly takenAtMs: number;
-  readonly featureLevel: FeatureLevel;
-  /** The highest revision of all shards. No fencing token given out until then is higher. */
-  readonly revision: Revision;
-  /** The meta shard, then all shards that own keys. */
-  readonly shards: readonly ShardCut[];
-}
-
-/** The state of one shard at the moment of a backup. */
-export interface ShardCut {
-  readonly shard: number;
-  readonly appliedIndex: number;
-  readonly revision: Revision;
-  /** The digest of all rows, as 16 hex digits. It includes the rows that a backup leaves out. */
-  readonly digest: string;
-}
-
 /** The state of access control besides users and roles; see `AccessState`. */
 export interface AccessRecord {
   readonly type: "access";
@@ -135,14 +112,6 @@ export interface AnswerRecord extends RestoredAnswer {
 }
 
 const { bool, bytes, nullable, revision, text, uint } = field;
-
-/** The binary form of a `ShardCut`. */
-export const shardCutField: field.Field<ShardCut> = field.struct({
-  shard: uint,
-  appliedIndex: uint,
-  revision,
-  digest: text,
-});
 
 /** The binary form of an `UploadRecord`. */
 export const uploadFields: field.Fields<Omit<UploadRecord, "type">> = {
@@ -191,17 +160,7 @@ const keyField = new field.Field<KeyBackupRecord>(
 
 /** The binary form of a record. */
 export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>("backup record", {
-  begin: {
-    code: 1,
-    fields: {
-      backupId: text,
-      clusterId: text,
-      takenAtMs: uint,
-      featureLevel: uint,
-      revision,
-      shards: field.list(shardCutField),
-    },
-  },
+  begin: { code: 1, fields: beginField },
   access: { code: 2, fields: { isOn: bool, epoch: uint } },
   role: { code: 3, fields: { role: roleField } },
   user: {

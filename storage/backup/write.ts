@@ -1,5 +1,6 @@
 import { createHash, randomBytes } from "node:crypto";
 import { assert } from "../../cluster/assert.ts";
+import type { BeginRecord } from "./begin-record.ts";
 import { isLeftover, readManifest } from "./catalog.ts";
 import { inPieces } from "./chunk-queue.ts";
 import { type EndRecord, sumOf } from "./counts.ts";
@@ -16,7 +17,7 @@ import {
   segmentVersion,
 } from "./manifest.ts";
 import { partialManifestFile } from "./partial.ts";
-import { RecordReader, type BeginRecord } from "./records.ts";
+import { RecordReader } from "./records.ts";
 import type { SegmentRecord } from "./segment-records.ts";
 import { pathOf, type Target } from "./target.ts";
 
@@ -242,6 +243,7 @@ export function summaryOfStream(begin: BeginRecord, segment: SegmentRecord | nul
     feature_level: begin.featureLevel,
     revision: begin.revision,
     lowest_revision: segment?.afterRevision ?? Math.min(begin.revision, ...revisions),
+    ...(begin.restoredRevision !== undefined && { restored_revision: begin.restoredRevision }),
     shards: revisions.length,
     counts: sumOf(end),
   } satisfies Partial<Manifest>;

@@ -329,6 +329,11 @@ export function isPromoted(mark: RestoreMark | null): boolean {
   return mark?.phase === "done" && mark.standby !== undefined;
 }
 
+/** Returns the revision above which the cluster goes on since its restore, or 0 if it had none. */
+export function restoredRevisionOf(mark: RestoreMark | null): Revision {
+  return mark?.phase === "done" ? mark.revision : Revision(0);
+}
+
 /** Returns whether a restore has stored records that it still wants to complete. */
 export function hasRecords(
   mark: RestoreMark | null,

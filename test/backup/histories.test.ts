@@ -410,18 +410,26 @@ test("a cluster that goes on with backups alone has no successor", async () => {
   await assert.rejects(site.restore("latest"), /several histories/);
 });
 
-test("a cluster whose revisions have risen after an outage succeeds no other", async () => {
-  const { site, cluster } = await begin();
-  const staging = site.found();
-  staging.put("s", "0");
-  await staging.backUp("monday");
-  await site.run(2 * intervalMs);
-  cluster.stop();
-  await site.run(6 * intervalMs);
-  staging.disk.revision = 1000 * Date.UTC(2027, 0);
-  await staging.backUp("tuesday");
-  await assert.rejects(site.restore("latest"), /several histories/);
-});
+for (const kind of ["older keys", "only newer keys", "an older restore"]) {
+  test(`a cluster with ${kind} succeeds no other when an outage raises its revisions`, async () => {
+    const { site, cluster } = await begin();
+    const staging = site.found();
+    if (kind === "an older restore") {
+      staging.restore("s=0", 0);
+      cluster.disk.revision = staging.disk.revision + 1;
+      cluster.put("b", "1");
+    } else {
+      staging.put("s", "0");
+    }
+    await (kind === "older keys" && staging.backUp("monday"));
+    await site.run(2 * intervalMs);
+    cluster.stop();
+    await site.run(6 * intervalMs);
+    staging.disk.revision = 1000 * Date.UTC(2027, 0);
+    await staging.backUp("tuesday");
+    await assert.rejects(site.restore("latest"), /several histories/);
+  });
+}
 
 test("retention keeps the replacement of a damaged base, and each unread one", async () => {
   const { site, cluster, store, dataOf } = await begin();

@@ -45,6 +45,7 @@ test("POST /v1/backups", async (context) => {
       begin.shards.map(({ shard }) => shard),
       [0, 1, 2, 3, 4],
     );
+    assert.equal(begin.restoredRevision, 0);
     const keys = new Map(
       records.flatMap((each) => (each.type === "key" ? [[text(each.key), each]] : [])),
     );

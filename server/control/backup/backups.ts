@@ -11,6 +11,7 @@ import {
   isFailure,
   lengthBytes,
 } from "../../../storage/backup/records.ts";
+import { restoredRevisionOf } from "../../../storage/commands/restore-commands.ts";
 import { backupUnreadMs } from "../../base/api/backups.ts";
 import { notStarted, ServiceError } from "../../base/api/errors.ts";
 import type { BackupSource } from "../../base/api/operations.ts";
@@ -139,7 +140,7 @@ export class Backups implements BackupSource {
       run.reader.close();
       throw ending.signal.reason;
     }
-    yield blockOf(beginOf(run, cut));
+    yield blockOf(beginOf(run, cut, restoredRevisionOf(this.#core.meta.restore)));
     let counts = noRecords;
     const ring = new Ring(cut.map);
     const lost: string[] = [];
@@ -199,11 +200,20 @@ export class Backups implements BackupSource {
       : this.#core.peers.ask(backupCall, node, request, { timeoutMs });
 }
 
-function beginOf({ id, map }: Run, cut: Cut): BackupRecord {
+function beginOf({ id, map }: Run, cut: Cut, restoredRevision: Revision): BackupRecord {
   const { clusterId, featureLevel } = map;
   const { takenAtMs } = cut;
   const revision = Revision(Math.max(...cut.shards.map((shard) => shard.revision)));
   const used = new Set<number>(cut.map.shards.filter(isInUse).map((shard) => shard.id));
   const shards = cut.shards.filter(({ shard }) => used.has(shard) && !isNamespace(shard));
-  return { type: "begin", backupId: id, clusterId, takenAtMs, featureLevel, revision, shards };
+  return {
+    type: "begin",
+    backupId: id,
+    clusterId,
+    takenAtMs,
+    featureLevel,
+    revision,
+    restoredRevision,
+    shards,
+  };
 }

@@ -3,7 +3,7 @@ import { assert } from "../../../cluster/assert.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { ShardId, Term } from "../../../cluster/types.ts";
-import type { ShardCut } from "../../../storage/backup/records.ts";
+import type { ShardCut } from "../../../storage/backup/begin-record.ts";
 import {
   accessRecords,
   dataRecords,

@@ -353,6 +353,7 @@ export class ModelCluster {
       {
         ...{ type: "begin", backupId: `b${this.#around.random.range(0, 1e9)}`, clusterId },
         ...{ takenAtMs: this.#now("coordinator"), featureLevel, revision, shards: [] },
+        restoredRevision: Revision(this.disk.restoredRevision),
       },
       { type: "access", isOn: false, epoch: 0 },
       ...Array.from(keys, ([name, it]): BackupRecord => {

@@ -51,6 +51,7 @@ test("a backup after a promotion reaches its revision, so that no node takes ano
   const [begin] = await on(cluster, "n1", (node) => readBackup(node, signal));
   const promoted = cluster.node("n1").restorer.mark?.revision ?? Infinity;
   assert.ok(begin?.type === "begin" && begin.revision >= promoted);
+  assert.equal(begin.restoredRevision, promoted);
 });
 
 test("after a gap, a standby stays closed, and applies only the difference", async () => {

@@ -9,7 +9,11 @@ import {
   noPromotions,
   type PromotionChange,
 } from "../../../../storage/commands/promotion-notes.ts";
-import { isPromoted, isRestoring } from "../../../../storage/commands/restore-commands.ts";
+import {
+  isPromoted,
+  isRestoring,
+  restoredRevisionOf,
+} from "../../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import { Task } from "../schedule/task.ts";
@@ -40,11 +44,7 @@ const owedMs = { max: 30 * 86_400_000, pauseMax: 3_600_000 };
 /** Returns the promotions of this cluster's standbys, without those before its own last restore. */
 export function promotionsOf({ meta }: Pick<NodeCore, "meta">): readonly KnownPromotion[] {
   const known = meta.backups.promotions?.known ?? [];
-  return known.filter(({ revision }) => revision >= restoredRevision(meta));
-}
-
-function restoredRevision({ restore }: NodeCore["meta"]): number {
-  return restore?.phase === "done" ? restore.revision : 0;
+  return known.filter(({ revision }) => revision >= restoredRevisionOf(meta.restore));
 }
 
 /** Looks for the record of a promotion, while this node holds the chain; see README.md. */
@@ -194,7 +194,7 @@ export class PromotionWatch {
     const { meta } = this.#core;
     return (
       record !== null &&
-      record.revision >= restoredRevision(meta) &&
+      record.revision >= restoredRevisionOf(meta.restore) &&
       !promotionsOf(this.#core).some(({ id }) => id === record.id)
     );
   }

@@ -17,7 +17,7 @@ import { notStarted, ServiceError } from "../../../base/api/errors.ts";
 import type { ClusterEvent } from "../../../base/api/events.ts";
 import type { Config } from "../../../base/config/config.ts";
 import { metaShard } from "../../../../cluster/types.ts";
-import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
+import { isRestoring, restoredRevisionOf } from "../../../../storage/commands/restore-commands.ts";
 import type { BackupSource } from "../../../base/api/operations.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { LedgerWatch, type LedgerWatchOptions } from "./ledger-watch.ts";
@@ -67,7 +67,7 @@ export function backupMonitorOf(
       Boolean(replicas.multiRaft.replica(metaShard)?.raft.leader) &&
       localReads.keepsUp(metaShard),
     obstacle: () => (isRestoring(meta.restore) ? "a restore is not complete" : null),
-    restoredRevision: () => (meta.restore?.phase === "done" ? meta.restore.revision : 0),
+    restoredRevision: () => restoredRevisionOf(meta.restore),
     isWritten: () =>
       [...replicas.multiRaft.replicas()].some(
         ({ shard }) =>
