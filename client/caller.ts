@@ -13,7 +13,7 @@ import {
   moreInformative,
   NotDoneError,
   OutcomeUnknownError,
-  type Failure,
+  type FailureDetails,
 } from "./errors.ts";
 import { limit, milliseconds, now, unlessAborted, type Duration } from "./time.ts";
 import type { HttpAnswer, Transport } from "./transport.ts";
@@ -149,8 +149,8 @@ const answerShareMax = 0.25;
  */
 const keylessMs = 30_000;
 const askMs = 1000;
-const closed: Failure = { code: "closed", message: "the client was closed" };
-const unsent: Failure = {
+const closed: FailureDetails = { code: "closed", message: "the client was closed" };
+const unsent: FailureDetails = {
   code: "timeout",
   message:
     "the call was not sent, because it has waited too long behind other calls of this client: make fewer calls at a time, or raise the timeout",
@@ -167,7 +167,7 @@ export class Caller {
   /** Whether concurrent calls may share requests. */
   readonly combines: boolean;
   /** Receives the failure after which a call or a transfer tries again. */
-  onRetry: ((failure: Failure) => void) | null = null;
+  onRetry: ((failure: FailureDetails) => void) | null = null;
   /** If set, the nodes of any other cluster refuse the requests with `wrong_cluster`. */
   clusterId: string | null = null;
   readonly #timeout: Duration;
@@ -247,9 +247,9 @@ export class Caller {
     let mayCombine = this.combines && request.mayCombine === true;
     let hasKey = false;
     let isUnknown = false;
-    let failure: Failure | null = null;
+    let failure: FailureDetails | null = null;
     // A final answer to a repeated write is also the answer to the earlier attempts.
-    const errorOf = (last: Failure): Error =>
+    const errorOf = (last: FailureDetails): Error =>
       isUnknown && !(hasKey && isFinal(last))
         ? new OutcomeUnknownError(last, hasKey ? idempotencyKey : null)
         : new NotDoneError(last);

@@ -58,7 +58,7 @@ export interface Ask {
 }
 
 /** The answer to an `Ask`. */
-export interface Grant {
+export interface ClaimGrant {
   readonly claim: Claim;
   /** When the request has left, if it has waited in the client. */
   readonly sentMs?: number;
@@ -90,7 +90,7 @@ export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
  * @param undo runs after a failure. It gives back what may have been granted, and resolves to
  *   whether a node has confirmed that.
  */
-export async function waitForClaim<Result extends Grant>(
+export async function waitForClaim<Result extends ClaimGrant>(
   caller: Caller,
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
@@ -116,7 +116,7 @@ export async function waitForClaim<Result extends Grant>(
   }
 }
 
-async function waitAndReport<Result extends Grant>(
+async function waitAndReport<Result extends ClaimGrant>(
   caller: Caller,
   options: ClaimOptions,
   ask: (how: Ask) => Promise<Result>,
@@ -161,7 +161,7 @@ function checkNodes(caller: Caller, reporter: ConnectionReporter | null): Timer 
   };
 }
 
-async function askUntilGranted<Result extends Grant>(
+async function askUntilGranted<Result extends ClaimGrant>(
   caller: Caller,
   options: ClaimOptions & Persistence,
   ask: (how: Ask) => Promise<Result>,

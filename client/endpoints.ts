@@ -41,7 +41,7 @@ interface Sighting {
 }
 
 /** Asks the node at an address for a JSON document. Rejects if the node does not answer soon. */
-export type Ask = (url: string, path: string) => Promise<Document>;
+export type AskNode = (url: string, path: string) => Promise<Document>;
 
 /**
  * The addresses of the cluster's nodes, and the leaders of its shards. Requests go to the leader of
@@ -55,7 +55,7 @@ export type Ask = (url: string, path: string) => Promise<Document>;
  * When they do, the client forgets the addresses that it has learned.
  */
 export class Endpoints {
-  readonly #ask: Ask;
+  readonly #ask: AskNode;
   #endpoints: Endpoint[];
   /** Whether any address is closed. */
   #hasClosed = false;
@@ -85,7 +85,7 @@ export class Endpoints {
   /** With a zone, resolves when the `learn` that first saw the cluster has ended. */
   #firstLearning: Promise<unknown> | null = null;
 
-  constructor(urls: readonly string[], ask: Ask, zone?: string) {
+  constructor(urls: readonly string[], ask: AskNode, zone?: string) {
     this.#zone = zone || undefined;
     this.#ask = ask;
     const given = urls.filter((url) => url.trim() !== "");
@@ -131,9 +131,9 @@ export class Endpoints {
       return best;
     }
     // Of closed addresses, the given ones stay first: only they can lead to the next cluster.
-    const turnOf = (each: Endpoint): number =>
+    const rankOf = (each: Endpoint): number =>
       each.isClosed ? Math.max(each.avoidUntilMs, timeMs) : each.avoidUntilMs;
-    const others = [...this.#endpoints].sort((a, b) => turnOf(a) - turnOf(b));
+    const others = [...this.#endpoints].sort((a, b) => rankOf(a) - rankOf(b));
     const usable = [leader, this.#current, ...others].filter((each) => each !== null);
     return (
       usable.find(isFit) ?? others.find((each) => !tried.has(each)) ?? others[0] ?? this.#current

@@ -15,7 +15,7 @@ export type ClientCode =
   | "aborted";
 
 /** Details of a failed call. */
-export interface Failure {
+export interface FailureDetails {
   /** Stable name of the error, such as `lock_lost` or `unreachable`. */
   readonly code: ClientCode | (string & {});
   readonly message: string;
@@ -34,7 +34,7 @@ export abstract class FlotillaError extends Error {
     shareClass(this, "FlotillaError");
   }
 
-  readonly code: Failure["code"];
+  readonly code: FailureDetails["code"];
   readonly status: number | undefined;
   readonly problem: Readonly<Record<string, unknown>>;
   /**
@@ -43,7 +43,7 @@ export abstract class FlotillaError extends Error {
    */
   abstract readonly applied: "no" | "unknown";
 
-  constructor({ code, message, status, problem, cause }: Failure) {
+  constructor({ code, message, status, problem, cause }: FailureDetails) {
     super(message, cause === undefined ? {} : { cause });
     this.code = code;
     this.status = status;
@@ -75,7 +75,7 @@ export class OutcomeUnknownError extends FlotillaError {
   /** The idempotency key with which the call can be repeated. Null if the call had no key. */
   readonly idempotencyKey: string | null;
 
-  constructor(failure: Failure, idempotencyKey: string | null) {
+  constructor(failure: FailureDetails, idempotencyKey: string | null) {
     // A node's "nothing was done" is true only of the attempt that it has answered.
     const { code, message, status, problem, cause } = failure;
     const prefix =
@@ -97,7 +97,7 @@ export function hasCode(error: unknown, ...codes: readonly string[]): error is F
  * all attempts with one idempotency key, so such an error is also the result of the earlier ones.
  * Any other error concerns only the attempt that it answers.
  */
-export function isFinal({ code, problem }: Pick<Failure, "code" | "problem">): boolean {
+export function isFinal({ code, problem }: Pick<FailureDetails, "code" | "problem">): boolean {
   const isOfKey = ["not_found", "precondition_failed", "lock_lost", "not_a_number"].includes(code);
   return isOfKey && (problem?.["applied"] ?? "no") === "no";
 }
@@ -115,11 +115,14 @@ const nodeCodes = new Set(["starting", "shutting_down"]);
  * explanation of a node tells more than a proxy's answer or a timeout, and these tell more than a
  * refused connection.
  */
-export function moreInformative<Kind extends Failure>(earlier: Kind | null, later: Kind): Kind {
+export function moreInformative<Kind extends FailureDetails>(
+  earlier: Kind | null,
+  later: Kind,
+): Kind {
   return earlier !== null && rankOf(earlier) > rankOf(later) ? earlier : later;
 }
 
-function rankOf({ code, status }: Failure): number {
+function rankOf({ code, status }: FailureDetails): number {
   if (status === undefined && (code === "unreachable" || code === "timeout")) {
     return code === "timeout" ? 1 : 0;
   }

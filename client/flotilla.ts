@@ -560,7 +560,7 @@ export class FlotillaClient implements AsyncDisposable {
   #write(
     method: "POST" | "DELETE",
     key: Key,
-    query: wire.Query,
+    query: wire.QueryParameters,
     content: Content,
     options: KeyOptions,
   ): Promise<ApiAnswer> {

@@ -6,7 +6,13 @@ import { stoppableRuns } from "./calls/ending.ts";
 import { foreignAnswer } from "./calls/miss.ts";
 import { limitedPauseMs } from "./calls/rounds.ts";
 import type { Endpoint } from "./endpoints.ts";
-import { FlotillaError, hasCode, moreInformative, NotDoneError, type Failure } from "./errors.ts";
+import {
+  FlotillaError,
+  hasCode,
+  moreInformative,
+  NotDoneError,
+  type FailureDetails,
+} from "./errors.ts";
 import { signalsOf } from "./large/attempts.ts";
 import { loadPatiently } from "./large/load.ts";
 import { parseEvents, type ServerSentEvent } from "./server-sent-events.ts";
@@ -136,7 +142,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
   /** The most informative failure since the last event. */
-  let best: Failure | null = null;
+  let best: FailureDetails | null = null;
   /** Number of nodes in a row that the settings of TLS do not fit. */
   let misfits = 0;
   for (let failures = 0; !isEnded(); failures++) {
@@ -175,7 +181,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       }
       const code = error instanceof FlotillaError ? error.code : "unreachable";
       watching.isInDoubt ||= code === "no_leader";
-      best = moreInformative<Failure>(best, { code, message });
+      best = moreInformative<FailureDetails>(best, { code, message });
       // From now on, changes may happen in another cluster.
       reporter[code === "writes_closed" ? "lost" : "failed"](best.message);
       caller.endpoints.failed(endpoint);

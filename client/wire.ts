@@ -38,7 +38,7 @@ import {
 export type Document = Readonly<Record<string, unknown>>;
 
 /** Query parameters. Those that are undefined or false are left out. */
-export type Query = Readonly<
+export type QueryParameters = Readonly<
   Record<string, string | number | boolean | readonly string[] | undefined>
 >;
 
@@ -104,7 +104,7 @@ export const paths = {
 } as const;
 
 /** Returns the path of a key. */
-export function keyPath(key: Key, query: Query = {}): string {
+export function keyPath(key: Key, query: QueryParameters = {}): string {
   return namedPath("/v1/kv", key, query);
 }
 
@@ -114,12 +114,12 @@ export function placePath(key: Key): string {
 }
 
 /** Returns the path of a queue, or of a job that was taken from it. */
-export function queuePath(name: Key, query: Query): string {
+export function queuePath(name: Key, query: QueryParameters): string {
   return namedPath("/v1/queues", name, query);
 }
 
 /** Returns the path of a TTL group. */
-export function groupPath(name: string, query: Query): string {
+export function groupPath(name: string, query: QueryParameters): string {
   return namedPath("/v1/ttl-groups", name, query);
 }
 
@@ -157,12 +157,12 @@ export function shardPath(shard: string, action: "" | "/transfer"): string {
 }
 
 /** Returns the path of a lock. */
-export function lockPath(name: Key, query: Query = {}): string {
+export function lockPath(name: Key, query: QueryParameters = {}): string {
   return namedPath("/v1/locks", name, query);
 }
 
 /** Returns a path with query parameters. */
-export function pathWith(path: string, query: Query): string {
+export function pathWith(path: string, query: QueryParameters): string {
   const pairs = Object.entries(query)
     .filter(([, value]) => value !== undefined && value !== false)
     .flatMap(([name, value]) =>
@@ -175,7 +175,7 @@ export function pathWith(path: string, query: Query): string {
  * Returns the path of a key, lock, queue or group. A name that a proxy might change in a path goes
  * into the query.
  */
-function namedPath(route: string, name: Key, query: Query): string {
+function namedPath(route: string, name: Key, query: QueryParameters): string {
   return typeof name === "string" && survivesInPath(name)
     ? pathWith(`${route}/${name}`, query)
     : pathWith(route, { key64: toBase64(keyBytes(name), "base64url"), ...query });
@@ -206,12 +206,12 @@ export function keysOf(keys: Key | readonly Key[] | undefined): readonly Key[] {
 }
 
 /** Returns the query parameter that lets a request wait. */
-export function waitQuery(ms: number): Query {
+export function waitQuery(ms: number): QueryParameters {
   return { wait: ms === 0 ? undefined : `${Math.ceil(ms)}ms` };
 }
 
 /** Returns the query parameter for a time to live. */
-export function ttlQuery(ttl: Ttl | undefined): Query {
+export function ttlQuery(ttl: Ttl | undefined): QueryParameters {
   return { ttl: ttl === undefined ? undefined : ttlText(ttl) };
 }
 
@@ -222,7 +222,7 @@ export function startQuery({
 }: {
   readonly delay?: Duration | undefined;
   readonly at?: Date | string | undefined;
-}): Query {
+}): QueryParameters {
   if (at !== undefined && typeof at !== "string" && !(at instanceof Date && at.toJSON())) {
     throw new TypeError("at must be a Date, or a time such as 2027-03-01T09:00:00Z");
   }

@@ -25,7 +25,7 @@ const timerFiles: Readonly<Record<string, string>> = {
   "cluster/transport/socket-messages.ts":
     "a caller that is silent, or does not prove itself in time",
   "storage/disk/level-writes.ts": "the binding does not report that a flush has begun",
-  "storage/directory/positions.ts": "many frames are noted with one write",
+  "storage/directory/watermarks.ts": "many frames are noted with one write",
   "storage/directory/terms-file.ts": "many elections are noted with one write",
   "storage/directory/file-witness.ts": "many turns are noted with one write",
   "cluster/daemon/line-output.ts": "tries again when a slow reader may have room",

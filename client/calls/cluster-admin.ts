@@ -171,12 +171,12 @@ export class ClusterAdmin {
 }
 
 /** A change of the shards, or of the replication factor. */
-export type Change = { add: number } | { remove: number } | { factor: number };
+export type ClusterChange = { add: number } | { remove: number } | { factor: number };
 
 /** Requests a change, and returns the JSON of its job. */
 export async function startChange(
   caller: Caller,
-  change: Change,
+  change: ClusterChange,
   options: ChangeOptions & WriteOptions,
 ): Promise<wire.Document> {
   const request = requestOf(change, options.dryRun === true);
@@ -192,7 +192,7 @@ export async function startChange(
   }
 }
 
-function requestOf(change: Change, isDryRun: boolean): ApiRequest {
+function requestOf(change: ClusterChange, isDryRun: boolean): ApiRequest {
   const pathOf = (path: string): string => wire.pathWith(path, { dry_run: isDryRun });
   if ("remove" in change) {
     const path = pathOf(wire.shardPath(String(change.remove), ""));

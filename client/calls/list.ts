@@ -83,7 +83,7 @@ function readerOf(caller: Caller, given: RangeOptions) {
     isLocal: isLocalRead(options),
   };
   const range = { prefix, start, end, ...consistencyQuery(options), consistency };
-  const read = async (query: wire.Query, signal = options.signal, isAhead = false) => {
+  const read = async (query: wire.QueryParameters, signal = options.signal, isAhead = false) => {
     const path = wire.pathWith(wire.paths.range, { ...range, ...query });
     const request = { method: "GET", kind: "repeatable", path, isAhead, ...how } as const;
     return (await caller.call(request, signal ? { ...options, signal } : options)).body;

@@ -1,13 +1,13 @@
 import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
-import { OutcomeUnknownError, type Failure } from "../errors.ts";
+import { OutcomeUnknownError, type FailureDetails } from "../errors.ts";
 import { ConnectError, type HttpAnswer } from "../transport.ts";
 import { textOf } from "../values.ts";
 import { answerNames, parseDocument, text, type Document } from "../wire.ts";
 
 /** The result of one attempt that did not succeed. */
 export interface Miss {
-  readonly failure: Failure;
+  readonly failure: FailureDetails;
   readonly applied: "no" | "unknown";
   /** Whether the same request may succeed later, or on another node. */
   readonly isRetryable: boolean;

@@ -13,7 +13,7 @@ import { warnOnce } from "./warnings.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
 export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
-  readonly query?: wire.Query;
+  readonly query?: wire.QueryParameters;
 };
 
 /** Stores a value: a small one with an ordinary request, and a large one with an upload. */

@@ -39,7 +39,7 @@ export function consistencyOf(options: ReadOptions): NonNullable<ReadOptions["co
 }
 
 /** Returns the query parameters that say how recent an answer must be. */
-export function consistencyQuery({ consistency, maxStaleness }: ReadOptions): wire.Query {
+export function consistencyQuery({ consistency, maxStaleness }: ReadOptions): wire.QueryParameters {
   const limit = maxStaleness === undefined ? undefined : Math.floor(milliseconds(maxStaleness));
   return { consistency, max_staleness: limit === undefined ? undefined : `${limit}ms` };
 }

@@ -9,7 +9,7 @@ import { Setbacks } from "../setbacks.ts";
 import { keyOf, listOf, parseDocument, pathWith, paths, text } from "../wire.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
-import { Runner, type Outcome } from "./guard/runner.ts";
+import { Runner, type ProgramEnd } from "./guard/runner.ts";
 import type { Input } from "./input.ts";
 import { formatOf, keyText, note, noteConnection, printJson, printTable, write } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -19,7 +19,7 @@ const confirmMs = 1000;
 
 /** Holds a lock while a command runs, or until it is interrupted. */
 export async function lock(input: Input, connection: Connection): Promise<void> {
-  await holdInTurns(
+  await holdAndRun(
     input,
     connection,
     {},
@@ -35,7 +35,7 @@ export async function lock(input: Input, connection: Connection): Promise<void> 
  * elected again.
  */
 export async function elect(input: Input, connection: Connection): Promise<void> {
-  await holdInTurns(
+  await holdAndRun(
     input,
     connection,
     { setbacks: new Setbacks("the candidate") },
@@ -45,7 +45,7 @@ export async function elect(input: Input, connection: Connection): Promise<void>
 }
 
 /** Acquires a lock and runs the command. If the lock is lost and `onLost` returns, starts again. */
-async function holdInTurns(
+async function holdAndRun(
   input: Input,
   { client, caller }: Connection,
   persistence: Persistence,
@@ -87,7 +87,7 @@ async function holdInTurns(
 }
 
 /** Prints the token, and waits until `stop` is aborted or the lock is lost. */
-async function holdUntil(held: Lock, stop: AbortSignal): Promise<Outcome> {
+async function holdUntil(held: Lock, stop: AbortSignal): Promise<ProgramEnd> {
   await write(`${held.token}\n`);
   const over = AbortSignal.any([held.signal, stop]);
   if (!over.aborted) {

@@ -1,6 +1,6 @@
 import { connect } from "node:net";
 import { Caller } from "../caller.ts";
-import type { Failure } from "../errors.ts";
+import type { FailureDetails } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { NodeTransport } from "../node-transport.ts";
 import { after, limit, now } from "../time.ts";
@@ -88,7 +88,7 @@ function newCaller(...parts: ConstructorParameters<typeof Caller>): Caller {
 }
 
 /** Returns a function that tells a waiting person of each kind of failure that lasts, once. */
-function retryNotes(): (failure: Failure) => void {
+function retryNotes(): (failure: FailureDetails) => void {
   const told = new Set<string>();
   let [firstMs, lastMs] = [0, -Infinity];
   return ({ code, message }) => {

@@ -8,8 +8,8 @@ import { after, sleep } from "../time.ts";
 import { describeFailure, Exit, exitCodes, PassingExit } from "./failure.ts";
 import type { Interrupts } from "./guard/interrupts.ts";
 import type { RunnerPool } from "./guard/runner-pool.ts";
-import type { Outcome, Runner } from "./guard/runner.ts";
-import type { Witness } from "./guard/witness.ts";
+import type { ProgramEnd, Runner } from "./guard/runner.ts";
+import type { SignalWitness } from "./guard/witness.ts";
 import { keyText, note, timeText } from "./output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 
@@ -21,7 +21,7 @@ export interface CommandContext extends WorkerContext {
   readonly client: FlotillaClient;
   readonly runners: RunnerPool;
   readonly interrupts: Interrupts;
-  readonly witness: Witness;
+  readonly witness: SignalWitness;
   /** Each running command has a listener for signals. */
   readonly listeners: Set<NonNullable<Interrupts["onSignal"]>>;
   readonly hasRetries: boolean;
@@ -29,7 +29,7 @@ export interface CommandContext extends WorkerContext {
 }
 
 /** How the command of a job has ended. */
-interface Ending extends Outcome {
+interface Ending extends ProgramEnd {
   /** The reason for which `flotilla` has ended the command. */
   readonly endedBy: "signal" | "timeout" | null;
   /** Whether the signal that has stopped the worker may have made the command end early. */

@@ -9,7 +9,7 @@ import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./guard/interrupts.ts";
 import { RunnerPool } from "./guard/runner-pool.ts";
 import { hasTerminal } from "./guard/runner.ts";
-import { Witness } from "./guard/witness.ts";
+import { SignalWitness } from "./guard/witness.ts";
 import { UsageError, type Input } from "./input.ts";
 import { note, noteConnection } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -91,7 +91,7 @@ class Worker {
       listeners,
       interrupts: this.#interrupts,
       runners: new RunnerPool(input),
-      witness: new Witness(!hasTerminal()),
+      witness: new SignalWitness(!hasTerminal()),
       setbacks: new Setbacks("the worker"),
       hasRetries: hasRetries(policy),
     };

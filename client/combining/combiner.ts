@@ -17,7 +17,7 @@ const aloneMs: Readonly<Record<Verdict, number>> = { refused: 60_000, troubled: 
 type Identity = Readonly<Record<string, string>>;
 
 /** One attempt of a call: its node, its token and its limits. */
-export interface Attempt extends Terms {
+export interface CallAttempt extends Terms {
   readonly url: string;
   readonly identity: Identity;
   /** The gate that has admitted the attempt. */
@@ -72,7 +72,7 @@ export class Combiner {
    * Sends a request for one key, together with others if possible. Resolves to null if it was not
    * executed, because it must go alone and no connection is free. Rejects like `sendAlone`.
    */
-  async send(request: PlainRequest, attempt: Attempt): Promise<WholeAnswer | null> {
+  async send(request: PlainRequest, attempt: CallAttempt): Promise<WholeAnswer | null> {
     const { gate } = attempt;
     const lane = this.#laneTo(attempt.url);
     const isLone = !attempt.isInBurst && lane.requests === 0 && lane.groups.size === 0;
@@ -97,7 +97,7 @@ export class Combiner {
    */
   async sendAlone(
     { method, path, headers: own, body }: PlainRequest,
-    { url, identity, deadlineMs, signal, isPatient }: Attempt,
+    { url, identity, deadlineMs, signal, isPatient }: CallAttempt,
     closing: AbortSignal,
   ): Promise<WholeAnswer> {
     const time = limit(deadlineMs - now(), signal === undefined ? [closing] : [signal, closing]);
@@ -134,7 +134,7 @@ export class Combiner {
 
   #join(
     lane: Lane,
-    { identity, gate }: Attempt,
+    { identity, gate }: CallAttempt,
     passenger: Passenger,
   ): Promise<WholeAnswer | null> {
     const token = identity[headerNames.authorization];

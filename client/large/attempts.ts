@@ -4,7 +4,7 @@ import { Rounds } from "../calls/rounds.ts";
 import { AttemptTimeout } from "../combining/flight.ts";
 import { pause } from "../calls/ending.ts";
 import type { Endpoint } from "../endpoints.ts";
-import { moreInformative, NotDoneError, type Failure } from "../errors.ts";
+import { moreInformative, NotDoneError, type FailureDetails } from "../errors.ts";
 import {
   after,
   milliseconds,
@@ -87,7 +87,7 @@ export class TransferAttempts {
   /** Each of these ends the call. */
   readonly signals: readonly AbortSignal[];
   /** The most informative failure since the last progress. */
-  failure: Failure = { code: "unreachable", message: "no node has answered" };
+  failure: FailureDetails = { code: "unreachable", message: "no node has answered" };
   readonly #caller: Caller;
   readonly #key: Uint8Array;
   #rounds: Rounds;

@@ -1,6 +1,6 @@
 /** The kinds of values that an upload reads in pieces. */
 import { unlessAborted } from "../time.ts";
-import { chunksOf, isStream, usedError, type ByteStream, type Chunks } from "./streams.ts";
+import { chunksOf, isStream, usedError, type ByteStream, type OpenStream } from "./streams.ts";
 
 export type { ByteStream };
 
@@ -13,7 +13,7 @@ const pieceBytesMax = 256 * 1024;
 export type StreamedValue = ByteStream | Blob | (() => ByteStream);
 
 /** The bytes of an upload. */
-export interface Source {
+export interface UploadSource {
   /** The whole value, if it is in memory. */
   readonly bytes?: Uint8Array;
   /** The whole value, if a browser can send it by itself. */
@@ -45,7 +45,7 @@ export async function sourceOf(
   value: StreamedValue,
   sizeBytes: number | null,
   signals: readonly AbortSignal[],
-): Promise<Source> {
+): Promise<UploadSource> {
   if (typeof value === "function") {
     return readAgain(value, sizeBytes, signals);
   }
@@ -61,7 +61,7 @@ export async function sourceOf(
 }
 
 /** Returns the source for bytes in memory. */
-export function inMemory(bytes: Uint8Array, contentType: string): Source {
+export function inMemory(bytes: Uint8Array, contentType: string): UploadSource {
   const read = async function* () {
     yield* split(bytes);
   };
@@ -73,7 +73,7 @@ async function readOnce(
   stream: ByteStream,
   sizeBytes: number | null,
   signals: readonly AbortSignal[],
-): Promise<Source> {
+): Promise<UploadSource> {
   const chunks = chunksOf(stream, sizeBytes === 0);
   const { close } = chunks;
   let head = new Uint8Array(0);
@@ -111,7 +111,7 @@ async function readAgain(
   open: () => ByteStream,
   sizeBytes: number | null,
   signals: readonly AbortSignal[],
-): Promise<Source> {
+): Promise<UploadSource> {
   const opened = (): ByteStream => {
     const stream = open();
     if (!isStream(stream)) {
@@ -145,7 +145,7 @@ async function readAgain(
 }
 
 /** Resolves to the first chunk that is not empty, or to null. Closes the stream after an error. */
-async function firstBytes(chunks: Chunks, signals: readonly AbortSignal[]) {
+async function firstBytes(chunks: OpenStream, signals: readonly AbortSignal[]) {
   try {
     let chunk: Uint8Array | null;
     do {
@@ -158,7 +158,7 @@ async function firstBytes(chunks: Chunks, signals: readonly AbortSignal[]) {
   }
 }
 
-async function* piecesOf(chunks: Chunks, first?: Uint8Array): AsyncGenerator<Uint8Array> {
+async function* piecesOf(chunks: OpenStream, first?: Uint8Array): AsyncGenerator<Uint8Array> {
   try {
     for (let chunk = first ?? (await chunks.next()); chunk !== null; chunk = await chunks.next()) {
       yield* split(chunk);

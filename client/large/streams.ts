@@ -5,7 +5,7 @@ import { bytesOf, encodeValue } from "../values.ts";
 export type ByteStream = ReadableStream<Uint8Array> | AsyncIterable<Uint8Array | string>;
 
 /** A stream that is being read. */
-export interface Chunks {
+export interface OpenStream {
   /** Resolves to null at the end. */
   next(): Promise<Uint8Array | null>;
   /** Frees the stream unless it has ended. Also ends a waiting read, where that is possible. */
@@ -34,7 +34,7 @@ export function isStream(value: unknown): value is ByteStream {
  * is left is a TypeError, because it would replace a value with 0 bytes. `isWhole` says
  * that the stream is new, or is announced as empty.
  */
-export function chunksOf(stream: ByteStream, isWhole = true): Chunks {
+export function chunksOf(stream: ByteStream, isWhole = true): OpenStream {
   const mayContinue = !isWhole && abandoned.has(stream);
   if (mayContinue || taken.has(stream) || Reflect.get(stream, "locked") === true) {
     throw usedError();

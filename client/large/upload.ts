@@ -6,7 +6,7 @@ import type { Transport, UploadBody } from "../transport.ts";
 import { currentNamesOnly, headerNames, parseDocument } from "../wire.ts";
 import { TransferAttempts, type TransferAttempt, type TransferOptions } from "./attempts.ts";
 import { digestOf, largeOf } from "./names.ts";
-import type { Source } from "./source.ts";
+import type { UploadSource } from "./source.ts";
 
 /** A PUT without its body. */
 export interface UploadRequest {
@@ -33,7 +33,7 @@ const sendingsMax = 3;
 export async function upload(
   caller: Caller,
   request: UploadRequest,
-  source: Source,
+  source: UploadSource,
   options: WriteOptions & TransferOptions,
 ): Promise<ApiAnswer> {
   const name = options.idempotencyKey ?? request.name ?? randomName();
@@ -114,7 +114,7 @@ class Body implements UploadBody {
   /** The error of the source or of `onProgress`. */
   thrown: { readonly error: unknown } | null = null;
   readonly #caller: Caller;
-  readonly #source: Source;
+  readonly #source: UploadSource;
   readonly #attempt: TransferAttempt;
   readonly #options: TransferOptions;
   readonly #earlier: Beginning | null;
@@ -123,7 +123,7 @@ class Body implements UploadBody {
 
   constructor(
     caller: Caller,
-    source: Source,
+    source: UploadSource,
     attempt: TransferAttempt,
     options: TransferOptions,
     earlier: Beginning | null,

@@ -3,7 +3,7 @@ import type { ApiAnswer, ApiRequest, Caller } from "../caller.ts";
 import { isText, lockKey } from "../calls/key-names.ts";
 import { answerWith, foreignAnswer } from "../calls/miss.ts";
 import { optionalText } from "../calls/queues.ts";
-import { leave, leaveMsMin, type Ask, type Claim, type Grant } from "../claim.ts";
+import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../claim.ts";
 import { randomName } from "../encoding.ts";
 import { FlotillaError, hasCode } from "../errors.ts";
 import { now } from "../time.ts";
@@ -40,7 +40,7 @@ export interface Take {
 }
 
 /** A job that a node has granted. */
-export interface Taken extends Grant {
+export interface Taken extends ClaimGrant {
   readonly entry: Entry;
   readonly claim: JobClaim;
   /** Whether this is the stored answer to an earlier take with the same idempotency key. */

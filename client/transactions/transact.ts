@@ -71,10 +71,10 @@ export class Transact<Result> {
   /** Like `run`, but first waits for other calls. The wait counts toward the time limit. */
   async runAfter(earlier: Promise<unknown>): Promise<Result> {
     const time = this.#limit(this.#deadlineMs - now());
-    const isTurn = await Promise.race([earlier.then(() => true), time.over]);
+    const isNext = await Promise.race([earlier.then(() => true), time.over]);
     time.end();
     this.#throwIfAborted();
-    if (isTurn === null || now() >= this.#deadlineMs) {
+    if (isNext === null || now() >= this.#deadlineMs) {
       const message = `earlier updates of the key by this client have not ended within ${this.#timeoutMs} ms; nothing was done`;
       throw new NotDoneError({ code: "timeout", message });
     }

@@ -143,10 +143,10 @@ export interface Hello {
   readonly loyaltyMs: number;
   /** Role that the node was started with. The cluster map decides which role a member has. */
   readonly role?: "voter" | "reader";
-  /** See `DiskPosition.rewinds`. Omitted if it is 0. */
+  /** See `Watermark.rewinds`. Omitted if it is 0. */
   readonly rewinds?: number;
-  /** The latest position at which the sender has seen the receiver, if any. */
-  readonly seen?: DiskPosition;
+  /** The latest watermark at which the sender has seen the receiver, if any. */
+  readonly seen?: Watermark;
   /** True while the sender takes no part, because its data directory is or may be an old copy. */
   readonly isOldCopy?: boolean;
 }
@@ -160,7 +160,7 @@ export interface Start {
 }
 
 /** A state of a data directory: the number of the turn that was durable during one start. */
-export interface DiskPosition extends Start {
+export interface Watermark extends Start {
   readonly turn: number;
 }
 

@@ -153,7 +153,7 @@ export class TurnLoop {
       this.#isScheduled = false;
       // The last turn may have scheduled this one before it began its write.
       if (this.#writeWait === null) {
-        this.#runGuarded();
+        this.#runOrFail();
       }
     });
   }
@@ -201,7 +201,7 @@ export class TurnLoop {
     this.#notices.stop();
   }
 
-  #runGuarded(): void {
+  #runOrFail(): void {
     if (this.#isStopped) {
       return;
     }

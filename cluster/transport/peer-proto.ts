@@ -7,7 +7,7 @@ import type {
   HelloRequest,
   HelloResponse,
   FoundingProposal,
-  DiskPosition,
+  Watermark,
   SnapshotHeader,
 } from "../multiraft/transport.ts";
 import { type NodeId, ShardId } from "../types.ts";
@@ -42,7 +42,7 @@ interface WireIdentity extends Decoded<
   Omit<Hello, "founders" | "featureLevel" | "role" | "rewinds" | "seen">
 > {
   readonly rewinds: Uint64;
-  readonly seen: Decoded<DiskPosition> | null;
+  readonly seen: Decoded<Watermark> | null;
   readonly machine: string;
   readonly role: string;
   readonly founders: TextsByNode;
@@ -176,12 +176,12 @@ function toHello(identity: WireIdentity | null): Hello {
     loyaltyMs: toNumber(wire.loyaltyMs),
     ...(wire.role === "voter" || wire.role === "reader" ? { role: wire.role } : {}),
     ...(rewinds > 0 && { rewinds }),
-    ...(wire.seen !== null && { seen: toPosition(wire.seen) }),
+    ...(wire.seen !== null && { seen: toWatermark(wire.seen) }),
     ...(wire.isOldCopy === true && { isOldCopy: true }),
   };
 }
 
-function toPosition(wire: Decoded<DiskPosition>): DiskPosition {
+function toWatermark(wire: Decoded<Watermark>): Watermark {
   return {
     instanceId: toText(wire.instanceId),
     rewinds: toNumber(wire.rewinds),

@@ -5,7 +5,7 @@ import type { Database, Databases } from "../disk/database.ts";
 import { storeFailure } from "../disk/failure.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
 import type { StoreDamage } from "../leveldb/store-damage.ts";
-import type { TableGuard } from "../leveldb/table-guard.ts";
+import type { TableVerifier } from "../leveldb/table-verifier.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
 import { DiskSpace } from "./disk-space.ts";
@@ -21,7 +21,7 @@ import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
 import { databaseSizes, openDatabase, openState } from "./open-databases.ts";
 import { openPayloads } from "./open-payloads.ts";
 import { beginIdentity, checkInstance, completeStore, readChecked } from "./owner.ts";
-import { PositionFiles } from "./positions.ts";
+import { WatermarkFiles } from "./watermarks.ts";
 import { TermsFile } from "./terms-file.ts";
 
 /**
@@ -54,10 +54,10 @@ export class DataDirectory {
   readonly levels: Record<"state" | "log", LevelDatabase>;
   readonly payloads: PayloadStore;
   readonly witness: FileWitness;
-  readonly positions: PositionFiles;
+  readonly watermarks: WatermarkFiles;
   readonly terms: TermsFile;
   readonly damage: StoreDamage;
-  readonly guard: TableGuard;
+  readonly verifier: TableVerifier;
   readonly space: DiskSpace;
   readonly #path: string;
   #identity: StoredIdentity;
@@ -70,11 +70,11 @@ export class DataDirectory {
     levels: Record<"state" | "log", LevelDatabase>,
     payloads: PayloadStore,
     witness: FileWitness,
-    { positions, terms }: Pick<DataDirectory, "positions" | "terms">,
-    { damage, guard }: Pick<DataDirectory, "damage" | "guard">,
+    { watermarks, terms }: Pick<DataDirectory, "watermarks" | "terms">,
+    { damage, verifier }: Pick<DataDirectory, "damage" | "verifier">,
     space: DiskSpace,
   ) {
-    this.guard = guard;
+    this.verifier = verifier;
     this.space = space;
     this.#path = path;
     this.#identity = identity;
@@ -83,7 +83,7 @@ export class DataDirectory {
     this.database = payloads.state;
     this.log = payloads.log;
     this.witness = witness;
-    this.positions = positions;
+    this.watermarks = watermarks;
     this.terms = terms;
     this.damage = damage;
   }
@@ -105,7 +105,7 @@ export class DataDirectory {
       await beginIdentity(options);
     }
     const sizes = databaseSizes(options, space);
-    const { state, guard, damage } = await openState(options, sizes.state, found);
+    const { state, verifier, damage } = await openState(options, sizes.state, found);
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
@@ -133,9 +133,9 @@ export class DataDirectory {
       const levels = { state, log };
       const payloads = await openPayloads(options, levels, space, damage);
       const witness = await openWitness(path);
-      const positions = await PositionFiles.open(path);
-      const past = { positions, terms: await TermsFile.open(path) };
-      const checks = { damage, guard };
+      const watermarks = await WatermarkFiles.open(path);
+      const past = { watermarks, terms: await TermsFile.open(path) };
+      const checks = { damage, verifier };
       return new DataDirectory(path, identity, levels, payloads, witness, past, checks, space);
     } catch (error) {
       await log?.close();
@@ -178,7 +178,7 @@ export class DataDirectory {
     await this.log.close();
     await this.database.close();
     await this.witness.close();
-    await Promise.all([this.positions.close(), this.terms.close()]);
+    await Promise.all([this.watermarks.close(), this.terms.close()]);
   }
 }
 

@@ -9,7 +9,7 @@ import type { LiveTable } from "../leveldb/level-manifest.ts";
 import { mendSplitKeys } from "../leveldb/split-keys.ts";
 import { checkStore, giveUp } from "../leveldb/store-check.ts";
 import { StoreDamage, type StoreDamageOptions } from "../leveldb/store-damage.ts";
-import { TableGuard } from "../leveldb/table-guard.ts";
+import { TableVerifier } from "../leveldb/table-verifier.ts";
 import { reinstateTables } from "../leveldb/table-salvage.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
 import type { DiskSpace } from "./disk-space.ts";
@@ -17,17 +17,19 @@ import type { Identity, StoredIdentity } from "./identity-file.ts";
 import { loadPeers } from "./peers-file.ts";
 import { loadVoters } from "./voters-file.ts";
 
-/** The open database of the state, with the guard of its reads and the damage of the directory. */
+/** The open database of the state, the verifier of its reads, and the damage of the directory. */
 export interface OpenState {
   readonly state: LevelDatabase;
-  readonly guard: TableGuard;
+  readonly verifier: TableVerifier;
   readonly damage: StoreDamage;
 }
 
-/** Memory that the guard may use for each table that LevelDB may keep open. */
-const guardBytesPerTable = 8 * 1024;
-/** Files that the guard may keep open. A process with few files lets LevelDB have 1,000 tables. */
-const guardFiles = { few: 16, many: 256 };
+/** Memory that the verifier may use for each table that LevelDB may keep open. */
+const verifierBytesPerTable = 8 * 1024;
+/**
+ * Files that the verifier may keep open. A process with few files lets LevelDB have 1,000 tables.
+ */
+const verifierFiles = { few: 16, many: 256 };
 
 /** Verifies and opens the database of the state. `identity` is null in a new directory. */
 export async function openState(
@@ -40,23 +42,23 @@ export async function openState(
   const damage = await openDamage(options, identity);
   await LevelDatabase.checkUnused(store);
   const { openFilesMax = 1000 } = sizes;
-  const guard = new TableGuard({
+  const verifier = new TableVerifier({
     store,
     damage,
-    copyBytesMax: guardBytesPerTable * openFilesMax,
-    filesMax: openFilesMax > 1000 ? guardFiles.many : guardFiles.few,
+    copyBytesMax: verifierBytesPerTable * openFilesMax,
+    filesMax: openFilesMax > 1000 ? verifierFiles.many : verifierFiles.few,
     onSplit: (key) => options.onSplit?.(key),
   });
   let state: LevelDatabase | null = null;
   try {
-    state = await openDatabase(options, { store, sizes, identity, damage, guard, returned });
-    state.verifier = guard;
-    await guard.attach();
+    state = await openDatabase(options, { store, sizes, identity, damage, verifier, returned });
+    state.verifier = verifier;
+    await verifier.attach();
     damage.checkCurrent();
-    return { state, guard, damage };
+    return { state, verifier, damage };
   } catch (error) {
     await state?.close();
-    await guard.close();
+    await verifier.close();
     throw error;
   }
 }
@@ -67,7 +69,7 @@ export interface ClosedDatabase {
   readonly sizes: DatabaseSizes;
   readonly identity: StoredIdentity | null;
   readonly damage: StoreDamage;
-  readonly guard?: TableGuard;
+  readonly verifier?: TableVerifier;
   /** Tables that an earlier start had found damaged. */
   readonly returned?: readonly LiveTable[];
 }
@@ -78,7 +80,7 @@ export interface ClosedDatabase {
  */
 export async function openDatabase(
   { progress, onMended }: DataDirectoryOptions,
-  { store, sizes, identity, damage, guard, returned = [] }: ClosedDatabase,
+  { store, sizes, identity, damage, verifier, returned = [] }: ClosedDatabase,
 ): Promise<LevelDatabase> {
   const isNew = identity?.isComplete !== true;
   const open = (): Promise<LevelDatabase> =>
@@ -86,8 +88,8 @@ export async function openDatabase(
   if (isNew) {
     return open();
   }
-  if (await checkStore(store, damage, progress, guard)) {
-    const mended = await mendSplitKeys(store, guard?.lost ?? new LostRanges(), returned);
+  if (await checkStore(store, damage, progress, verifier)) {
+    const mended = await mendSplitKeys(store, verifier?.lost ?? new LostRanges(), returned);
     if (mended > 0) {
       onMended?.(store, mended);
     }

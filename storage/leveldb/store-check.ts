@@ -11,7 +11,7 @@ import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./
 import { withRepairLock } from "./repair-lock.ts";
 import type { StoreDamage } from "./store-damage.ts";
 import { TableChecker, tablePath } from "./table-checker.ts";
-import type { TableGuard } from "./table-guard.ts";
+import type { TableVerifier } from "./table-verifier.ts";
 import { type DamagedTable, findNeeded, salvage } from "./table-salvage.ts";
 
 /** Counts the bytes of a check while it runs. Each part adds its size when its check begins. */
@@ -30,7 +30,7 @@ export interface CheckProgress {
  * StoreFailure `corrupt`, and changes nothing, if other nodes cannot restore these records. Throws
  * `locked` if another process uses the store.
  *
- * A table that no running node can restore is salvaged instead. With `guard`, it may lose rows,
+ * A table that no running node can restore is salvaged instead. With `verifier`, it may lose rows,
  * which become `damage.lost`. If more than rows is damaged there, and the other voters are only
  * away, it throws `DamagedRead`, like any start that needs lost rows.
  *
@@ -40,7 +40,7 @@ export async function checkStore(
   store: string,
   damage: StoreDamage,
   progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 },
-  guard: TableGuard | null = null,
+  verifier: TableVerifier | null = null,
 ): Promise<boolean> {
   await LevelDatabase.checkUnused(store);
   const manifest = await findManifest(store, damage);
@@ -58,14 +58,14 @@ export async function checkStore(
   // If another process has opened the store in the meantime, a missing table is no damage.
   await withRepairLock(store, manifest, async () => {
     if (mustKeep) {
-      const needed = await findNeeded(store, damaged, guard);
+      const needed = await findNeeded(store, damaged, verifier);
       if (needed === null) {
         for (const each of damaged) {
-          await salvage(store, each, damage, guard);
+          await salvage(store, each, damage, verifier);
         }
         return;
       }
-      if (guard !== null && damage.canRestore(spans)) {
+      if (verifier !== null && damage.canRestore(spans)) {
         throw new DamagedRead({ ...spanOf([needed.table]), why: needed.why });
       }
     }

@@ -35,7 +35,7 @@ import { isByHolder, isRewritten, isSpared, postpones } from "./claims.ts";
  * key cannot join the TTL group, `large` if its upload is not open, `keys` if the key would expire
  * during its delay.
  */
-export interface Guards {
+export interface RefusingTables {
   readonly keys: KeyTable;
   readonly locks: LockTable;
   readonly groups: TtlGroups;
@@ -48,7 +48,7 @@ export interface Joining {
 }
 
 /** The parts of a shard's state machine that key commands use. */
-export interface KeyCommandsOptions extends Guards {
+export interface KeyCommandsOptions extends RefusingTables {
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
   /** Returns the shard's current revision. */
@@ -58,24 +58,24 @@ export interface KeyCommandsOptions extends Guards {
 /** Applies commands to user keys. A command that changes nothing does not use up a revision. */
 export class KeyCommands {
   readonly #keys: KeyTable;
-  readonly #guards: Guards;
+  readonly #tables: RefusingTables;
   readonly #nextRevision: () => Revision;
   readonly #revision: () => Revision;
 
   constructor(options: KeyCommandsOptions) {
     this.#keys = options.keys;
-    this.#guards = options;
+    this.#tables = options;
     this.#nextRevision = options.nextRevision;
     this.#revision = options.revision;
   }
 
   put(command: PutCommand): ResultOf<"put"> {
     const found = this.#keys.find(command.key, command.wantPrevious);
-    const refusal = refusalOf(command, found.record, this.#guards);
+    const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
-    const change = changeOf(found, command, this.#nextRevision(), this.#guards);
+    const change = changeOf(found, command, this.#nextRevision(), this.#tables);
     const record = this.#write(found, command, change);
     return {
       type: "put",
@@ -88,11 +88,11 @@ export class KeyCommands {
 
   delete(command: DeleteCommand): ResultOf<"delete"> {
     const found = this.#keys.find(command.key, command.wantPrevious);
-    const refusal = refusalOf(command, found.record, this.#guards);
+    const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
-    const { locks } = this.#guards;
+    const { locks } = this.#tables;
     if (isByHolder(command) && isSpared(locks.termsOf(command.key), found.record)) {
       locks.endClaim(command.key, command.fence, true);
       return { ...spared, revision: this.#revision() };
@@ -109,7 +109,7 @@ export class KeyCommands {
 
   increment(command: IncrementCommand): ResultOf<"increment"> {
     const found = this.#keys.find(command.key);
-    const refusal = refusalOf(command, found.record, this.#guards);
+    const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
@@ -118,7 +118,7 @@ export class KeyCommands {
 
   append(command: AppendCommand): ResultOf<"append"> {
     const found = this.#keys.find(command.key);
-    const refusal = refusalOf(command, found.record, this.#guards);
+    const refusal = refusalOf(command, found.record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
@@ -128,7 +128,7 @@ export class KeyCommands {
   touch(command: TouchCommand): ResultOf<"touch"> {
     const found = this.#keys.find(command.key);
     const { record } = found;
-    const refusal = refusalOf(command, record, this.#guards);
+    const refusal = refusalOf(command, record, this.#tables);
     if (refusal !== null) {
       return refusal;
     }
@@ -166,7 +166,7 @@ export class KeyCommands {
   ): StoredRecord {
     if (isByHolder(command)) {
       const before = found.record?.modRevision;
-      this.#guards.locks.wrote(found.key, before, change.revision, postpones(command));
+      this.#tables.locks.wrote(found.key, before, change.revision, postpones(command));
     }
     return this.#keys.put(found, change);
   }
@@ -179,7 +179,7 @@ export class KeyCommands {
     if (!(value instanceof Uint8Array)) {
       return value;
     }
-    const change = updateOf(found, command, value, this.#nextRevision(), this.#guards);
+    const change = updateOf(found, command, value, this.#nextRevision(), this.#tables);
     const record = this.#write(found, command, change);
     const { modRevision: revision, version } = record;
     const answer = updateAnswer(command, value);
@@ -207,7 +207,7 @@ export interface WriteConditions
 export function refusalOf(
   write: WriteConditions,
   record: StoredRecord | null,
-  { keys, locks, groups, large }: Guards,
+  { keys, locks, groups, large }: RefusingTables,
 ): Result<WriteRefusal> | null {
   const { key, fence, condition, ttlMs = null, large: manifest } = write;
   if (manifest !== undefined && !large.uploads.admits(key, manifest)) {
@@ -248,11 +248,11 @@ export function changeOf(
   found: Pick<FoundKey, "record">,
   command: PutCommand,
   revision: Revision,
-  guards: Joining,
+  tables: Joining,
 ): KeyChange {
   const { value, contentType, large } = command;
   const job = jobAfter(found.record, command);
-  return { value, contentType, large, job, ttlMs: ttlOf(found, command, guards), revision };
+  return { value, contentType, large, job, ttlMs: ttlOf(found, command, tables), revision };
 }
 
 function jobAfter(record: StoredRecord | null, command: PutCommand): QueueJobState | undefined {
@@ -269,13 +269,13 @@ export function updateOf(
   command: IncrementCommand | AppendCommand,
   value: Uint8Array,
   revision: Revision,
-  guards: Joining,
+  tables: Joining,
 ): KeyChange {
   const { record } = found;
   const newType = command.type === "append" ? command.contentType : "text/plain";
   const contentType = record?.contentType ?? newType;
   const job = isDelayed(record) || isByHolder(command) ? record?.job : undefined;
-  return { value, contentType, job, ttlMs: ttlOf(found, command, guards), revision };
+  return { value, contentType, job, ttlMs: ttlOf(found, command, tables), revision };
 }
 
 function ttlOf(

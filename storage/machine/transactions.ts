@@ -145,13 +145,13 @@ export class Transactions {
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();
     for (const [at, operation] of withHolders(operations, () => false).entries()) {
-      if (operation.type !== "get" && isGuarded(operation)) {
+      if (operation.type !== "get" && mayBeRefused(operation)) {
         const fence =
           operation.fence && `${operation.fence.token} ${latin1Of(operation.fence.lock)}`;
         const isChecked = checked.has(fence) && !isByHolder(operation);
-        const guarded = isChecked ? { ...operation, fence: null } : operation;
+        const unchecked = isChecked ? { ...operation, fence: null } : operation;
         checked.add(fence);
-        const refusal = refusalOf(guarded, keys.find(operation.key).record, this.#options);
+        const refusal = refusalOf(unchecked, keys.find(operation.key).record, this.#options);
         if (refusal !== null) {
           return { at, result: refusal };
         }
@@ -327,7 +327,7 @@ function operate<Found extends Pick<FoundKey, "record">>(
   }
 }
 
-function isGuarded({
+function mayBeRefused({
   condition,
   fence,
   ttlMs = null,

@@ -8,7 +8,7 @@ import { type LiveCertificate, parseCertificate } from "../../cluster/transport/
 import { Authority } from "../../scripts/lib/authority.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
-import { Connection } from "../../server/protocols/http/kit/connection.ts";
+import { HttpConnection } from "../../server/protocols/http/kit/connection.ts";
 import { FairScheduler } from "../../server/protocols/shared/fair-scheduler.ts";
 import type { RequestObserver } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
@@ -59,7 +59,7 @@ for (const isSecure of [false, true]) {
     const socket = await accepted.promise;
     context.after(() => [socket.destroy(), reader.destroy(), server.close()]);
     const account = new Budget(defaultConfig({})).open("reader");
-    const connection = new Connection(socket, account, new FairScheduler());
+    const connection = new HttpConnection(socket, account, new FairScheduler());
     let nowMs = performance.now();
     const isStalled = () => connection.isStalled((nowMs += 2000), 1000);
     socket.write(Buffer.alloc(80 * MiB));
@@ -183,11 +183,11 @@ function connectionTests(isSecure: boolean): void {
 
   test("a client that does not read its answers is disconnected", async (t) => {
     // A faster clock takes the place of short limits, which would also apply to the TLS handshake.
-    const { isStalled } = Connection.prototype;
+    const { isStalled } = HttpConnection.prototype;
     t.mock.method(
-      Connection.prototype,
+      HttpConnection.prototype,
       "isStalled",
-      function (this: Connection, nowMs: number, timeoutMs: number) {
+      function (this: HttpConnection, nowMs: number, timeoutMs: number) {
         return isStalled.call(this, 100 * nowMs, timeoutMs);
       },
     );

@@ -7,7 +7,7 @@ import type { WatchRequest } from "../../server/base/api/service.ts";
 import { systemTimers, type Timers } from "../../server/base/runtime/timers.ts";
 import type {
   KeyPlaces,
-  PageReader,
+  PageRequester,
   ScanPage,
   WatchAccess,
 } from "../../server/data/watch/access.ts";
@@ -259,7 +259,7 @@ export class WatchNode implements WatchAccess {
     return false;
   }
 
-  async scan(shard: ShardId, query: ScanQuery, { hold }: PageReader): Promise<ScanPage | null> {
+  async scan(shard: ShardId, query: ScanQuery, { hold }: PageRequester): Promise<ScanPage | null> {
     const holder = this.source(shard) === null ? this.#holders(shard)[0] : this;
     if (holder === undefined || this.isIsolated || !(await holder.confirm(shard))) {
       return null;

@@ -174,7 +174,7 @@ test("a table is verified although the next one has only versions of its last ke
   const level = directory.levels.state;
   const files = level.tables.list().map((table) => tablePath(level.path, table));
   const file = files.find((each) => readFileSync(each).includes(valueOf("first", false))) ?? "";
-  // The start has verified this block, and the guard trusts it for a second.
+  // The start has verified this block, and the verifier trusts it for a second.
   await sleep(1100);
   // The type of the newest record changes from a value to a deletion.
   await flip(file, (await readFile(file)).indexOf(valueOf("first", false)) - 8);
@@ -206,7 +206,7 @@ test("only the damaged block is lost, even if it cannot be uncompressed", async 
 
 test("damage that a compaction has copied stays an error, also after a restart", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  directory.guard.follow();
+  directory.verifier.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 9, 6);
   await level.tables.compact();
   assert.throws(() => level.getSync(keyOf(57)), DamagedRead);
@@ -222,7 +222,7 @@ test("a filter that is damaged after its first use hides no key", async (context
   context.mock.method(performance, "now", () => nowMs);
   for (let back = 30; back < 60; back += 10) {
     const { directory, level, expected, path } = await twoTables(context);
-    // The guard and LevelDB have both loaded the table before the damage.
+    // The verifier and LevelDB have both loaded the table before the damage.
     assert.ok(level.getSync(keyOf(0)) !== undefined);
     const bytes = await readFile(path);
     await using file = await open(path, "r+");
@@ -253,13 +253,13 @@ test("an iterator notices damage to a table that a compaction has replaced", asy
 
 test("damage that a compaction has copied just before a crash is found", async (context) => {
   const { options, directory, level, path } = await twoTables(context);
-  directory.guard.follow();
+  directory.verifier.follow();
   await flip(path, (await readFile(path)).indexOf(valueOf("1 57", false)) - 8);
   level.verifier = null;
   await level.tables.compact();
   const crashed = { ...options, path: `${options.path}-crashed` };
   await cp(options.path, crashed.path, { recursive: true });
-  level.verifier = directory.guard;
+  level.verifier = directory.verifier;
   await directory.close();
   await assert.rejects(DataDirectory.open(crashed), /earlier damage has destroyed keys/);
 });

@@ -1,6 +1,6 @@
 import { jobLimits } from "../../../cluster/sharding/jobs.ts";
 import type { Caller } from "../../caller.ts";
-import { startChange, type Change } from "../../calls/cluster-admin.ts";
+import { startChange, type ClusterChange } from "../../calls/cluster-admin.ts";
 import { askCluster } from "../../calls/cluster-view.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { UsageError, type Input } from "../input.ts";
@@ -57,7 +57,7 @@ export async function setFactor(input: Input, { caller }: Connection): Promise<v
   await run(input, caller, [{ factor }]);
 }
 
-function run(input: Input, caller: Caller, changes: readonly Change[]): Promise<void> {
+function run(input: Input, caller: Caller, changes: readonly ClusterChange[]): Promise<void> {
   const dryRun = input.has("dryRun");
   const starts = changes.map((change) => async () => {
     const job = jobOf(await startChange(caller, change, { dryRun }));

@@ -36,7 +36,7 @@ export interface RunOptions {
 }
 
 /** How a program has ended. */
-export interface Outcome {
+export interface ProgramEnd {
   /** The exit code. It is 1 if a signal has ended the program. */
   readonly code: number;
   /** Whether the program was stopped because its claim was lost or could not be renewed. */
@@ -74,7 +74,7 @@ export class Runner {
   }
 
   /** Runs the program, and resolves when it and all processes that it has started have ended. */
-  async run(claim: Lock, options: RunOptions): Promise<Outcome> {
+  async run(claim: Lock, options: RunOptions): Promise<ProgramEnd> {
     if (claim.remainingMs <= termShare * claim.ttlMs) {
       return { code: exitCodes.error, wasCut: true };
     }
@@ -152,8 +152,8 @@ export class Runner {
   /** Returns an error if the program cannot be started. */
   #exitOf(
     start: () => ChildProcess,
-  ): Promise<Pick<Outcome, "code" | "signal"> | { error: unknown }> {
-    return new Promise<Pick<Outcome, "code" | "signal">>((resolve, reject) => {
+  ): Promise<Pick<ProgramEnd, "code" | "signal"> | { error: unknown }> {
+    return new Promise<Pick<ProgramEnd, "code" | "signal">>((resolve, reject) => {
       const child = start();
       this.#pid = child.pid;
       child

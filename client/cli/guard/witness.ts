@@ -4,7 +4,7 @@ import { spawn, type ChildProcess } from "node:child_process";
  * Tells whether a signal for `flotilla` has reached its programs, too, as one from Ctrl-C or from
  * systemd does. The witness is a process that is started like them, and that such a signal ends.
  */
-export class Witness {
+export class SignalWitness {
   readonly #process: ChildProcess;
   readonly #end: Promise<void>;
   #answer: Promise<boolean> | null = null;

@@ -25,30 +25,30 @@ const stateTexts = {
 } as const;
 
 /** One of these states. */
-export type ClusterState = keyof typeof stateTexts;
+export type ServingState = keyof typeof stateTexts;
 
 /** A fact that a command's message asserts. */
-export interface Claim {
+export interface Fact {
   /** A caller that `pin` has bound to the cluster. */
   readonly caller: Caller;
   /** The cluster is in one of these states. */
-  readonly states: readonly ClusterState[];
+  readonly states: readonly ServingState[];
   /** Reads a further fact. Resolves to what contradicts it, or to null. */
   readonly objection?: () => Promise<string | null>;
 }
 
 /** The message of a command that has done its work, and the facts that make it true. */
-export interface Outcome {
+export interface FinalReport {
   readonly document: object;
   readonly sentence: string;
-  readonly claims: readonly [Claim, ...Claim[]];
+  readonly claims: readonly [Fact, ...Fact[]];
 }
 
 /** The looks at a node that may not have applied the last change yet. */
 const looks = { count: 10, pauseMs: 100 };
 
 /** Reports an outcome. Throws unless its claims hold. */
-export async function conclude(input: Input, outcome: Outcome): Promise<void> {
+export async function conclude(input: Input, outcome: FinalReport): Promise<void> {
   for (const claim of outcome.claims) {
     await confirm(claim);
   }
@@ -56,7 +56,7 @@ export async function conclude(input: Input, outcome: Outcome): Promise<void> {
 }
 
 /** Throws unless a claim holds. */
-export async function confirm(claim: Claim): Promise<void> {
+export async function confirm(claim: Fact): Promise<void> {
   const objection = await objectionTo(claim).catch((error: unknown) => {
     throw advised(error, "The command has made its requests, but could not read their result.");
   });
@@ -66,7 +66,7 @@ export async function confirm(claim: Claim): Promise<void> {
   }
 }
 
-async function objectionTo({ caller, states, objection }: Claim): Promise<string | null> {
+async function objectionTo({ caller, states, objection }: Fact): Promise<string | null> {
   for (let left = looks.count; ; left--) {
     const { state, isCertain } = await readState(caller);
     if (states.includes(state)) {
@@ -85,7 +85,7 @@ async function objectionTo({ caller, states, objection }: Claim): Promise<string
  */
 export async function readState(
   caller: Caller,
-): Promise<{ readonly state: ClusterState; readonly isCertain: boolean }> {
+): Promise<{ readonly state: ServingState; readonly isCertain: boolean }> {
   let records: Document = {};
   try {
     records = await callJson(caller, "GET", `${paths.restores}/standby`);
@@ -111,7 +111,7 @@ export async function readState(
   return { state, isCertain: state === recorded };
 }
 
-function stateIn(document: Document): ClusterState {
+function stateIn(document: Document): ServingState {
   if (document["standby"] !== undefined) {
     return "standby";
   }
@@ -122,7 +122,7 @@ function stateIn(document: Document): ClusterState {
   return phase === "open" || phase === "switched" ? phase : "closed";
 }
 
-function stateInRefusal(problem: Document): ClusterState {
+function stateInRefusal(problem: Document): ServingState {
   if (problem["promotion"] === undefined) {
     return "protected";
   }

@@ -1,6 +1,6 @@
 /** The states of a standby and of its follower, and the follower's next action. All is pure. */
 
-import type { Plan } from "./standby-source.ts";
+import type { PreparedStep } from "./standby-source.ts";
 import { isWhole, type Standby } from "./standby-steps.ts";
 
 /** The beginnings of the names of runs. Any follower takes a standby that is `free`. */
@@ -17,7 +17,7 @@ const silenceMs = 20_000;
  * - `unknown`: anything. Only a difference makes it whole.
  * - `opening`: a whole state, which a promotion has begun to open.
  */
-export type Content = "whole" | "partial" | "unknown" | "opening";
+export type StandbyContent = "whole" | "partial" | "unknown" | "opening";
 
 /**
  * The holder of a standby, as one command sees it.
@@ -29,12 +29,18 @@ export type Content = "whole" | "partial" | "unknown" | "opening";
  * - `unknown`: another command. Below feature level 5, nothing tells which, or whether it is alive.
  * - `nobody`: its last holder has left it, or is silent.
  */
-export type Holder = "self" | "unconfirmed" | "promotion" | "follower" | "unknown" | "nobody";
+export type StandbyHolder =
+  | "self"
+  | "unconfirmed"
+  | "promotion"
+  | "follower"
+  | "unknown"
+  | "nobody";
 
 /** The stored record of a standby, decoded. */
-export interface StandbyState {
-  readonly content: Content;
-  readonly holder: Holder;
+export interface DecodedStandby {
+  readonly content: StandbyContent;
+  readonly holder: StandbyHolder;
 }
 
 /**
@@ -61,10 +67,10 @@ export type Action =
   | { readonly type: "hold"; readonly reason: string }
   | { readonly type: "claim" }
   | { readonly type: "confirm"; readonly atMs: number | null }
-  | { readonly type: "apply"; readonly plan: Extract<Plan, { type: "segments" | "gap" }> };
+  | { readonly type: "apply"; readonly plan: Extract<PreparedStep, { type: "segments" | "gap" }> };
 
 /** Returns what a standby has. */
-export function contentOf(standby: Standby): Content {
+export function contentOf(standby: Standby): StandbyContent {
   if (!standby.needs_records) {
     return "opening";
   }
@@ -72,11 +78,11 @@ export function contentOf(standby: Standby): Content {
 }
 
 /** Decodes a standby for the command with this name, whose last complete step had this run. */
-export function stateOf(standby: Standby, name: string, ownRun: string): StandbyState {
+export function stateOf(standby: Standby, name: string, ownRun: string): DecodedStandby {
   return { content: contentOf(standby), holder: holderOf(standby, name, ownRun) };
 }
 
-function holderOf(standby: Standby, name: string, ownRun: string): Holder {
+function holderOf(standby: Standby, name: string, ownRun: string): StandbyHolder {
   const { run, follower_silent_ms: silentMs } = standby;
   if (run === undefined) {
     return "unknown";
@@ -98,12 +104,12 @@ function holderOf(standby: Standby, name: string, ownRun: string): Holder {
 }
 
 /** Returns whether the command has begun the present step of the standby. */
-export function isOwn({ holder }: StandbyState): boolean {
+export function isOwn({ holder }: DecodedStandby): boolean {
   return holder === "self" || holder === "unconfirmed";
 }
 
 /** Returns null if a follower may work on the standby. This needs no look at the target. */
-export function retreatOf({ content, holder }: StandbyState, phase: Phase): Retreat | null {
+export function retreatOf({ content, holder }: DecodedStandby, phase: Phase): Retreat | null {
   if (holder === "self") {
     return null;
   }
@@ -127,9 +133,9 @@ export function retreatOf({ content, holder }: StandbyState, phase: Phase): Retr
 
 /** Returns the next action of a follower that stays. `isMoved`: the standby had another target. */
 export function nextAction(
-  { holder }: StandbyState,
+  { holder }: DecodedStandby,
   phase: Phase,
-  plan: Plan,
+  plan: PreparedStep,
   isMoved = false,
 ): Action {
   if (plan.type === "blocked") {

@@ -13,13 +13,13 @@ import {
   type Phase,
   retreatOf,
   roles,
-  type StandbyState,
+  type DecodedStandby,
   stateOf,
 } from "./follower-states.ts";
 import { asExit } from "./point.ts";
 import { leaveRecord } from "./promotion-record.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
-import { lookMs, type Plan, type StandbySource } from "./standby-source.ts";
+import { lookMs, type PreparedStep, type StandbySource } from "./standby-source.ts";
 import {
   isWhole,
   type Place,
@@ -73,7 +73,7 @@ class Ending extends Error {}
 export class Promoted extends Ending {}
 
 /** Decides how a standby reaches the newest point of its target, and when it may open. */
-export class Follower {
+export class StandbyFollower {
   readonly #options: FollowerOptions;
   readonly #steps: StandbyClient;
   #phase: Phase = "starting";
@@ -135,7 +135,7 @@ export class Follower {
     }
   }
 
-  #stateOf(standby: Standby): StandbyState {
+  #stateOf(standby: Standby): DecodedStandby {
     return stateOf(standby, this.#options.name, this.#steps.run);
   }
 
@@ -265,7 +265,7 @@ export class Follower {
   async #carryOut(
     source: StandbySource,
     standby: Standby,
-    plan: Extract<Plan, { type: "segments" | "gap" }>,
+    plan: Extract<PreparedStep, { type: "segments" | "gap" }>,
   ): Promise<Standby> {
     const { note, withPoint, caller } = this.#options;
     const steps = this.#steps;

@@ -5,13 +5,13 @@ import { exitCodes, refusal } from "../failure.ts";
 import { type Input, UsageError } from "../input.ts";
 
 /** The keys that a recovery has lost: those of some shards, and those of some ranges of hashes. */
-export interface LostKeys {
+export interface LostParts {
   readonly shards: readonly number[];
   readonly arcs: Arcs;
 }
 
 /** Reads `--shards` and `--arcs`. Returns null without them. */
-export function lostKeysOf(input: Input): LostKeys | null {
+export function lostKeysOf(input: Input): LostParts | null {
   const shards = input.text("shards")?.split(",") ?? [];
   if (!shards.every((shard) => /^\d{1,9}$/.test(shard))) {
     throw new UsageError("--shards needs numbers of shards, such as 3,7");
@@ -29,7 +29,7 @@ export function lostKeysOf(input: Input): LostKeys | null {
 }
 
 /** Resolves to the hashes of these keys, by the ring that the cluster has now. */
-export async function hashesOf(caller: Caller, { shards, arcs }: LostKeys): Promise<Arcs> {
+export async function hashesOf(caller: Caller, { shards, arcs }: LostParts): Promise<Arcs> {
   const ring = ringOf(await callJson(caller, "GET", paths.tokens)).shards;
   const owned = shards.flatMap((shard) => {
     const owner = ring.find(({ id, tokens }) => id === shard && tokens.length > 0);

@@ -13,7 +13,7 @@ import { advised } from "../advice.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
-import type { Outcome } from "./conclusion.ts";
+import type { FinalReport } from "./conclusion.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
@@ -46,7 +46,7 @@ export async function restoreNamespace(
   backup: Backup,
   original: string,
   level: FeatureLevel,
-): Promise<Outcome> {
+): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const head = await headOf(backup, original);
   const name = input.text("as") ?? original;

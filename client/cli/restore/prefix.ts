@@ -12,9 +12,9 @@ import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, print } from "../output.ts";
 import type { Connection } from "../settings.ts";
-import type { Outcome } from "./conclusion.ts";
+import type { FinalReport } from "./conclusion.ts";
 import { Difference } from "./exact.ts";
-import { hashesOf, type LostKeys } from "./lost-keys.ts";
+import { hashesOf, type LostParts } from "./lost-keys.ts";
 import { post } from "./requests.ts";
 import { type Counts, recordsOf, send } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./unfinished.ts";
@@ -27,7 +27,7 @@ export const conflictActions = ["fail", "skip", "overwrite"] as const;
 export interface Selection {
   readonly prefix: string;
   /** Unless it is null, only these keys with the prefix return. */
-  readonly lost: LostKeys | null;
+  readonly lost: LostParts | null;
   readonly onConflict: (typeof conflictActions)[number];
 }
 
@@ -39,7 +39,7 @@ export async function restorePrefix(
   { caller, client }: Connection,
   backup: Backup,
   { prefix, lost, onConflict }: Selection,
-): Promise<Outcome> {
+): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const arcs = lost && (await hashesOf(caller, lost));
   const isChosen = (name: Uint8Array): boolean => arcs === null || containsKey(arcs, name);
@@ -89,7 +89,7 @@ export async function restoreExactly(
   { caller, client }: Connection,
   backup: Backup,
   prefix: string,
-): Promise<Outcome> {
+): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const facts = { backup_id: id, taken_at: takenAt, dry_run: input.has("dryRun") };
   const isWanted = wanted(Buffer.from(prefix));

@@ -10,7 +10,7 @@ import type { StandbySource } from "./standby-source.ts";
 import type { Standby } from "./standby-steps.ts";
 
 /** A standby that has reached its last state, and is about to open. */
-export interface Opening {
+export interface OpeningStandby {
   readonly run: string;
   readonly clusterId: string;
   readonly standby: Standby;
@@ -31,7 +31,7 @@ const later =
  * @param closing the number of the closure, if a switchover has closed the source
  */
 export async function leaveRecord(
-  { run, clusterId, standby, source }: Opening,
+  { run, clusterId, standby, source }: OpeningStandby,
   note: (text: string) => void,
   closing = 0,
 ): Promise<() => Promise<void>> {

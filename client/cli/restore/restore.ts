@@ -13,7 +13,7 @@ import { exitCodes, refusal } from "../failure.ts";
 import { type Input, UsageError } from "../input.ts";
 import { note } from "../output.ts";
 import type { Connection } from "../settings.ts";
-import { conclude, type Outcome } from "./conclusion.ts";
+import { conclude, type FinalReport } from "./conclusion.ts";
 import { lostKeysOf } from "./lost-keys.ts";
 import { restoreNamespace } from "./namespaces.ts";
 import { pin } from "./pin.ts";
@@ -96,8 +96,8 @@ async function withSource(
   input: Input,
   caller: Caller,
   isWhole: boolean,
-  use: (backup: Backup, cluster: ClusterBody) => Promise<Outcome>,
-): Promise<Outcome> {
+  use: (backup: Backup, cluster: ClusterBody) => Promise<FinalReport>,
+): Promise<FinalReport> {
   const at = input.text("at");
   const given = input.text("cluster");
   if (given === "") {
@@ -176,7 +176,7 @@ function selectionOf(input: Input): Selection | null {
 }
 
 /** Deletes what an interrupted restore has stored, and opens the cluster to clients. */
-async function abandonRestore(caller: Caller): Promise<Outcome> {
+async function abandonRestore(caller: Caller): Promise<FinalReport> {
   const path = `${paths.restores}/abandon`;
   await explainingEnd("Run the command again.", async () => {
     while ((await post(caller, path, new Uint8Array(0)))["complete"] === false) {

@@ -21,7 +21,7 @@ export interface Counts {
 }
 
 /** One pass over a backup. */
-export interface Pass {
+export interface BackupPass {
   /** Shown with the progress. */
   readonly title: string;
   /** The route with its query. */
@@ -51,7 +51,7 @@ export async function* recordsOf(
 }
 
 /** Sends the wanted records of a backup. No request is in flight when it resolves or rejects. */
-export function send(caller: Caller, backup: Backup, pass: Pass): Promise<Counts> {
+export function send(caller: Caller, backup: Backup, pass: BackupPass): Promise<Counts> {
   return sendRecords(caller, recordsOf(backup, pass.title), pass);
 }
 
@@ -59,7 +59,7 @@ export function send(caller: Caller, backup: Backup, pass: Pass): Promise<Counts
 export async function sendRecords(
   caller: Caller,
   records: AsyncIterable<readonly BackupRecord[]>,
-  pass: Omit<Pass, "title">,
+  pass: Omit<BackupPass, "title">,
 ): Promise<Counts> {
   const counts = { written_keys: 0, unchanged_keys: 0, conflicting_keys: 0, ungrouped_keys: 0 };
   const divider = new Divider(caller);
@@ -107,7 +107,7 @@ export async function sendRecords(
 /** Yields bodies that stand alone: each has the TTL groups of its keys. */
 async function* bodiesOf(
   batches: AsyncIterable<readonly BackupRecord[]>,
-  isWanted: Pass["isWanted"],
+  isWanted: BackupPass["isWanted"],
   large: LargeSender,
 ): AsyncGenerator<Uint8Array> {
   const writer = new RecordWriter();

@@ -38,7 +38,7 @@ import { type Change, changeOfSegments, outlineAfter } from "./standby-changes.t
 import { type Closing, isWhole, type Place, type Standby } from "./standby-steps.ts";
 
 /** A step whose segments have been read. */
-export type Plan =
+export type PreparedStep =
   | Exclude<Step, { type: "segments" }>
   | {
       readonly type: "segments";
@@ -60,7 +60,7 @@ const searchLooks = { gap: 30, rival: 300 };
 /** A standby for which the last search has found nothing to do. */
 interface Idle {
   readonly place: string;
-  plan: Extract<Plan, { type: "current" | "blocked" | "diverged" }>;
+  plan: Extract<PreparedStep, { type: "current" | "blocked" | "diverged" }>;
   /** The looks since the source was last heard of, and the one that searches again. */
   looks: number;
   due: number;
@@ -164,7 +164,7 @@ export class StandbySource {
    * Finds the next step of a follower. Lists cost money in a bucket, so it searches only if a
    * segment has come, or at growing intervals while the source is silent.
    */
-  async plan(standby: Standby): Promise<Plan> {
+  async plan(standby: Standby): Promise<PreparedStep> {
     const place = `${nameOf(standby)}-${standby.applying}@${standby.revision}`;
     const idle = this.#idle?.place === place ? this.#idle : null;
     if (idle !== null && !(await this.#look(standby, idle)) && ++idle.looks < idle.due) {
@@ -222,7 +222,7 @@ export class StandbySource {
     }
   }
 
-  async #search(standby: Standby): Promise<Plan> {
+  async #search(standby: Standby): Promise<PreparedStep> {
     const plan = await this.#choose(standby, false, false);
     return plan ?? this.#planOnward(standby, false, false);
   }
@@ -235,7 +235,7 @@ export class StandbySource {
     standby: Standby,
     isPromotion: boolean,
     allowsOlder: boolean,
-  ): Promise<Extract<Plan, { type: "gap" }> | null> {
+  ): Promise<Extract<PreparedStep, { type: "gap" }> | null> {
     const given = this.#given;
     const wantsLatest = isPromotion && !allowsOlder;
     if (this.#settled === standby.chain || (given === undefined && !wantsLatest)) {
@@ -283,7 +283,11 @@ export class StandbySource {
   }
 
   /** Finds the next step in the standby's history. It goes back only where that is asked for. */
-  async #planOnward(standby: Standby, isPromotion: boolean, allowsOlder: boolean): Promise<Plan> {
+  async #planOnward(
+    standby: Standby,
+    isPromotion: boolean,
+    allowsOlder: boolean,
+  ): Promise<PreparedStep> {
     // At a whole segment above all backups, another survey would find nothing.
     const isAtSegment = isWhole(standby) && !standby.chain.startsWith(backupChain);
     const isAbove = isAtSegment && (standby.revision || -1) >= this.#backupRevision;
@@ -344,14 +348,14 @@ export class StandbySource {
   async planPromotion(
     standby: Standby,
     allowsOlder: boolean,
-  ): Promise<Exclude<Plan, { type: "diverged" }>> {
+  ): Promise<Exclude<PreparedStep, { type: "diverged" }>> {
     const chosen = await this.#choose(standby, true, allowsOlder);
     if (chosen !== null) {
       return chosen;
     }
     const mayStay = allowsOlder && isWhole(standby);
     const plan = await this.#planOnward(standby, true, allowsOlder).catch(
-      (error: unknown): Plan => {
+      (error: unknown): PreparedStep => {
         if (mayStay && hasCode(error, "key")) {
           return { type: "blocked", reason: error.message, isNewest: false };
         }
@@ -381,7 +385,7 @@ export class StandbySource {
     return plan;
   }
 
-  async #plan(standby: Standby, isThorough: boolean): Promise<Plan> {
+  async #plan(standby: Standby, isThorough: boolean): Promise<PreparedStep> {
     const chain = standby.chain.replace(backupChain, "");
     const applied = chain === standby.chain ? standby.applied : 0;
     let fault: { readonly number: number; readonly error: BackupError } | null = null;
@@ -403,14 +407,14 @@ export class StandbySource {
         }
         fault = read;
       } else if (step.type === "gap" || step.type === "diverged" || applied === 0) {
-        return step as Plan;
+        return step as PreparedStep;
       } else if (fault?.error.code === "key") {
         throw fault.error;
       } else if (isWhole(standby)) {
-        return step as Plan;
+        return step as PreparedStep;
       } else {
         // Segments of which the standby has a part are lost. Only a difference takes that back.
-        return (await nextStep(this.#target, { chain, applied: 0 }, options)) as Plan;
+        return (await nextStep(this.#target, { chain, applied: 0 }, options)) as PreparedStep;
       }
     }
   }

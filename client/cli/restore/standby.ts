@@ -13,7 +13,7 @@ import { type Input, UsageError } from "../input.ts";
 import { formatOf, note, timeText } from "../output.ts";
 import type { Connection } from "../settings.ts";
 import { conclude, confirm } from "./conclusion.ts";
-import { Follower, type FollowerOptions, Promoted, type Promotion } from "./follower.ts";
+import { StandbyFollower, type FollowerOptions, Promoted, type Promotion } from "./follower.ts";
 import { FollowerProcess, followerSignals } from "./follower-process.ts";
 import { roles } from "./follower-states.ts";
 import { pin } from "./pin.ts";
@@ -29,7 +29,7 @@ export async function follow(input: Input, caller: Caller): Promise<void> {
   const own = new FollowerProcess();
   const keys = await keysOf(input);
   const source = sourceOf(input, await targetOf(input, "read"), keys);
-  const follower = new Follower({
+  const follower = new StandbyFollower({
     ...optionsOf(input, caller, keys, roles.follower),
     note: own.note,
     awaitsBackup: isManaged(),
@@ -68,7 +68,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     ...termsOf(input, randomName(), recoversAdministrator ? "" : null),
     dry_run: true,
   };
-  const follower = new Follower(optionsOf(input, caller, keys, roles.promotion));
+  const follower = new StandbyFollower(optionsOf(input, caller, keys, roles.promotion));
   const promotion: Promotion<{ token?: string }> = {
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
@@ -100,7 +100,7 @@ export async function keysOf(input: Input): Promise<readonly BackupKey[]> {
   return key === null ? [] : [key];
 }
 
-/** Returns the surroundings of a `Follower` in a real process. */
+/** Returns the surroundings of a `StandbyFollower` in a real process. */
 export function optionsOf(
   input: Input,
   caller: Caller,

@@ -11,8 +11,8 @@ import { describeFailure, Exit, refusal } from "../failure.ts";
 import { Input, UsageError } from "../input.ts";
 import { note, timeText } from "../output.ts";
 import { callerFor, type Connection } from "../settings.ts";
-import { conclude, type Outcome, readState } from "./conclusion.ts";
-import { Follower } from "./follower.ts";
+import { conclude, type FinalReport, readState } from "./conclusion.ts";
+import { StandbyFollower } from "./follower.ts";
 import { roles } from "./follower-states.ts";
 import { pin } from "./pin.ts";
 import { asExit } from "./point.ts";
@@ -93,7 +93,7 @@ async function sidesOf(
   return { source, standby, sleep: (ms) => sleep(ms, caller.closing), note };
 }
 
-async function run(sides: SwitchoverOptions, callers: Callers): Promise<Outcome> {
+async function run(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
   const { source, standby } = sides;
   let closedMs: number | null = null;
   const change: SourceSide["change"] = (action, closing) => {
@@ -110,7 +110,7 @@ async function run(sides: SwitchoverOptions, callers: Callers): Promise<Outcome>
   };
 }
 
-async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<Outcome> {
+async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
   const { id } = sides.standby;
   const document = { standby_id: id };
   if (await new Switchover(sides).check(true)) {
@@ -127,7 +127,7 @@ async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<Out
   };
 }
 
-async function undo(sides: SwitchoverOptions, callers: Callers): Promise<Outcome> {
+async function undo(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
   const { source, standby } = sides;
   await explainingEnd(unfinished, () => new Switchover(sides).undo());
   const { state } = await readState(callers.standby);
@@ -144,7 +144,7 @@ async function undo(sides: SwitchoverOptions, callers: Callers): Promise<Outcome
   return opened(callers.source);
 }
 
-function opened(caller: Caller): Outcome {
+function opened(caller: Caller): FinalReport {
   return {
     document: { phase: "open" },
     sentence: "The source takes writes.",
@@ -270,7 +270,7 @@ async function standbySideOf(
       }
     },
     promote: async (confirm) => {
-      await new Follower(optionsOf(input, caller, keys, roles.promotion)).promote({
+      await new StandbyFollower(optionsOf(input, caller, keys, roles.promotion)).promote({
         ...{ source: open, allowsOlder: false, recoversAdministrator: false, check },
         confirm: async (run) => {
           const standby = await steps.read();

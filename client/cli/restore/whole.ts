@@ -14,7 +14,7 @@ import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { minRevisionOf } from "../min-revision.ts";
 import { formatOf, note, write } from "../output.ts";
-import type { Outcome } from "./conclusion.ts";
+import type { FinalReport } from "./conclusion.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
@@ -35,7 +35,11 @@ interface Begun {
 }
 
 /** Restores a whole backup into an empty cluster. */
-export async function restoreWhole(input: Input, caller: Caller, backup: Backup): Promise<Outcome> {
+export async function restoreWhole(
+  input: Input,
+  caller: Caller,
+  backup: Backup,
+): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const counts = contentsOf(backup.manifest);
   const begun = await beginWhole(input, caller, backup);

@@ -127,7 +127,7 @@ async function* keysOf(
 async function readPage(
   caller: Caller,
   size: PageSize,
-  query: wire.Query,
+  query: wire.QueryParameters,
   cursor: string | undefined,
   terms: PageTerms,
 ): Promise<Uint8Array> {

@@ -4,7 +4,7 @@ import type { Ttl } from "../../operations.ts";
 import * as wire from "../../wire.ts";
 import type { Connection } from "../settings.ts";
 import { quoted, type Item } from "./items.ts";
-import { orError, type Result } from "./sender.ts";
+import { orError, type ImportResult } from "./sender.ts";
 
 /** The errors after which a key is stored without its group, each with its explanation. */
 const causes: Readonly<Record<string, string>> = {
@@ -63,7 +63,7 @@ export class ImportedGroups {
   }
 
   /** Takes a key out of its group if the result says that it cannot join. Returns true then. */
-  release(item: Item, result: Result): boolean {
+  release(item: Item, result: ImportResult): boolean {
     const cause = result instanceof FlotillaError ? causes[result.code] : undefined;
     if (cause === undefined || this.#nameOf(item) === null) {
       return false;

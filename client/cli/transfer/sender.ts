@@ -15,7 +15,7 @@ import type { Connection } from "../settings.ts";
 import type { Item } from "./items.ts";
 
 /** A get or a put of an import. */
-export type Operation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
+export type ImportOperation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
   /** Stands in for the value of a put. */
   readonly large?: Item["large"];
   readonly job?: Item["job"];
@@ -23,7 +23,7 @@ export type Operation = (GetOperation | (PutOperation & { readonly value: Uint8A
   readonly onDoubt?: () => void;
 };
 /** The entry of a get, null for a missing key or a successful put, or the error. */
-export type Result = Entry | null | FlotillaError;
+export type ImportResult = Entry | null | FlotillaError;
 
 /** Maximum size of the keys and values in one batch. A larger value is stored by itself. */
 export const bytesPerBatch = 1024 * 1024;
@@ -53,8 +53,8 @@ export class Sender {
   }
 
   /** Returns the last answer to each operation. */
-  async run(operations: readonly Operation[]): Promise<readonly Result[]> {
-    const results = new Map<Operation, Result>();
+  async run(operations: readonly ImportOperation[]): Promise<readonly ImportResult[]> {
+    const results = new Map<ImportOperation, ImportResult>();
     let open = operations;
     let deadlineMs = now() + this.#timeoutMs;
     while (open.length > 0) {
@@ -80,7 +80,7 @@ export class Sender {
     return operations.map((operation) => results.get(operation) ?? null);
   }
 
-  async #send(operations: readonly Operation[]): Promise<readonly Result[]> {
+  async #send(operations: readonly ImportOperation[]): Promise<readonly ImportResult[]> {
     if (operations.some(isUpload)) {
       return this.#sendSmaller(operations);
     }
@@ -124,7 +124,7 @@ export class Sender {
   }
 
   /** Sends the halves of a batch. A single operation travels without JSON, which is smaller. */
-  async #sendSmaller(operations: readonly Operation[]): Promise<readonly Result[]> {
+  async #sendSmaller(operations: readonly ImportOperation[]): Promise<readonly ImportResult[]> {
     const [first] = operations;
     if (first !== undefined && operations.length === 1) {
       return [await this.alone(first)];
@@ -134,9 +134,12 @@ export class Sender {
     return [...front, ...(await this.#send(operations.slice(half)))];
   }
 
-  async #resultsOf(operations: readonly Operation[], body: Uint8Array): Promise<readonly Result[]> {
+  async #resultsOf(
+    operations: readonly ImportOperation[],
+    body: Uint8Array,
+  ): Promise<readonly ImportResult[]> {
     const documents = wire.listOf(wire.parseDocument(body)["results"]);
-    const results: Result[] = [];
+    const results: ImportResult[] = [];
     for (const [at, operation] of operations.entries()) {
       const document = documents[at] ?? { code: "bad_answer", detail: "a result is missing" };
       if (document["code"] === undefined) {
@@ -154,7 +157,7 @@ export class Sender {
   }
 
   /** Runs an operation without a batch. */
-  async alone(operation: Operation): Promise<Result> {
+  async alone(operation: ImportOperation): Promise<ImportResult> {
     const { client, caller } = this.#connection;
     if (operation.op === "get") {
       return orError(client.get(operation.key));
@@ -178,12 +181,12 @@ export class Sender {
   }
 }
 
-function isUpload(operation: Operation): boolean {
+function isUpload(operation: ImportOperation): boolean {
   const { op, large } = operation;
   return op === "put" && (large !== undefined || operation.value.length > bytesPerBatch);
 }
 
-function isRetryable(result: Result): boolean {
+function isRetryable(result: ImportResult): boolean {
   // An upgrade takes longer than an import should wait.
   return (
     result instanceof FlotillaError &&

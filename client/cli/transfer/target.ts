@@ -4,7 +4,7 @@ import { Entry } from "../../values.ts";
 import type { Connection } from "../settings.ts";
 import { ImportedGroups } from "./groups.ts";
 import type { Item } from "./items.ts";
-import { Sender, type Operation, type Result } from "./sender.ts";
+import { Sender, type ImportOperation, type ImportResult } from "./sender.ts";
 
 /** The outcome for a key. `exists` means that the key was there before, and is unchanged. */
 export type Outcome = "stored" | "exists" | FlotillaError;
@@ -89,8 +89,8 @@ export class Target {
 
   /** Writes keys. Those that miss their group are written again: in a new group, or without one. */
   async #store(items: readonly Item[], condition: { ifRevision?: null }): Promise<Outcome[]> {
-    const results = new Map<Item, Result>();
-    const resultOf = (item: Item): Result => results.get(item) ?? null;
+    const results = new Map<Item, ImportResult>();
+    const resultOf = (item: Item): ImportResult => results.get(item) ?? null;
     const write = async (some: readonly Item[]): Promise<void> => {
       const puts = some.map((item) => ({ ...this.#putOf(item), ...condition }));
       const answers = await this.#sender.run(puts);
@@ -112,7 +112,7 @@ export class Target {
     );
   }
 
-  #putOf(item: Item): Extract<Operation, { op: "put" }> {
+  #putOf(item: Item): Extract<ImportOperation, { op: "put" }> {
     const { key, value, large, contentType, job } = item;
     const ttl = this.groups.ttlOf(item);
     const onDoubt = (): void => void this.#doubtful.add(item);
@@ -128,7 +128,7 @@ export class Target {
     };
   }
 
-  async #outcomeOf(item: Item, result: Result): Promise<Outcome> {
+  async #outcomeOf(item: Item, result: ImportResult): Promise<Outcome> {
     if (!(result instanceof FlotillaError)) {
       return "stored";
     }

@@ -28,9 +28,9 @@ export interface MeteredCall {
  * exceeds the limit: it must fail, or wait in the user's line, where it pays.
  */
 export function chargeCall(call: MeteredCall, user: UserMeter, payment: Payment): boolean {
-  const isInTurn = payment !== "free" && user.line.length === 0;
+  const isFirst = payment !== "free" && user.line.length === 0;
   const isAllowed =
-    payment === "free" || (isInTurn && (payment === "at_once" ? user.take() : user.isWithinLimit));
+    payment === "free" || (isFirst && (payment === "at_once" ? user.take() : user.isWithinLimit));
   call.meter = new CallMeter(call, user, isAllowed ? payment : "at_once");
   if (!isAllowed) {
     user.countLimited();
@@ -132,11 +132,11 @@ export class CallMeter {
     const call = this.#call;
     this.#isStream = true;
     const isOver = (): boolean => !call.isOpen || call.closing.aborted || signal?.aborted === true;
-    const turn = this.#user.streams.turn(isOver);
-    if (turn !== null) {
+    const waiting = this.#user.streams.wait(isOver);
+    if (waiting !== null) {
       this.#user.countPause();
     }
-    return turn;
+    return waiting;
   }
 
   /** Charges what the call still owes. */

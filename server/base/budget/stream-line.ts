@@ -9,7 +9,7 @@ const lookMsMin = 10;
 export class StreamLine {
   readonly #waitMs: () => number;
   readonly #timers: Timers;
-  /** For each waiting stream, its turn, and whether the stream is over. */
+  /** For each waiting stream, its promise, and whether the stream is over. */
   readonly #waiters = new Map<PromiseWithResolvers<void>, () => boolean>();
   #isServing = false;
 
@@ -20,19 +20,19 @@ export class StreamLine {
   }
 
   /**
-   * Resolves at the turn of a stream, or when it is over. Returns null if it may continue at once.
+   * Resolves when a stream may continue, or when it is over. Returns null if it need not wait.
    * The next stream sees the bytes that this one counts directly after its `await`.
    */
-  turn(isOver: () => boolean): Promise<void> | null {
+  wait(isOver: () => boolean): Promise<void> | null {
     if ((this.#waiters.size === 0 && this.#waitMs() === 0) || isOver()) {
       return null;
     }
-    const turn = Promise.withResolvers<void>();
-    this.#waiters.set(turn, isOver);
+    const waiter = Promise.withResolvers<void>();
+    this.#waiters.set(waiter, isOver);
     if (!this.#isServing) {
       void this.#serve();
     }
-    return turn.promise;
+    return waiter.promise;
   }
 
   async #serve(): Promise<void> {
@@ -41,12 +41,12 @@ export class StreamLine {
       const waitMs = Math.max(lookMsMin, Math.ceil(this.#waitMs()));
       await pause(this.#timers, Math.min(lookAgainMs, waitMs));
       let hasRoom = true;
-      for (const [turn, isOver] of this.#waiters) {
+      for (const [waiter, isOver] of this.#waiters) {
         hasRoom &&= this.#waitMs() === 0;
         if (hasRoom || isOver()) {
-          this.#waiters.delete(turn);
-          turn.resolve();
-          await turn.promise;
+          this.#waiters.delete(waiter);
+          waiter.resolve();
+          await waiter.promise;
         }
       }
     }

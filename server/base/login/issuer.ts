@@ -28,7 +28,7 @@ export interface IssuerSource {
 }
 
 /** A public key of an issuer. */
-export interface Key {
+export interface IssuerKey {
   readonly kid: unknown;
   /** Identifies the key, whatever its `kid` is. */
   readonly number: string;
@@ -38,7 +38,7 @@ export interface Key {
 
 /** The result of a successful fetch. */
 export interface Keys {
-  readonly all: readonly Key[];
+  readonly all: readonly IssuerKey[];
   /** The time of day at which the fetch began. */
   readonly atMs: number;
   /** The number of successful fetches up to this one. */
@@ -100,7 +100,7 @@ export class LoginIssuer {
   }
 
   /** Returns a function that tells whether the issuer still publishes this key. */
-  follow({ number }: Key): () => boolean {
+  follow({ number }: IssuerKey): () => boolean {
     return () => this.#published.has(number);
   }
 
@@ -177,7 +177,7 @@ export async function readAuthorities(path: string): Promise<string> {
 }
 
 /** Each key has a set of its own, because `jose` refuses to choose among several that fit. */
-function keyOf(jwk: JWK): Key {
+function keyOf(jwk: JWK): IssuerKey {
   // Web Crypto refuses a public key with any other operation, although RFC 7517 allows that.
   const verifies = Array.isArray(jwk.key_ops) && jwk.key_ops.includes("verify");
   const forHeader = createLocalJWKSet({ keys: [verifies ? { ...jwk, key_ops: ["verify"] } : jwk] });

@@ -9,7 +9,13 @@ import { kubernetesIssuer, type LoginSettings } from "../config/login.ts";
 import { blame, labelOf, WrongSetting } from "../config/paths.ts";
 import type { Environment } from "../config/variables.ts";
 import type { Log } from "../runtime/log.ts";
-import { LoginIssuer, type IssuerSource, type Key, type Keys, readAuthorities } from "./issuer.ts";
+import {
+  LoginIssuer,
+  type IssuerSource,
+  type IssuerKey,
+  type Keys,
+  readAuthorities,
+} from "./issuer.ts";
 
 const algorithms = "RS256 RS384 RS512 PS256 PS384 PS512 ES256 ES384 ES512 EdDSA Ed25519".split(" ");
 const toleranceMs = 30_000;
@@ -162,8 +168,8 @@ export class Verifier implements LoginVerifier {
         ? { cause: "key", issuer: source.name, detail: "the issuer does not publish its key" }
         : { cause: "issuer", detail };
     }
-    const check = (some: readonly Key[]) =>
-      this.#inTurn(token, client, () => this.#check(token, issuer, some));
+    const check = (some: readonly IssuerKey[]) =>
+      this.#inLane(token, client, () => this.#check(token, issuer, some));
     const result = await check(tried);
     if (!("cause" in result && result.cause === "signature" && keys === before)) {
       return result;
@@ -221,7 +227,7 @@ export class Verifier implements LoginVerifier {
   }
 
   /** Runs a check when a lane is free. One client cannot take all places in the queue. */
-  #inTurn(token: string, client: string, check: () => Promise<Login | LoginRefusal>) {
+  #inLane(token: string, client: string, check: () => Promise<Login | LoginRefusal>) {
     const running = this.#checks.get(token);
     const own = this.#checksOfClient.get(client) ?? 0;
     if (running !== undefined || own >= checksOfClientMax || this.#checks.size >= checksMax) {
@@ -244,8 +250,8 @@ export class Verifier implements LoginVerifier {
   }
 
   /** Returns the result for the key that has signed a JWT, if any has. Never rejects. */
-  async #check(token: string, issuer: LoginIssuer, [first, ...others]: readonly Key[]) {
-    let result = await this.#checkWith(token, issuer, first as Key);
+  async #check(token: string, issuer: LoginIssuer, [first, ...others]: readonly IssuerKey[]) {
+    let result = await this.#checkWith(token, issuer, first as IssuerKey);
     for (const key of others) {
       if ("cause" in result && result.cause === "signature") {
         result = await this.#checkWith(token, issuer, key);
@@ -254,7 +260,11 @@ export class Verifier implements LoginVerifier {
     return result;
   }
 
-  async #checkWith(token: string, signer: LoginIssuer, key: Key): Promise<Login | LoginRefusal> {
+  async #checkWith(
+    token: string,
+    signer: LoginIssuer,
+    key: IssuerKey,
+  ): Promise<Login | LoginRefusal> {
     const issuer = signer.source.name;
     const isSigned = signer.follow(key);
     try {
@@ -294,8 +304,8 @@ export class Verifier implements LoginVerifier {
 }
 
 /** Returns the keys that may have signed a JWT. Both the JWT and a key may lack a `kid`. */
-function keysOf(keys: Keys | null, kid: unknown): readonly Key[] {
-  const fits = (key: Key) => kid === undefined || key.kid === undefined || key.kid === kid;
+function keysOf(keys: Keys | null, kid: unknown): readonly IssuerKey[] {
+  const fits = (key: IssuerKey) => kid === undefined || key.kid === undefined || key.kid === kid;
   return keys?.all.filter(fits) ?? [];
 }
 

@@ -7,7 +7,7 @@ import {
 import { ServiceError } from "../../base/api/errors.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { pause } from "../../base/runtime/timers.ts";
-import type { Marks } from "./marks.ts";
+import type { RestoreMarks } from "./marks.ts";
 import { ownOf } from "./next-mark.ts";
 import { mustSettle, type Settlement, type SettlementOptions } from "./settlement.ts";
 import { superseded } from "./shard-work.ts";
@@ -27,11 +27,11 @@ interface TakenOver {
 /** Lets one attempt at a time act on the mark, and none from before a recovery. */
 export class RestoreAttempts {
   readonly #options: SettlementOptions;
-  readonly #marks: Marks;
+  readonly #marks: RestoreMarks;
   readonly #settlement: Settlement;
   #beatAtMs = -Infinity;
 
-  constructor(options: SettlementOptions, marks: Marks, settlement: Settlement) {
+  constructor(options: SettlementOptions, marks: RestoreMarks, settlement: Settlement) {
     this.#options = options;
     this.#marks = marks;
     this.#settlement = settlement;
@@ -42,7 +42,7 @@ export class RestoreAttempts {
     return this.#settlement.era;
   }
 
-  /** Like `Marks.read`, but throws if only the settlement may act on the mark. */
+  /** Like `RestoreMarks.read`, but throws if only the settlement may act on the mark. */
   async read(): Promise<RestoreMark | null> {
     return this.#settled(await this.#marks.read());
   }
@@ -72,8 +72,8 @@ export class RestoreAttempts {
     return mark;
   }
 
-  /** Like `Marks.change`, but throws if only the settlement may act on the mark. */
-  change(...[decide, ...rest]: Parameters<Marks["change"]>): Promise<RestoreMark> {
+  /** Like `RestoreMarks.change`, but throws if only the settlement may act on the mark. */
+  change(...[decide, ...rest]: Parameters<RestoreMarks["change"]>): Promise<RestoreMark> {
     return this.#marks.change((now) => decide(this.#settled(now)), ...rest);
   }
 

@@ -21,7 +21,7 @@ export interface MarksOptions {
 const triesMax = 20;
 
 /** Reads and changes the mark of the restore. */
-export class Marks {
+export class RestoreMarks {
   readonly #options: MarksOptions;
 
   constructor(options: MarksOptions) {

@@ -6,7 +6,7 @@ import { type NamespaceLoadRequest, restoreIncomplete } from "../../base/api/res
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Marks } from "./marks.ts";
+import type { RestoreMarks } from "./marks.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import type { SettlementOptions } from "./settlement.ts";
 import { type RestoreAttempts, refuseDrops } from "./attempts.ts";
@@ -18,10 +18,10 @@ interface NamespaceRestoreOptions extends Pick<SettlementOptions, "namespaces" |
 /** Fills one namespace, either as a part of a whole restore or while clients work. */
 export class NamespaceRestore {
   readonly #options: NamespaceRestoreOptions;
-  readonly #marks: Marks;
+  readonly #marks: RestoreMarks;
   readonly #attempts: RestoreAttempts;
 
-  constructor(options: NamespaceRestoreOptions, marks: Marks, attempts: RestoreAttempts) {
+  constructor(options: NamespaceRestoreOptions, marks: RestoreMarks, attempts: RestoreAttempts) {
     this.#options = options;
     this.#marks = marks;
     this.#attempts = attempts;

@@ -17,7 +17,7 @@ import type { Limits } from "../../data/keyspace/limits.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { Router } from "../../routing/router.ts";
 import { RestoreBatches } from "./batches.ts";
-import type { Marks } from "./marks.ts";
+import type { RestoreMarks } from "./marks.ts";
 import type { SettlementOptions } from "./settlement.ts";
 import { ShardWork } from "./shard-work.ts";
 import { UploadFence } from "./upload-fence.ts";
@@ -38,14 +38,14 @@ const pauseMs = 3000;
 /** Brings keys back into a cluster that serves clients. It never changes the mark. */
 export class PrefixRestore {
   readonly #options: PrefixRestoreOptions;
-  readonly #marks: Marks;
+  readonly #marks: RestoreMarks;
   readonly #uploads: UploadFence;
   readonly #restored: Bursts;
   #era = 0;
   /** The last restore that the audit log has from this node, and when it wrote. */
   #reported = { name: "", atMs: -Infinity };
 
-  constructor(options: PrefixRestoreOptions, marks: Marks) {
+  constructor(options: PrefixRestoreOptions, marks: RestoreMarks) {
     this.#options = options;
     this.#marks = marks;
     this.#uploads = new UploadFence(options.clock);

@@ -18,7 +18,7 @@ import type { RequestContext } from "../../base/api/service.ts";
 import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { eventOf, Marks } from "./marks.ts";
+import { eventOf, RestoreMarks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { levelOfJump } from "./outline.ts";
 import { PrefixRestore } from "./prefix-restore.ts";
@@ -86,7 +86,7 @@ export class Restorer implements Restores<RequestContext> {
       }
     });
     this.#options = options;
-    const marks = new Marks(options);
+    const marks = new RestoreMarks(options);
     this.closures = new Closures(core, options.namespaces);
     this.settlement = new Settlement(options);
     const attempts = new RestoreAttempts(options, marks, this.settlement);

@@ -25,7 +25,7 @@ import type { MetaDecision } from "../../base/api/meta-changes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import { forgottenAfter } from "./forgotten.ts";
-import { lineageOf, Marks, type MarksOptions } from "./marks.ts";
+import { lineageOf, RestoreMarks, type MarksOptions } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { fateOfIncomplete, NamespaceWork } from "./namespace-work.ts";
 import { type RestoreRouter, type ShardProgress, ShardWork } from "./shard-work.ts";
@@ -66,14 +66,14 @@ const waitMs = 50;
  */
 export class Settlement {
   readonly #options: SettlementOptions;
-  readonly #marks: Marks;
+  readonly #marks: RestoreMarks;
   /** The term of the last recovery that has left nothing to do. */
   #settled = 0;
   #dueMs = -Infinity;
 
   constructor(options: SettlementOptions) {
     this.#options = options;
-    this.#marks = new Marks(options);
+    this.#marks = new RestoreMarks(options);
   }
 
   /** Attempts above this number have begun after the latest recovery. The settlement uses it. */

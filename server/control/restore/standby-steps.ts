@@ -15,7 +15,7 @@ import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { Router } from "../../routing/router.ts";
 import type { RestoreAttempts } from "./attempts.ts";
-import type { Marks } from "./marks.ts";
+import type { RestoreMarks } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { noRun, standbyMark } from "./next-mark.ts";
@@ -24,7 +24,7 @@ import { ShardWork } from "./shard-work.ts";
 
 /** The dependencies of `StandbySteps`. */
 export interface StandbyStepsOptions
-  extends Pick<Marks, "read">, Pick<RestoreAttempts, "change" | "continue"> {
+  extends Pick<RestoreMarks, "read">, Pick<RestoreAttempts, "change" | "continue"> {
   readonly router: Router;
   readonly namespaces: NamespaceLoader;
   readonly users: () => Uint8Array;

@@ -18,7 +18,7 @@ const noRoomInTime = new ServiceError(
 );
 
 /** The parts of a listener that all its calls use. */
-export interface CallOptions {
+export interface ListenerParts {
   readonly callLimits: CallLimits;
   readonly usage?: Usage | undefined;
   /** Returns monotonic milliseconds. */
@@ -46,7 +46,7 @@ export interface WaitingPart extends HeldPart {
 type Seen = Omit<Served<{ readonly revision: Revision }>, "servedBy" | "stalenessMs">;
 
 /** The origin of a call. */
-export interface Caller {
+export interface CallOrigin {
   /** Identifies the request in logs and errors. */
   readonly id: string;
   /** IP address from which the request has come. */
@@ -83,7 +83,7 @@ export class Call {
   #seen: Map<ShardId, Revision> | null = null;
   /** The latest answer, if `#seen` lacks it. Plain reads and writes never need that map. */
   #latest: Seen | null = null;
-  readonly #options: CallOptions;
+  readonly #options: ListenerParts;
   readonly #account: Account;
   /** The memory that the call uses until its end. */
   readonly #holding: Holding;
@@ -105,7 +105,7 @@ export class Call {
   #hasEnded = false;
   #gone: AbortController | null = null;
 
-  constructor({ id, client, account, trace }: Caller, options: CallOptions) {
+  constructor({ id, client, account, trace }: CallOrigin, options: ListenerParts) {
     this.id = id;
     this.client = client;
     this.trace = trace;

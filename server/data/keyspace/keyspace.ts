@@ -21,7 +21,7 @@ import { clusterTagLength, type IdIssuer } from "../watch/positions.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import { CallLimits, type AdmissionLimits } from "./call-limits.ts";
 import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
-import type { Call, CallOptions } from "./call.ts";
+import type { Call, ListenerParts } from "./call.ts";
 import { choicesOf, type KeyedChoices } from "./choices.ts";
 import { type CountPage, countKeys, countListed } from "./count.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
@@ -154,8 +154,8 @@ export class Keyspace {
     return tag !== null && hasFeature(this.#guard.map.featureLevel, "cluster_tags") ? tag : "";
   }
 
-  /** Returns the options for the calls of one listener; see `CallOptions`. */
-  listener(timeoutMs: number, closing: AbortSignal): CallOptions {
+  /** Returns the options for the calls of one listener; see `ListenerParts`. */
+  listener(timeoutMs: number, closing: AbortSignal): ListenerParts {
     const { callLimits } = this;
     const usage = this.#usage;
     return { callLimits, usage, clock: this.#clock, timers: this.#timers, timeoutMs, closing };

@@ -42,10 +42,10 @@ const followAgainMs = 100;
 /** Time that the release of a claim has at least, because the take may have used up its own. */
 const releaseMs = 500;
 /**
- * All queues share the turn. With the golden ratio as its step, each queue begins at all of its
+ * All queues share the rotation. With the golden ratio as its step, each queue begins at all of its
  * shards equally often, even if it gets only every second or fourth take.
  */
-const turnStep = (Math.sqrt(5) - 1) / 2;
+const rotationStep = (Math.sqrt(5) - 1) / 2;
 
 /**
  * Takes keys from queues for clients. The leader of a shard chooses keys, then commands claim
@@ -61,7 +61,7 @@ export class TakeRequests {
   /** The suspects that this node has handed out. The finish of one frees a lane for the next. */
   readonly #suspects = new Set<string>();
   /** Position in a queue's list of shards at which the last take has begun, from 0 to 1. */
-  #turn = 0;
+  #rotation = 0;
 
   constructor(options: TakeRequestsOptions) {
     this.#options = options;
@@ -164,8 +164,8 @@ export class TakeRequests {
     }
     const { lastMove } = router;
     const shards = router.shardsOf(request.prefix);
-    this.#turn = (this.#turn + turnStep) % 1;
-    const first = Math.floor(this.#turn * shards.length);
+    this.#rotation = (this.#rotation + rotationStep) % 1;
+    const first = Math.floor(this.#rotation * shards.length);
     for (const shard of [...shards.slice(first), ...shards.slice(0, first)]) {
       const taken = await this.#takeFrom(shard, request, context, onUnsettled);
       if (taken.length > 0) {

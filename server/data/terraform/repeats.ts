@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { KeyedRequest } from "../keyspace/keyed-request.ts";
 import type { StateKeys } from "./state-keys.ts";
-import type { Parts } from "./state-writer.ts";
+import type { StateParts } from "./state-writer.ts";
 
 /**
  * Resolves to whether an earlier attempt has stored a state. The fingerprint of `keyed` lacks the
@@ -12,7 +12,7 @@ import type { Parts } from "./state-writer.ts";
 export async function wasStored(
   keyed: KeyedRequest,
   { lock }: StateKeys,
-  state: Uint8Array | Parts,
+  state: Uint8Array | StateParts,
 ): Promise<boolean> {
   if (!(state instanceof Uint8Array) && !(await keyed.hasSucceeded(lock).catch(isMismatch))) {
     return false;

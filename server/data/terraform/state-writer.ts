@@ -29,7 +29,7 @@ const attemptsMax = 32;
 const doubledBytesMax = 4 * 1024 * 1024;
 
 /** The bytes of a state that arrive in parts. */
-export type Parts = Omit<UploadRequest, "put">;
+export type StateParts = Omit<UploadRequest, "put">;
 
 /** The parts of a node that a writer uses. */
 export interface WriterKit {
@@ -68,7 +68,7 @@ export class TerraformWriter {
   }
 
   /** Stores a state. Throws if the bytes are none. */
-  store(state: Uint8Array | Parts, request: string | null = null): Promise<number> {
+  store(state: Uint8Array | StateParts, request: string | null = null): Promise<number> {
     const check = new StateCheck();
     const key = this.#keys.state;
     const save = (put: PutCommand): Promise<number> => {
@@ -212,7 +212,11 @@ export class TerraformWriter {
   }
 
   /** Uploads the chunks of a value, and passes the put that completes it to `commit`. */
-  #stage<T>(key: Uint8Array, parts: Parts, commit: (put: PutCommand) => Promise<T>): Promise<T> {
+  #stage<T>(
+    key: Uint8Array,
+    parts: StateParts,
+    commit: (put: PutCommand) => Promise<T>,
+  ): Promise<T> {
     if (!this.#isTransfer) {
       this.#kit.beginTransfer(this.#call);
       this.#isTransfer = true;
@@ -224,7 +228,7 @@ export class TerraformWriter {
   }
 
   /** Reads a state for a copy. Chunks belong to one key, so two keys cannot share them. */
-  #partsOf(content: StateContent): Parts {
+  #partsOf(content: StateContent): StateParts {
     const { key, value, large } = content;
     const { sizeBytes, sha256 } = summaryOf(content);
     const whole = async function* () {

@@ -15,7 +15,7 @@ import type { ChangeSource } from "./changes.ts";
 export type ScanPage = Extract<QueryResult, { type: "scan" }>;
 
 /** The signal of the watch that needs a page, and the function that reserves memory for it. */
-export type PageReader = Pick<RequestContext, "signal" | "hold">;
+export type PageRequester = Pick<RequestContext, "signal" | "hold">;
 
 /** The places of the keys in one cluster map. It is immutable. */
 export interface KeyPlaces extends Pick<RoutingTable, "shards" | "lastMoves"> {
@@ -55,7 +55,7 @@ export interface WatchAccess {
    * Reads a page of keys, linearizably unless this node `standsAlone`. Resolves to null if no
    * replica could serve the read in time. Rejects if the only copy of the keys is damaged.
    */
-  scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null>;
+  scan(shard: ShardId, query: ScanQuery, reader: PageRequester): Promise<ScanPage | null>;
   /** Returns the other voters of the shard. Readers are left out, because they may be far away. */
   members(shard: ShardId): readonly NodeId[];
   /** Returns whether messages get through to a node, and back. */
@@ -147,7 +147,7 @@ export class NodeWatchAccess implements WatchAccess {
     );
   }
 
-  async scan(shard: ShardId, query: ScanQuery, reader: PageReader): Promise<ScanPage | null> {
+  async scan(shard: ShardId, query: ScanQuery, reader: PageRequester): Promise<ScanPage | null> {
     const { signal, hold } = reader;
     const { router, env } = this.#core;
     const served = await unlessRefused(

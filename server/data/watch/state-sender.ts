@@ -2,7 +2,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import type { HeldPart, WatchItem, WatchRequest } from "../../base/api/service.ts";
-import type { KeyPlaces, PageReader, ScanPage, WatchAccess } from "./access.ts";
+import type { KeyPlaces, PageRequester, ScanPage, WatchAccess } from "./access.ts";
 import type { FeedSet, StateObserver } from "./feed-set.ts";
 import { type WatchRange, rangesOf } from "./filter.ts";
 import type { WatchedMove } from "./moves.ts";
@@ -177,7 +177,7 @@ export class StateSender implements StateObserver {
     // Reserve the expected size of the page first. Otherwise thousands of watches of a client that
     // has reached its limit would read pages again and again, only to discard them.
     const held = this.#options.held();
-    const hold: PageReader["hold"] = (bytes) => {
+    const hold: PageRequester["hold"] = (bytes) => {
       const missingBytes = Math.max(0, bytes - this.#pageBytes);
       this.#pageBytes += missingBytes;
       const refusal = missingBytes === 0 ? null : held.hold(missingBytes);

@@ -62,7 +62,7 @@ export class Founding {
    * node accepts no proposals.
    */
   consider(proposal: FoundingProposal): Promise<string | null> {
-    return this.#inTurn(async () => {
+    return this.#serially(async () => {
       if (!this.#isOpen || proposal.attempt <= this.#attempt) {
         return null;
       }
@@ -103,7 +103,7 @@ export class Founding {
    * node has accepted a newer proposal meanwhile.
    */
   found(proposal: FoundingProposal): Promise<ClusterMap | null> {
-    return this.#inTurn(() => {
+    return this.#serially(() => {
       const isLatest = isSame(this.accepted, proposal);
       this.#isOpen &&= !isLatest;
       return Promise.resolve(isLatest ? mapOf(proposal) : null);
@@ -116,7 +116,7 @@ export class Founding {
    * nothing more.
    */
   fallBack(proposal: FoundingProposal): Promise<ClusterMap | null> {
-    return this.#inTurn(async () => {
+    return this.#serially(async () => {
       await this.#options.home.remember({ accepted: proposal });
       this.#isOpen = false;
       return mapOf(proposal);
@@ -127,7 +127,7 @@ export class Founding {
     return this.accepted?.attempt ?? 0;
   }
 
-  #inTurn<T>(step: () => Promise<T>): Promise<T> {
+  #serially<T>(step: () => Promise<T>): Promise<T> {
     const done = this.#steps.then(step);
     this.#steps = done.catch(() => {});
     return done;

@@ -2,7 +2,7 @@ import { clockOfNamespace } from "../../../cluster/jumps.ts";
 import type { Hello, HelloResponse } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import type { CopyDecision } from "../../../storage/directory/positions.ts";
+import type { CopyDecision } from "../../../storage/directory/watermarks.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { isCopyOf, whatMapForbids } from "./standing.ts";
@@ -11,7 +11,7 @@ import type { OldCopy } from "./old-copy.ts";
 import { planDecision } from "./copies/plan.ts";
 import { sortReplicas } from "./copies/rejoin.ts";
 import { copiesIn, type ReportedCopy, mapIn } from "./copies/report.ts";
-import { isBetween, nextStamp, positionOf, stampOf } from "./copies/rewinds.ts";
+import { isBetween, nextStamp, watermarkOf, stampOf } from "./copies/rewinds.ts";
 
 /**
  * Election timeouts for which a copy waits at least. Meanwhile, a leader that needs it steps down
@@ -81,7 +81,7 @@ export class Homecoming {
       return null;
     }
     this.#complaint = "";
-    const passes = positionOf(decision.stamp, instanceId);
+    const passes = watermarkOf(decision.stamp, instanceId);
     const givenUp = member.emptied;
     return this.#copy.takePart({ restorable: [], givenUp, passes, decision, map: null });
   }

@@ -58,7 +58,7 @@ export class Lookout {
   readonly #options: LookoutOptions;
   #lastMs: number;
   #isBusy = false;
-  #turn = 0;
+  #rotation = 0;
   /** The address at which each node has last answered. */
   readonly #answered = new Map<NodeId, string>();
   /**
@@ -195,7 +195,7 @@ export class Lookout {
   /** Asks the next of the connected peers, which may know where the missing ones have moved. */
   async #askOne(places: readonly (readonly [NodeId, string])[]): Promise<readonly HelloResponse[]> {
     const { hello, ask } = this.#options;
-    const [id, address] = places[this.#turn++ % places.length] ?? [];
+    const [id, address] = places[this.#rotation++ % places.length] ?? [];
     if (address === undefined) {
       return [];
     }

@@ -1,8 +1,8 @@
 import { featureLevels } from "../../../cluster/feature-level.ts";
-import type { DiskPosition, Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Watermark, Hello } from "../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
-import type { CopyDecision, Starts } from "../../../storage/directory/positions.ts";
+import type { CopyDecision, Starts } from "../../../storage/directory/watermarks.ts";
 import { crc32c } from "../../../storage/disk/checksum.ts";
 import type { Issuer } from "../../data/watch/positions.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
@@ -11,9 +11,9 @@ import type { MapReconciler } from "../replicas/map-reconciler.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { conflictText, contradictionText } from "./copies/complaints.ts";
-import { PeerPositions } from "./copies/peer-positions.ts";
+import { PeerWatermarks } from "./copies/peer-watermarks.ts";
 import { type DirectoryReport, reportOfReplica } from "./copies/report.ts";
-import { hasPassed, positionOf, stampOf, startsMax } from "./copies/rewinds.ts";
+import { hasPassed, watermarkOf, stampOf, startsMax } from "./copies/rewinds.ts";
 
 /** Time for which a peer counts as an old copy after it has said so. It repeats that. */
 const rememberedMs = 5000;
@@ -33,8 +33,8 @@ export interface WayBack {
   readonly restorable: readonly ShardId[];
   /** Replicas that an operator has given up. */
   readonly givenUp: readonly ShardId[];
-  /** The position that the directory then counts as passed. */
-  readonly passes: DiskPosition | null;
+  /** The watermark that the directory then counts as passed. */
+  readonly passes: Watermark | null;
   readonly decision: CopyDecision | null;
   readonly map: ClusterMap | null;
 }
@@ -55,7 +55,7 @@ export class OldCopy {
   isProcessOld = false;
   readonly #node: ClusterNodeOptions;
   readonly #core: NodeCore & Wiring;
-  readonly #peers: PeerPositions;
+  readonly #peers: PeerWatermarks;
   readonly #hash: number;
   #starts: Starts;
   #isStartSaved = false;
@@ -69,9 +69,9 @@ export class OldCopy {
   constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
-    this.#peers = new PeerPositions(core, node.home.positions);
+    this.#peers = new PeerWatermarks(core, node.home.watermarks);
     const { instanceId, clusterId } = node.home.identity;
-    const { starts } = node.home.positions;
+    const { starts } = node.home.watermarks;
     this.#hash = crc32c(Buffer.from(instanceId));
     this.#starts =
       starts?.instanceId === instanceId
@@ -93,8 +93,8 @@ export class OldCopy {
     return this.#hasFlag || this.promised !== null;
   }
 
-  /** The latest position that a peer has named, and that this directory lacks. */
-  get missed(): DiskPosition | null {
+  /** The latest watermark that a peer has named, and that this directory lacks. */
+  get missed(): Watermark | null {
     return this.#starts.missed;
   }
 
@@ -168,14 +168,14 @@ export class OldCopy {
     };
   }
 
-  /** A peer of release 0.5.0 learns of a decision only as a position that it lacks. */
-  #expectedOf(peer: NodeId): DiskPosition | undefined {
+  /** A peer of release 0.5.0 learns of a decision only as a watermark that it lacks. */
+  #expectedOf(peer: NodeId): Watermark | undefined {
     const seen = this.#peers.of(peer);
     if (stampOf(seen ?? {}) >= this.stamp) {
       return seen;
     }
     const record = this.#core.meta.newestMap?.nodes.find(({ id }) => id === peer) ?? seen;
-    return record && positionOf(this.stamp, record.instanceId);
+    return record && watermarkOf(this.stamp, record.instanceId);
   }
 
   /** Returns whether a peer has missed the decision of this directory. Its word counts nothing. */
@@ -247,16 +247,16 @@ export class OldCopy {
     events.onEvent?.({ kind: "old_copy_found", nodeId, detail });
   }
 
-  /** Returns the latest position that a peer knows and this directory lacks, or null. */
-  #missedBy(peer: Hello): DiskPosition | null {
+  /** Returns the latest watermark that a peer knows and this directory lacks, or null. */
+  #missedBy(peer: Hello): Watermark | null {
     const { seen } = peer;
     if (seen !== undefined && stampOf(seen) >= stampOf(peer) && this.#lacks(seen)) {
       return seen;
     }
-    return stampOf(peer) > this.stamp ? positionOf(stampOf(peer), this.#starts.instanceId) : null;
+    return stampOf(peer) > this.stamp ? watermarkOf(stampOf(peer), this.#starts.instanceId) : null;
   }
 
-  #lacks(seen: DiskPosition): boolean {
+  #lacks(seen: Watermark): boolean {
     return !hasPassed(this.#starts, this.#core.replicas.store.durableTurn, seen);
   }
 
@@ -348,7 +348,7 @@ export class OldCopy {
   /** Writes the starts with these changes. They take effect when they are durable. */
   #save(changes: Partial<Starts>): Promise<void> {
     this.#saving = this.#saving.then(async () => {
-      await this.#node.home.positions.saveStarts({ ...this.#starts, ...changes });
+      await this.#node.home.watermarks.saveStarts({ ...this.#starts, ...changes });
       this.#starts = { ...this.#starts, ...changes };
     });
     return this.#saving;

@@ -83,7 +83,7 @@ export class DiskUpkeep {
     this.#scrubber = new Scrubber({
       config,
       async *pass() {
-        yield* scrubTables(directory.levels.state, directory.guard);
+        yield* scrubTables(directory.levels.state, directory.verifier);
         yield* scrubTables(directory.levels.log);
         yield* scrubPayloads(directory.payloads);
       },
@@ -118,8 +118,8 @@ export class DiskUpkeep {
       return;
     }
     this.#running ??= Promise.all([this.compactions.run(signal), this.#scrubber.run()]);
-    const { guard, damage } = this.#parts.directory;
-    guard.follow();
+    const { verifier, damage } = this.#parts.directory;
+    verifier.follow();
     for (const { why, gte, lt } of damage.lost.all.slice(this.#reported)) {
       this.#scrubber.report({ why, keys: [{ gte, lt }] }, "stored rows are damaged");
       this.#reported += 1;
@@ -218,7 +218,7 @@ export class DiskUpkeep {
     return voters;
   }
 
-  /** Makes reads refuse the rows whose values are damaged. The guard does that for tables. */
+  /** Makes reads refuse the rows whose values are damaged. The verifier does that for tables. */
   #loseValues({ why, rows = [] }: FoundDamage): void {
     const { damage } = this.#parts.directory;
     damage.isFound = true;

@@ -3,7 +3,7 @@ import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { Transport } from "../../../cluster/multiraft/transport.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Identity, Membership } from "../../../storage/directory/identity-file.ts";
-import type { Positions } from "../../../storage/directory/positions.ts";
+import type { Watermarks } from "../../../storage/directory/watermarks.ts";
 import type { PayloadStore } from "../../../storage/payloads/payload-store.ts";
 import type { KnownDamage } from "../../../storage/log/known-damage.ts";
 import type { LoginVerifier } from "../../base/access/logins.ts";
@@ -21,7 +21,7 @@ import type { LargeLimits } from "../../data/large/large-limits.ts";
 export interface NodeHome extends ReplicasHome {
   readonly damage: HomeDamage;
   readonly identity: Identity;
-  readonly positions: Positions;
+  readonly watermarks: Watermarks;
   /** The payload files behind both databases. */
   readonly payloads: Pick<PayloadStore, "tick" | "follow">;
   /** Durably changes the information about the cluster that the directory stores. */

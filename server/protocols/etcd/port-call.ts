@@ -1,7 +1,7 @@
 import { clientOf } from "../../base/api/client-name.ts";
 import { type Account, Budget, type BudgetLimits, Holding } from "../../base/budget/budget.ts";
 import type { FairScheduler } from "../shared/fair-scheduler.ts";
-import { Call, type Caller, type CallOptions } from "../../data/keyspace/call.ts";
+import { Call, type CallOrigin, type ListenerParts } from "../../data/keyspace/call.ts";
 
 /**
  * Counts the memory of requests before they run. It is apart from the node's budget, so requests
@@ -21,7 +21,7 @@ export class Lobby {
 }
 
 /** The parts of a port that all its calls use. */
-export interface PortCallOptions extends CallOptions {
+export interface PortCallOptions extends ListenerParts {
   readonly lobby: Lobby;
   readonly scheduler: FairScheduler;
 }
@@ -42,7 +42,11 @@ export class PortCall extends Call {
   #waiting: Share | null = null;
   #intake: Share | null = null;
 
-  constructor(caller: Caller, options: PortCallOptions, countLasting: (change: 1 | -1) => void) {
+  constructor(
+    caller: CallOrigin,
+    options: PortCallOptions,
+    countLasting: (change: 1 | -1) => void,
+  ) {
     super(caller, options);
     this.#options = options;
     this.#account = caller.account;

@@ -88,15 +88,15 @@ export class Rpc {
     if (!meter.hasRoom) {
       throw noRoom;
     }
-    const turn = call.waitIn(meter.line, meter.takeInLine, this.#waitMs);
-    if (turn === null) {
+    const waiting = call.waitIn(meter.line, meter.takeInLine, this.#waitMs);
+    if (waiting === null) {
       return null;
     }
     call.stepAside();
     // Otherwise, such calls would take all streams of a connection, and leave none for renewals.
     call.countLasting(1);
     return this.#inbox
-      .queue(turn)
+      .queue(waiting)
       .finally(() => call.countLasting(-1))
       .then(() => this.enter() ?? undefined);
   }
@@ -105,11 +105,11 @@ export class Rpc {
   chargeAnother(): Promise<void> | null {
     const { call } = this;
     const meter = call.userMeter;
-    const turn = meter && call.waitIn(meter.line, meter.takeInLine, Infinity);
-    if (turn !== null) {
+    const waiting = meter && call.waitIn(meter.line, meter.takeInLine, Infinity);
+    if (waiting !== null) {
       meter?.countPause();
     }
-    return turn;
+    return waiting;
   }
 
   /** Resolves to whether the request is small, as soon as its first bytes show that. */

@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import type { ApiRequest, Caller } from "../../../client/caller.ts";
-import { Follower, type Promotion } from "../../../client/cli/restore/follower.ts";
+import { StandbyFollower, type Promotion } from "../../../client/cli/restore/follower.ts";
 import { roles } from "../../../client/cli/restore/follower-states.ts";
 import { post } from "../../../client/cli/restore/requests.ts";
 import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
@@ -98,9 +98,9 @@ export class StandbyCommand {
     return new StandbySource(target, target.name, keys, cluster, discard);
   }
 
-  #follower(role: string): Follower {
+  #follower(role: string): StandbyFollower {
     const { time, keys, onState = () => {} } = this.#world;
-    return new Follower({
+    return new StandbyFollower({
       ...{ caller: this.#caller, name: role + this.#name, skipsSizeCheck: false, onState },
       isAfterPromotion: this.#world.isAfterPromotion ?? false,
       withPoint: async (point, use) => use(keep(await foldPoint(point, keys, recordsIn))),

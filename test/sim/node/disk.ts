@@ -5,8 +5,8 @@ import {
   type Membership,
   noMembership,
 } from "../../../storage/directory/identity-file.ts";
-import type { DiskPosition } from "../../../cluster/multiraft/transport.ts";
-import type { Positions, Starts } from "../../../storage/directory/positions.ts";
+import type { Watermark } from "../../../cluster/multiraft/transport.ts";
+import type { Watermarks, Starts } from "../../../storage/directory/watermarks.ts";
 import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/applied-record.ts";
@@ -85,7 +85,7 @@ export class Disk {
   #wipes = 0;
   /** The content of the files `starts` and `seen`. */
   starts: Starts | null = null;
-  seen = new Map<NodeId, DiskPosition>();
+  seen = new Map<NodeId, Watermark>();
   /** The content of the file `terms`. */
   terms = new Map<ShardId, StoredTerms>();
   /**
@@ -519,7 +519,7 @@ export class SimulatedHome implements NodeHome {
   readonly log: Database;
   readonly payloads: PayloadStore;
   readonly witness: Witness;
-  readonly positions: Positions;
+  readonly watermarks: Watermarks;
   readonly terms: TermStore;
   readonly damage: HomeDamage;
   readonly #disk: Disk;
@@ -542,11 +542,11 @@ export class SimulatedHome implements NodeHome {
       get: (shard) => terms.get(shard),
       set: (shard, newer) => void (newer ? terms.set(shard, newer) : terms.delete(shard)),
     };
-    this.positions = {
+    this.watermarks = {
       starts,
       seen,
       saveStarts: (newer) => this.#write(() => (disk.starts = newer)),
-      note: (peer, position) => void (position ? seen.set(peer, position) : seen.delete(peer)),
+      note: (peer, watermark) => void (watermark ? seen.set(peer, watermark) : seen.delete(peer)),
     };
     this.damage = {
       ...noDamage,

@@ -321,8 +321,8 @@ test("a process that has gone back with its memory stops", async () => {
   const n1 = NodeId("n1");
   const n2 = NodeId("n2");
   const { seen } = cluster.machine(n1).disk;
-  const position = seen.get(n2) ?? assert.fail();
-  seen.set(n2, { ...position, turn: position.turn + 10 });
+  const watermark = seen.get(n2) ?? assert.fail();
+  seen.set(n2, { ...watermark, turn: watermark.turn + 10 });
   cluster.network.memory.reset(n1, n2);
   await cluster.until(() => cluster.refusals.length > 0, timeoutMs);
   assert.match(cluster.refusals[0] ?? "", /^n2: the process of n2 has gone back/);

@@ -3,7 +3,7 @@ import { eraOf } from "../../../../cluster/raft/force.ts";
 import { isBanned } from "../../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../../cluster/types.ts";
-import type { CopyDecision } from "../../../../storage/directory/positions.ts";
+import type { CopyDecision } from "../../../../storage/directory/watermarks.ts";
 import type { ReportedCopy, ReplicaReport } from "./report.ts";
 
 /** The content of a decision. It can be made only if no shard is `lacking`. */

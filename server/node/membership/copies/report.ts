@@ -8,7 +8,7 @@ import { bool, list, optional, struct, uint } from "../../../../storage/codec/fi
 import { CodecError, decodeWith, encodeWith } from "../../../../storage/codec/wire-codec.ts";
 import { nodeIdField, shardIdField } from "../../../../storage/commands/job-codec.ts";
 import { entryIdField, outlineField } from "../../../../storage/commands/outline-codec.ts";
-import type { CopyDecision } from "../../../../storage/directory/positions.ts";
+import type { CopyDecision } from "../../../../storage/directory/watermarks.ts";
 import { stampOf } from "./rewinds.ts";
 
 /** The log and the members of one replica. */

@@ -1,14 +1,14 @@
 import { followsClock, revisionOfClock } from "../../../../cluster/jumps.ts";
-import type { DiskPosition, Hello } from "../../../../cluster/multiraft/transport.ts";
-import type { Starts } from "../../../../storage/directory/positions.ts";
+import type { Watermark, Hello } from "../../../../cluster/multiraft/transport.ts";
+import type { Starts } from "../../../../storage/directory/watermarks.ts";
 
 /*
  * The stamp of a directory's latest decision is the high part of its `rewinds`. So a decision voids
- * all positions from before it, and a node of release 0.5.0 keeps and sends it, too.
+ * all watermarks from before it, and a node of release 0.5.0 keeps and sends it, too.
  */
 const rewindsPerStamp = 2 ** 16;
 
-/** Number of starts that a directory remembers. Earlier positions are taken on trust. */
+/** Number of starts that a directory remembers. Earlier watermarks are taken on trust. */
 export const startsMax = 1000;
 
 /** Returns the stamp of the latest decision that a directory has followed, or 0. */
@@ -27,13 +27,13 @@ export function isBetween(revision: number, stamp: number, nowMs: number): boole
   return followsClock(ofStamp) && revision > ofStamp && revision <= revisionOfClock(nowMs);
 }
 
-/** Returns a position that a directory has passed exactly if it has followed a decision. */
-export function positionOf(stamp: number, instanceId: string): DiskPosition {
+/** Returns a watermark that a directory has passed exactly if it has followed a decision. */
+export function watermarkOf(stamp: number, instanceId: string): Watermark {
   return { instanceId, rewinds: stamp * rewindsPerStamp, incarnation: 0, turn: 0 };
 }
 
-/** Returns whether a directory has been at a position, or has made up for its loss. */
-export function hasPassed(starts: Starts, turn: number, seen: DiskPosition): boolean {
+/** Returns whether a directory has been at a watermark, or has made up for its loss. */
+export function hasPassed(starts: Starts, turn: number, seen: Watermark): boolean {
   const { instanceId, rewinds, list } = starts;
   if (seen.instanceId !== instanceId || seen.rewinds !== rewinds) {
     return seen.instanceId !== instanceId || seen.rewinds < rewinds;

@@ -21,24 +21,14 @@ import { sendJson } from "../kit/responses.ts";
 import { callOf, consistencyOf, readParameters, type Routes } from "../kit/route-kit.ts";
 import { compareOf, compareSchema } from "./compares.ts";
 import { withOldHeader, withOldResults } from "../deprecated/answers.ts";
-import { guarded } from "../deprecated/large-values.ts";
+import { safeResults } from "../deprecated/large-values.ts";
 
 /**
  * Adds the routes for several keys. POST /v1/batch runs independent operations. POST /v1/txn makes
  * comparisons, and then runs one of two lists of operations atomically.
  */
 export const manyRoutes: Routes = (app, kit) => {
-  const { batchOperationsMax: max } = kit.config;
-  const operations = Type.Array(operationSchema, { maxItems: max });
-  const batchBody = Type.Object({ operations }, { additionalProperties: false });
-  const txnBody = Type.Object(
-    {
-      compare: Type.Optional(Type.Array(compareSchema, { maxItems: max })),
-      success: Type.Optional(operations),
-      failure: Type.Optional(operations),
-    },
-    { additionalProperties: false },
-  );
+  const { batchBody, txnBody } = bodySchemas(kit.config.batchOperationsMax);
   const form = queryForm(readParameters(kit.config));
 
   app.post<{ Body: Static<typeof batchBody> }>(
@@ -60,7 +50,7 @@ export const manyRoutes: Routes = (app, kit) => {
       request.exchange.holdAnswer(answer.valueBytes);
       await runWork(answer.valueBytes, () => {
         const results = answer.results.map((each) => jsonBatchResult(each, request.id));
-        const shown = withOldResults(request, guarded(request, { results }).results);
+        const shown = withOldResults(request, safeResults(request, { results }).results);
         sendJson(reply, request.exchange, 200, { results: shown });
       });
     },
@@ -93,10 +83,27 @@ export const manyRoutes: Routes = (app, kit) => {
       }
       const [, session] = sessionHeader(request.headers, { ...served, value: result });
       void reply.type("application/json").header("Flotilla-Session", session);
-      return runWork(bytes, () => JSON.stringify(guarded(request, jsonTransaction(served, ran))));
+      return runWork(bytes, () =>
+        JSON.stringify(safeResults(request, jsonTransaction(served, ran))),
+      );
     },
   );
 };
+
+/** Returns the schemas of both bodies, whose lists have at most `max` items. */
+function bodySchemas(max: number) {
+  const operations = Type.Array(operationSchema, { maxItems: max });
+  const batchBody = Type.Object({ operations }, { additionalProperties: false });
+  const txnBody = Type.Object(
+    {
+      compare: Type.Optional(Type.Array(compareSchema, { maxItems: max })),
+      success: Type.Optional(operations),
+      failure: Type.Optional(operations),
+    },
+    { additionalProperties: false },
+  );
+  return { batchBody, txnBody };
+}
 
 /** The form of `Flotilla-Deletion`. Older nodes ignore a header, but refuse a parameter. */
 const deletionForm = queryForm({

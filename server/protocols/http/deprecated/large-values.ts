@@ -31,13 +31,13 @@ const listQuery = /\?prefix=[^&]*(&consistency=(linearizable|stale))?(&cursor=[^
 const plainLsQuery = /\?prefix=(&cursor=[^&]*)?$/;
 
 /**
- * Like `guardedRecord`, for a large value in a list with values. Throws an error that the old
+ * Like `safeRecord`, for a large value in a list with values. Throws an error that the old
  * client shows. A plain `ls` gets a note in place of the value, with a content type that no write
  * accepts. `ls PREFIX` cannot, because a program that copies these keys sends the same request.
  */
-export function guardedItem(request: Request & { readonly url: string }, item: object): object {
+export function safeItem(request: Request & { readonly url: string }, item: object): object {
   if (!mayBeOldNodeClient(request) || !listQuery.test(request.url)) {
-    return guardedRecord(request, item);
+    return safeRecord(request, item);
   }
   if (plainLsQuery.test(request.url)) {
     const note = "(large value: upgrade this client)";
@@ -51,7 +51,7 @@ export function guardedItem(request: Request & { readonly url: string }, item: o
 }
 
 /** Returns the JSON of a record, with an undecodable `value` if the client could misread it. */
-export function guardedRecord(request: Request, record: object): object {
+export function safeRecord(request: Request, record: object): object {
   return "large" in record && mayBeOldClient(request) ? { ...record, ...undecodable } : record;
 }
 
@@ -60,16 +60,16 @@ interface Results {
   readonly results: readonly object[];
 }
 
-/** Applies `guardedRecord` to the records in the answer to a batch or transaction. */
-export function guarded(request: Request, answer: Results): Results {
-  const guard = (result: object, name: "record" | "previous"): object => {
+/** Applies `safeRecord` to the records in the answer to a batch or transaction. */
+export function safeResults(request: Request, answer: Results): Results {
+  const safe = (result: object, name: "record" | "previous"): object => {
     const record: unknown = Reflect.get(result, name);
     return record instanceof Object && "large" in record
-      ? { ...result, [name]: guardedRecord(request, record) }
+      ? { ...result, [name]: safeRecord(request, record) }
       : result;
   };
   return mayBeOldClient(request)
-    ? { ...answer, results: answer.results.map((each) => guard(guard(each, "record"), "previous")) }
+    ? { ...answer, results: answer.results.map((each) => safe(safe(each, "record"), "previous")) }
     : answer;
 }
 

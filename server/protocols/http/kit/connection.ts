@@ -34,7 +34,7 @@ interface WaitingRequest {
  * Limits how many requests of one client connection are processed at the same time. Further
  * requests wait in order.
  */
-export class Connection {
+export class HttpConnection {
   readonly account: Account;
   readonly #socket: Socket;
   readonly #scheduler: FairScheduler;

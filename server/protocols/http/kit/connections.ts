@@ -13,7 +13,7 @@ import type { Account, Budget } from "../../../base/budget/budget.ts";
 import { soon, systemTimers, type Timer } from "../../../base/runtime/timers.ts";
 import type { CutReason } from "../../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
-import { bufferedBytesOf, Connection, connectionBytes } from "./connection.ts";
+import { bufferedBytesOf, HttpConnection, connectionBytes } from "./connection.ts";
 import { ClientAccounts } from "../../shared/client-accounts.ts";
 import { type FairScheduler, schedulerOf } from "../../shared/fair-scheduler.ts";
 import type { TrustedProxies } from "../../shared/proxies.ts";
@@ -57,7 +57,7 @@ const uploadsMax = 48;
 export class Connections {
   readonly accounts: ClientAccounts;
   readonly #options: ConnectionsOptions;
-  readonly #connections = new Map<Socket, Connection>();
+  readonly #connections = new Map<Socket, HttpConnection>();
   readonly #scheduler: FairScheduler;
   /** Number of large bodies from which this iteration of the event loop has read, by client. */
   readonly #uploads = new Map<Account, number>();
@@ -208,7 +208,7 @@ export class Connections {
       closeWith(socket, refusal);
       return;
     }
-    const connection = new Connection(socket, account, this.#scheduler);
+    const connection = new HttpConnection(socket, account, this.#scheduler);
     this.#connections.set(socket, connection);
     stopParsingWhen(socket, () => connection.isOver);
     socket.once("close", () => {

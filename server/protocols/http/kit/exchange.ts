@@ -2,7 +2,7 @@ import { Buffer } from "node:buffer";
 import { performance } from "node:perf_hooks";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { type ErrorCode, ServiceError } from "../../../base/api/errors.ts";
-import { Call, type CallOptions } from "../../../data/keyspace/call.ts";
+import { Call, type ListenerParts } from "../../../data/keyspace/call.ts";
 import { soon } from "../../../base/runtime/timers.ts";
 import { parseTraceparent } from "../../../base/tracing/trace-context.ts";
 import type { Span, Tracer } from "../../../base/tracing/tracing.ts";
@@ -14,7 +14,7 @@ import type { BrokenRequests } from "./broken-requests.ts";
 import type { Connections } from "./connections.ts";
 
 /** The parts of the HTTP server that every exchange uses. */
-export interface ExchangeOptions extends CallOptions {
+export interface ExchangeOptions extends ListenerParts {
   readonly observer: RequestObserver | null;
   readonly tracer: Tracer | null;
   readonly brokenRequests: BrokenRequests;

@@ -1,7 +1,7 @@
 import { Buffer } from "node:buffer";
 import type { Revision, Served } from "../../../base/api/service.ts";
 import type { LiveRecord } from "../../../../storage/commands/queries.ts";
-import { guardedRecord } from "../deprecated/large-values.ts";
+import { safeRecord } from "../deprecated/large-values.ts";
 import { digestField } from "../forms/digests.ts";
 import { jsonRecord } from "../forms/json-values.ts";
 import type { CommandOutcome, KeyRecord } from "../../../../storage/commands/commands.ts";
@@ -108,5 +108,5 @@ export function previousMember(
   }
   return isAbridged
     ? ',"previous_omitted":true'
-    : `,"previous":${JSON.stringify(previous && guardedRecord(request, jsonRecord(previous)))}`;
+    : `,"previous":${JSON.stringify(previous && safeRecord(request, jsonRecord(previous)))}`;
 }

@@ -2,7 +2,7 @@ import { Readable } from "node:stream";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { problemOf } from "../forms/problem.ts";
 import { itemBytes, metadataBytes } from "../../../../storage/commands/queries.ts";
-import { guardedItem } from "../deprecated/large-values.ts";
+import { safeItem } from "../deprecated/large-values.ts";
 import { itemText, jsonKey } from "../forms/json-values.ts";
 import {
   type Listed,
@@ -139,7 +139,7 @@ async function readPage(request: FastifyRequest, listing: Listing, form: ScanFor
     const text = itemText(item, !form.keys_only);
     return form.keys_only || item.record.large === undefined
       ? text
-      : JSON.stringify(guardedItem(request, JSON.parse(text) as object));
+      : JSON.stringify(safeItem(request, JSON.parse(text) as object));
   });
   const prefixes: object[] = [];
   let bytes = 0;

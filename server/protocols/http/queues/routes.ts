@@ -4,7 +4,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { durationMaxMs } from "../../../base/runtime/duration.ts";
 import { idempotencyOf } from "../forms/conditions.ts";
 import { revisionOf } from "../forms/json-input.ts";
-import { guardedRecord } from "../deprecated/large-values.ts";
+import { safeRecord } from "../deprecated/large-values.ts";
 import { jsonKey, jsonRecord } from "../forms/json-values.ts";
 import { parseTarget } from "../forms/keys.ts";
 import {
@@ -150,7 +150,7 @@ async function onTake(
 function jsonTaken(request: FastifyRequest, { key, record, owner, token, ttlMs }: TakenKey) {
   return {
     ...jsonKey(key),
-    record: guardedRecord(request, jsonRecord(record)),
+    record: safeRecord(request, jsonRecord(record)),
     owner,
     token: String(token),
     ttl_ms: ttlMs,

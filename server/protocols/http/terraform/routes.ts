@@ -12,7 +12,7 @@ import { wasStored } from "../../../data/terraform/repeats.ts";
 import { lockIdOf, StateCheck } from "../../../data/terraform/state-check.ts";
 import { lockAddressOf, type StateKeys, stateKeysOf } from "../../../data/terraform/state-keys.ts";
 import { LockedByOther, StateLock } from "../../../data/terraform/state-lock.ts";
-import { type Parts, TerraformWriter } from "../../../data/terraform/state-writer.ts";
+import { type StateParts, TerraformWriter } from "../../../data/terraform/state-writer.ts";
 import { listVersions, readHistory } from "../../../data/terraform/versions.ts";
 import { type BodyLimit, readBody } from "../forms/body-reader.ts";
 import { BodyStream, mayExceed } from "../forms/body-stream.ts";
@@ -245,7 +245,7 @@ async function send(change: Change): Promise<boolean> {
   return false;
 }
 
-async function openBody({ kit, request }: Change): Promise<Uint8Array | Parts> {
+async function openBody({ kit, request }: Change): Promise<Uint8Array | StateParts> {
   const { body } = request;
   if (!(body instanceof BodyStream)) {
     return bodyOf(request);

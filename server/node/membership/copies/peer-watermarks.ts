@@ -1,31 +1,31 @@
-import type { DiskPosition, Hello, Start } from "../../../../cluster/multiraft/transport.ts";
+import type { Watermark, Hello, Start } from "../../../../cluster/multiraft/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
-import type { Positions } from "../../../../storage/directory/positions.ts";
+import type { Watermarks } from "../../../../storage/directory/watermarks.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 
-/** Number of peers above which the positions of removed nodes are forgotten. */
+/** Number of peers above which the watermarks of removed nodes are forgotten. */
 const seenMax = 256;
 
-/** Records the latest position of each peer, so that this node can tell a peer that is old. */
-export class PeerPositions {
+/** Records the latest watermark of each peer, so that this node can tell a peer that is old. */
+export class PeerWatermarks {
   readonly #core: NodeCore;
-  readonly #positions: Positions;
+  readonly #watermarks: Watermarks;
   /** The start of each peer that this process has been connected to. */
   readonly #starts = new Map<NodeId, Start>();
 
-  constructor(core: NodeCore, positions: Positions) {
+  constructor(core: NodeCore, watermarks: Watermarks) {
     this.#core = core;
-    this.#positions = positions;
+    this.#watermarks = watermarks;
     core.signals
       .on("connected", (peer, start) => this.#starts.set(peer, start))
       .on("heard", (peer, turn) => this.#note(peer, turn))
       .on("map", (map) => this.#forgetOthers(map));
   }
 
-  /** Returns the latest position at which this directory has seen a peer. */
-  of(peer: NodeId): DiskPosition | undefined {
-    return this.#positions.seen.get(peer);
+  /** Returns the latest watermark at which this directory has seen a peer. */
+  of(peer: NodeId): Watermark | undefined {
+    return this.#watermarks.seen.get(peer);
   }
 
   /** Returns whether this process has been connected to a peer. */
@@ -41,7 +41,7 @@ export class PeerPositions {
 
   #note(peer: NodeId, turn: number | undefined): void {
     const start = this.#starts.get(peer);
-    const seen = this.#positions.seen.get(peer);
+    const seen = this.#watermarks.seen.get(peer);
     if (start === undefined || turn === undefined) {
       return;
     }
@@ -50,7 +50,7 @@ export class PeerPositions {
       seen.rewinds === start.rewinds &&
       seen.instanceId === start.instanceId;
     if (!isSameStart || turn > seen.turn) {
-      this.#positions.note(peer, { ...start, turn });
+      this.#watermarks.note(peer, { ...start, turn });
     }
   }
 
@@ -59,10 +59,10 @@ export class PeerPositions {
    * maps, which lack present nodes.
    */
   #forgetOthers({ nodes }: ClusterMap): void {
-    if (this.#positions.seen.size > seenMax) {
-      [...this.#positions.seen.keys()]
+    if (this.#watermarks.seen.size > seenMax) {
+      [...this.#watermarks.seen.keys()]
         .filter((peer) => !nodes.some(({ id }) => id === peer))
-        .forEach((peer) => this.#positions.note(peer, null));
+        .forEach((peer) => this.#watermarks.note(peer, null));
     }
   }
 }

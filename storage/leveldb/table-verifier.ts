@@ -15,8 +15,8 @@ import { type CheckTime, TableChecks } from "./table-checks.ts";
  * of a row does not help against a damaged key, index or filter: LevelDB then misses the newest
  * record, and returns an older one or none.
  *
- * So the guard repeats each read in part. It follows the manifest to know the tables, asks its own
- * verified copies of their indexes and filters which blocks the read needs, and compares these
+ * So the verifier repeats each read in part. It follows the manifest to know the tables, asks its
+ * own verified copies of their indexes and filters which blocks the read needs, and compares these
  * blocks with their checksums. Both readers see the same bytes in the system's cache. A damaged
  * block becomes a lost range, and every read of that range fails.
  */
@@ -28,22 +28,22 @@ const followMs = 2;
 /** Time without a read after which the copies of indexes and filters are dropped. */
 const copiesIdleMs = 60_000;
 
-/** Options of a `TableGuard`. */
-export interface TableGuardOptions {
+/** Options of a `TableVerifier`. */
+export interface TableVerifierOptions {
   readonly store: string;
   readonly damage: Pick<StoreDamage, "lost" | "copied">;
   /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 30 KB. */
   readonly copyBytesMax: number;
-  /** Number of files that the guard may keep open. */
+  /** Number of files that the verifier may keep open. */
   readonly filesMax: number;
   /** Called if a compaction has split a key, which level-moment.ts rules out. */
   readonly onSplit: (key: Uint8Array) => void;
 }
 
 /** Verifies the blocks behind the reads of an open store. */
-export class TableGuard implements ReadVerifier {
+export class TableVerifier implements ReadVerifier {
   readonly lost: LostRanges;
-  readonly #options: TableGuardOptions;
+  readonly #options: TableVerifierOptions;
   readonly #tables: HeldTables;
   /** By the numbers of their tables, the oldest first. */
   readonly #checks = new Map<number, TableChecks>();
@@ -61,7 +61,7 @@ export class TableGuard implements ReadVerifier {
   #checking: Promise<void> = Promise.resolve();
   #unchecked = 0;
 
-  constructor(options: TableGuardOptions) {
+  constructor(options: TableVerifierOptions) {
     this.#options = options;
     this.lost = options.damage.lost;
     this.#files = new OpenTables(options.filesMax);

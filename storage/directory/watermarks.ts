@@ -2,7 +2,7 @@ import { constants } from "node:fs";
 import { type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { DiskPosition } from "../../cluster/multiraft/transport.ts";
+import type { Watermark } from "../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { storeFailure } from "../disk/failure.ts";
 import { writeDurably } from "../disk/durable-file.ts";
@@ -11,12 +11,12 @@ import { lineOf, parseLines } from "./checked-lines.ts";
 /** The past of a data directory. An old copy lacks the end of it. */
 export interface Starts {
   readonly instanceId: string;
-  /** See `DiskPosition.rewinds`. */
+  /** See `Watermark.rewinds`. */
   readonly rewinds: number;
   /** The latest starts, the oldest first, each with the last turn that it found on disk. */
   readonly list: readonly (readonly [incarnation: number, turn: number])[];
-  /** A position that a peer has seen and that this directory lacks, or null. */
-  readonly missed: DiskPosition | null;
+  /** A watermark that a peer has seen and that this directory lacks, or null. */
+  readonly missed: Watermark | null;
   /** The first and the last stamp of decisions for which this directory stands still. */
   readonly promised?: { readonly first: number; readonly last: number } | null;
   /** The latest decision that this directory has followed, for members that have missed it. */
@@ -32,15 +32,15 @@ export interface CopyDecision {
 }
 
 /** The files with which nodes recognise an old copy of a data directory. */
-export interface Positions {
+export interface Watermarks {
   /** The starts as they were when the directory was opened. Null if none are recorded. */
   readonly starts: Starts | null;
   /** Replaces the starts durably. One call may be in progress at a time. */
   saveStarts(starts: Starts): Promise<void>;
-  /** The latest position at which this node has seen each peer. */
-  readonly seen: ReadonlyMap<NodeId, DiskPosition>;
+  /** The latest watermark at which this node has seen each peer. */
+  readonly seen: ReadonlyMap<NodeId, Watermark>;
   /** Changes `seen`, and the disk soon afterwards. Null forgets the peer. Never fails. */
-  note(peer: NodeId, position: DiskPosition | null): void;
+  note(peer: NodeId, watermark: Watermark | null): void;
 }
 
 /** Pause between two writes of `seen`. Under load, every frame changes it. */
@@ -51,9 +51,9 @@ const writesPerSync = 10;
  * Keeps the files `starts` and `seen`. Releases up to 0.4.0 leave both files alone, and 0.5.0 keeps
  * the fields that it does not know.
  */
-export class PositionFiles implements Positions {
+export class WatermarkFiles implements Watermarks {
   readonly starts: Starts | null;
-  readonly seen: Map<NodeId, DiskPosition>;
+  readonly seen: Map<NodeId, Watermark>;
   readonly #startsPath: string;
   readonly #file: FileHandle;
   #isChanged = false;
@@ -65,16 +65,16 @@ export class PositionFiles implements Positions {
     this.#file = file;
     this.starts = parseLines<Starts>(starts)[0] ?? null;
     // After a crash, older lines may follow the newest ones.
-    this.seen = new Map(parseLines<[NodeId, DiskPosition]>(seen).reverse());
+    this.seen = new Map(parseLines<[NodeId, Watermark]>(seen).reverse());
   }
 
   /** Reads both files. Rejects with a StoreFailure. */
-  static async open(directory: string): Promise<PositionFiles> {
+  static async open(directory: string): Promise<WatermarkFiles> {
     const startsPath = join(directory, "starts");
     try {
       const starts = await readFile(startsPath, { encoding: "utf8", flag: "a+" });
       const file = await open(join(directory, "seen"), constants.O_RDWR | constants.O_CREAT);
-      return new PositionFiles(startsPath, starts, file, await file.readFile("utf8"));
+      return new WatermarkFiles(startsPath, starts, file, await file.readFile("utf8"));
     } catch (error) {
       throw storeFailure(`reading the files starts and seen in ${directory}`, error);
     }
@@ -88,11 +88,11 @@ export class PositionFiles implements Positions {
     });
   }
 
-  note(peer: NodeId, position: DiskPosition | null): void {
-    if (position === null) {
+  note(peer: NodeId, watermark: Watermark | null): void {
+    if (watermark === null) {
       this.seen.delete(peer);
     } else {
-      this.seen.set(peer, position);
+      this.seen.set(peer, watermark);
     }
     this.#isChanged = true;
     if (!this.#isClosed) {
@@ -109,7 +109,7 @@ export class PositionFiles implements Positions {
 
   /**
    * Overwrites `seen` in place until it is up to date, because that needs no sync to survive the
-   * process. After a failed write, the file has earlier positions, which are still true.
+   * process. After a failed write, the file has earlier watermarks, which are still true.
    */
   async #writeAll(): Promise<void> {
     for (let count = 1; this.#isChanged; count++) {
