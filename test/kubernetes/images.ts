@@ -6,12 +6,12 @@ import { runWell } from "../support/run.ts";
 import { root } from "../tiers.ts";
 import { limits } from "../support/limits.ts";
 
-/** The commit of release 0.4.0. */
-export const previousCommit = "4b5ac6a5";
+/** The commit of release 0.5.0. */
+export const previousCommit = "56d4cbed";
 
 /** The tags of the images in the repository `flotilla`. No image has the tag `missing`. */
 export const tags = {
-  previous: "kubernetes-0.4.0",
+  previous: "kubernetes-0.5.0",
   current: "kubernetes-current",
   pause: "kubernetes-pause",
   missing: "kubernetes-missing",

@@ -50,7 +50,8 @@ test("a real kube-apiserver", { skip }, async (t) => {
   for (const [version, commit] of Object.entries({
     "0.2.0": "71e48ee9",
     "0.3.0": unguardedCommit,
-    "0.4.0": previousCommit,
+    "0.4.0": "4b5ac6a5",
+    "0.5.0": previousCommit,
   })) {
     await t.test(`changes the objects of ${version} in place, with kubectl and Helm`, async () => {
       const release = await releaseIn(`at-${commit}`);
