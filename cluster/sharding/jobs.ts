@@ -114,7 +114,7 @@ export type JobState = "running" | "cancelling" | "done" | "cancelled";
  * A long-running change of the cluster. The meta shard stores it, so any leader of the meta shard
  * can continue it. Every update is a compare-and-set on `step`.
  */
-export interface Job {
+export interface ClusterJob {
   /** Ids grow and are never reused. */
   readonly id: number;
   readonly kind: JobKind;
@@ -137,7 +137,7 @@ export interface Job {
 }
 
 /** A job that adds or removes shards. Such jobs run one at a time, in the order of their ids. */
-export type RingJob = Job & { readonly ring: RingWork };
+export type RingJob = ClusterJob & { readonly ring: RingWork };
 
 /** Limits of the table of jobs. */
 export const jobLimits = {
@@ -152,7 +152,7 @@ export const jobLimits = {
 } as const;
 
 /** Returns whether a job has not ended yet. */
-export function isActive({ state }: Pick<Job, "state">): boolean {
+export function isActive({ state }: Pick<ClusterJob, "state">): boolean {
   return state === "running" || state === "cancelling";
 }
 
@@ -162,7 +162,7 @@ export function isOpen({ state }: Pick<JobMove, "state">): boolean {
 }
 
 /** Returns whether a job adds or removes shards. */
-export function isRingJob(job: Job): job is RingJob {
+export function isRingJob(job: ClusterJob): job is RingJob {
   return job.ring !== undefined;
 }
 
@@ -176,7 +176,7 @@ export function cutOff(job: RingJob): RingJob {
 }
 
 /** Returns the last active job that changes the ring before the job `id`. */
-export function jobBefore(jobs: readonly Job[], id: number): Job | undefined {
+export function jobBefore(jobs: readonly ClusterJob[], id: number): ClusterJob | undefined {
   return jobs.findLast((job) => job.id < id && isActive(job) && isRingJob(job));
 }
 
@@ -211,12 +211,12 @@ export function newJob(
   kind: JobKind,
   node: NodeId | null,
   moves: readonly ReplicaMove[],
-): Job {
+): ClusterJob {
   const planned = moves.map(plannedMove);
   return { id, kind, node, state: "running", step: 0, moves: planned, waiting: null };
 }
 
 /** Returns the arc move that a job has begun, or null. Only one runs at a time. */
-export function attemptedMove(jobs: readonly Job[]): ArcMove | null {
+export function attemptedMove(jobs: readonly ClusterJob[]): ArcMove | null {
   return jobs.find((job) => isActive(job) && job.ring?.attempt)?.ring?.attempt?.move ?? null;
 }

@@ -1,6 +1,6 @@
 import { hasFeature } from "../feature-level.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { isActive, isRingJob, type Job } from "./jobs.ts";
+import { isActive, isRingJob, type ClusterJob } from "./jobs.ts";
 import { mapLimits } from "./map-check.ts";
 import { votingNodes } from "./readers.ts";
 import { hasKeys, isDataShard } from "./shard-changes.ts";
@@ -27,7 +27,7 @@ const shardsPerNode = 2;
  */
 export function recommendShards(
   map: ClusterMap,
-  jobs: readonly Job[],
+  jobs: readonly ClusterJob[],
   { bytes, bytesMax }: ShardSizes,
 ): Recommendation | null {
   const count = map.shards.filter(hasKeys).length;

@@ -3,7 +3,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import {
   isActive,
   isRingJob,
-  type Job,
+  type ClusterJob,
   jobBefore,
   progressOf,
 } from "../../cluster/sharding/jobs.ts";
@@ -221,7 +221,7 @@ export function declareBackupHistory(declare: Declarations<{ readonly backups: B
  * Counts the jobs that have not ended, and how many of them wait for something. A job that only
  * waits for its turn needs no operator, so it does not count as waiting.
  */
-function countJobs(jobs: readonly Job[]): Counts {
+function countJobs(jobs: readonly ClusterJob[]): Counts {
   const active = jobs.filter(isActive);
   const waiting = active
     .filter((job) => !isRingJob(job) || jobBefore(jobs, job.id) === undefined)
@@ -238,12 +238,12 @@ function countShards({ shards }: ClusterMap): Counts {
 }
 
 /** Returns the progress of the job that adds or removes shards now. */
-function ringProgress(jobs: readonly Job[]): ReturnType<typeof progressOf> | undefined {
+function ringProgress(jobs: readonly ClusterJob[]): ReturnType<typeof progressOf> | undefined {
   const job = jobs.filter(isRingJob).find(isActive);
   return job && progressOf(job.ring);
 }
 
-function countArcMoves(jobs: readonly Job[]): Counts {
+function countArcMoves(jobs: readonly ClusterJob[]): Counts {
   const { moves = 0, movesDone = 0 } = ringProgress(jobs) ?? {};
   return Object.entries({ done: movesDone, open: moves - movesDone });
 }

@@ -9,7 +9,7 @@ import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
@@ -60,7 +60,7 @@ export interface ObservationOptions {
 export interface NodeSnapshot extends Pick<ObservationOptions, "leaderOf"> {
   readonly nowMs: number;
   readonly map: ClusterMap | null;
-  readonly jobs: readonly Job[];
+  readonly jobs: readonly ClusterJob[];
   /** Role of this node, or null if no cluster map records it yet. */
   readonly role: NodeRole | null;
   readonly replicas: readonly ReplicaSnapshot[];

@@ -1,6 +1,6 @@
 import {
   type MoveAttempt,
-  type Job,
+  type ClusterJob,
   jobKinds,
   jobLimits,
   type JobMove,
@@ -91,7 +91,7 @@ const ring = field.struct<RingWork>({
 
 const resize = field.struct<Resize>({ from: uint, to: uint });
 
-const common = field.struct<Omit<Job, "ring" | "resize">>({
+const common = field.struct<Omit<ClusterJob, "ring" | "resize">>({
   id: uint,
   kind: oneOf("kind of job", jobKinds),
   node: optional(nodeIdField),
@@ -106,7 +106,7 @@ const common = field.struct<Omit<Job, "ring" | "resize">>({
 });
 
 /** A job. Some kinds have a part of their own after the common fields. */
-export const jobField: Field<Job> = new field.Field<Job>(
+export const jobField: Field<ClusterJob> = new field.Field<ClusterJob>(
   (writer, job) => {
     common.write(writer, job);
     if (job.ring !== undefined) {

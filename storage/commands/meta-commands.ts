@@ -10,7 +10,7 @@ import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
 import { isReader, roleOf } from "../../cluster/sharding/readers.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
@@ -76,7 +76,7 @@ export type MapCommand =
    */
   | {
       readonly type: "job";
-      readonly job: Job;
+      readonly job: ClusterJob;
       readonly change: MapChange | null;
       readonly ifEpoch: number;
     };

@@ -42,7 +42,7 @@ export function blockingDiskReads(): number {
   }
 }
 
-interface Job {
+interface PendingRead {
   readonly keys: Uint8Array[];
   readonly done: (isLoaded: boolean) => void;
   reading: number;
@@ -58,8 +58,8 @@ interface Job {
  */
 export class ReadAhead {
   readonly #options: ReadAheadOptions;
-  /** Jobs with keys that are not being read yet. They take turns, so large ones delay nobody. */
-  readonly #waiting = new Set<Job>();
+  /** Reads with keys that are not being read yet. They take turns, so large ones delay nobody. */
+  readonly #waiting = new Set<PendingRead>();
   #waitingKeys = 0;
   #readers = 0;
   #stalledMs = 0;
@@ -114,35 +114,35 @@ export class ReadAhead {
   }
 
   #serve(): void {
-    for (const job of this.#waiting) {
+    for (const pending of this.#waiting) {
       if (this.#readers >= readersMax) {
         return;
       }
-      this.#waiting.delete(job);
+      this.#waiting.delete(pending);
       const nowMs = this.#options.clock();
-      if (nowMs - job.servedMs > patienceMs) {
-        this.#waitingKeys -= job.keys.length;
-        job.done(false);
+      if (nowMs - pending.servedMs > patienceMs) {
+        this.#waitingKeys -= pending.keys.length;
+        pending.done(false);
         continue;
       }
-      job.servedMs = nowMs;
-      void this.#read(job, job.keys.splice(-keysPerRead));
-      if (job.keys.length > 0) {
-        this.#waiting.add(job);
+      pending.servedMs = nowMs;
+      void this.#read(pending, pending.keys.splice(-keysPerRead));
+      if (pending.keys.length > 0) {
+        this.#waiting.add(pending);
       }
     }
   }
 
-  async #read(job: Job, keys: Uint8Array[]): Promise<void> {
+  async #read(pending: PendingRead, keys: Uint8Array[]): Promise<void> {
     this.#waitingKeys -= keys.length;
     this.#readers += 1;
-    job.reading += 1;
+    pending.reading += 1;
     // The read that follows meets the same error, and reports it.
     await this.#options.read(keys).catch(() => {});
     this.#readers -= 1;
-    job.reading -= 1;
-    if (job.reading === 0 && job.keys.length === 0) {
-      job.done(true);
+    pending.reading -= 1;
+    if (pending.reading === 0 && pending.keys.length === 0) {
+      pending.done(true);
     }
     this.#serve();
   }

@@ -6,7 +6,7 @@ import type {
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, MapChange } from "../../cluster/sharding/cluster-map.ts";
-import { cutOff, isActive, isRingJob, type Job } from "../../cluster/sharding/jobs.ts";
+import { cutOff, isActive, isRingJob, type ClusterJob } from "../../cluster/sharding/jobs.ts";
 import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import {
@@ -123,7 +123,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   /** The jobs at `appliedIndex`, oldest first. Every change creates a new list. */
-  get jobs(): readonly Job[] {
+  get jobs(): readonly ClusterJob[] {
     return this.#jobs.jobs;
   }
 

@@ -1,4 +1,4 @@
-import { type Job, isActive, isRingJob, jobLimits } from "../../cluster/sharding/jobs.ts";
+import { type ClusterJob, isActive, isRingJob, jobLimits } from "../../cluster/sharding/jobs.ts";
 import { ByteReader } from "../codec/wire-codec.ts";
 import { list, uint } from "../codec/fields.ts";
 import { jobField } from "../commands/job-codec.ts";
@@ -11,7 +11,7 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
  */
 export class JobTable {
   readonly #state: StateStore;
-  #jobs: readonly Job[] = [];
+  #jobs: readonly ClusterJob[] = [];
 
   constructor(state: StateStore) {
     this.#state = state;
@@ -19,7 +19,7 @@ export class JobTable {
   }
 
   /** All jobs, oldest first. Every change creates a new list. */
-  get jobs(): readonly Job[] {
+  get jobs(): readonly ClusterJob[] {
     return this.#jobs;
   }
 
@@ -34,7 +34,7 @@ export class JobTable {
    * stored job with its id, or be a new job with the next free id. `stale` means that the sender
    * has not seen the current state.
    */
-  objectionTo(job: Job): string | "stale" | null {
+  objectionTo(job: ClusterJob): string | "stale" | null {
     const known = this.#jobs.find(({ id }) => id === job.id);
     if (known === undefined) {
       const isNext = job.id === (this.#jobs.at(-1)?.id ?? 0) + 1;
@@ -50,7 +50,7 @@ export class JobTable {
   }
 
   /** Stores a job and increments its step. Deletes the oldest ended job if there are too many. */
-  put(job: Job): void {
+  put(job: ClusterJob): void {
     const next = { ...job, step: job.step + 1 };
     const others = this.#jobs.filter(({ id }) => id !== job.id);
     const jobs = [...others, next].sort((a, b) => a.id - b.id);

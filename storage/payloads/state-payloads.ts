@@ -44,7 +44,7 @@ export class StatePayloads extends ResolvingDatabase {
   /** Whether new stubs get `restCrc`. Release 0.3.0 would miss that their values are replaced. */
   sumsHeads = false;
   readonly #origins: Origins;
-  readonly #gate = new WriteGate();
+  readonly #latch = new WriteLatch();
   /**
    * The payloads of recently used rows, by the hash of their key. A row is read before it is
    * replaced, so this map tells which bytes a write turns into garbage, without another read.
@@ -98,7 +98,7 @@ export class StatePayloads extends ResolvingDatabase {
         decodeStub(key, value)?.pointers.forEach((pointer) => this.#count(key, pointer, -1));
       }
     }
-    await this.#gate.shared(() => this.inner.clear(range));
+    await this.#latch.shared(() => this.inner.clear(range));
   }
 
   /** Includes the payloads of all states that lie entirely within the range. */
@@ -119,7 +119,7 @@ export class StatePayloads extends ResolvingDatabase {
     await this.table.pinning(moves, async () => {
       await this.appender.flush();
       // No other write may come between the check of a row and its change.
-      await this.#gate.exclusive(async () => {
+      await this.#latch.exclusive(async () => {
         const batch = this.inner.batch();
         for (const { row, ...extent } of moves) {
           const now = rowAt(this.inner, row.key, row.pointer);
@@ -195,7 +195,7 @@ export class StatePayloads extends ResolvingDatabase {
       if (isAppended) {
         await this.appender.flush();
       }
-      await this.#gate.shared(async () => {
+      await this.#latch.shared(async () => {
         await batch.write(sync);
         placed.forEach(({ key }) => this.table.noteReplaced(this.#recent.get(crc32c(key))));
         replaced.forEach((key) => this.#release(key));
@@ -249,7 +249,7 @@ export class StatePayloads extends ResolvingDatabase {
 const noParts: readonly RecordPart[] = [];
 
 /** Lets many ordinary writes run together, or one exclusive write alone. */
-class WriteGate {
+class WriteLatch {
   readonly #running = new Set<Promise<void>>();
   /** Resolves when the exclusive write has ended. Null if there is none. */
   #closed: Promise<unknown> | null = null;

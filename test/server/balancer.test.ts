@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
 import { LogIndex, NodeId, ShardId } from "../../cluster/types.ts";
 import { Balancer } from "../../server/control/jobs/balancer.ts";
 import type { NodeReport } from "../../server/control/jobs/replicas/node-report.ts";
@@ -14,7 +14,7 @@ const minuteMs = 60_000;
 /** A balancer on the leader of the meta shard. `costs` has the cost of each shard. */
 function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
   const state = { nowMs: 0, leadsMeta: true };
-  const jobs: Job[] = [];
+  const jobs: ClusterJob[] = [];
   const report = (): NodeReport => ({
     epoch: map.epoch,
     held: [],

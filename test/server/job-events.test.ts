@@ -1,13 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type Job, newJob } from "../../cluster/sharding/jobs.ts";
+import { type ClusterJob, newJob } from "../../cluster/sharding/jobs.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ClusterEvent } from "../../server/base/api/events.ts";
 import { JobEvents } from "../../server/control/jobs/job-events.ts";
 
 const move = { shard: ShardId(4), from: [NodeId("n2")], to: [NodeId("n5")] };
 
-function withMove(job: Job, state: "moving" | "done"): Job {
+function withMove(job: ClusterJob, state: "moving" | "done"): ClusterJob {
   return { ...job, moves: [{ ...move, state, waiting: null }] };
 }
 

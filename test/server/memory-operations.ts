@@ -1,5 +1,5 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import { LogIndex, NodeId } from "../../cluster/types.ts";
 import type { NodeReport } from "../../server/control/jobs/replicas/node-report.ts";
@@ -31,7 +31,7 @@ function reportOf({ epoch, shards }: ClusterMap): NodeReport {
 /** Returns the operations of a cluster in memory. It stores jobs, but does not carry them out. */
 export function memoryOperations(first: ClusterMap): JobRequests {
   let map = first;
-  const jobs = new Map<number, Job>();
+  const jobs = new Map<number, ClusterJob>();
   const propose = (command: MapCommand): Promise<MetaOutcome> => {
     if (command.type !== "found" && command.change !== null) {
       const next = changeMap(map, command.change);

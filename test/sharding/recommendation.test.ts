@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
 import { recommendShards } from "../../cluster/sharding/recommendation.ts";
 
 const GiB = 2 ** 30;
@@ -15,7 +15,11 @@ function mapOf(shards: number, voters: number, others: readonly object[] = []): 
   } as unknown as ClusterMap;
 }
 
-function advice(map: ClusterMap, gibibytes: readonly number[] = [], jobs: readonly Job[] = []) {
+function advice(
+  map: ClusterMap,
+  gibibytes: readonly number[] = [],
+  jobs: readonly ClusterJob[] = [],
+) {
   return recommendShards(map, jobs, { bytes: gibibytes.map((n) => n * GiB), bytesMax: 8 * GiB });
 }
 
@@ -40,7 +44,7 @@ test("there is no advice that the cluster would refuse, or that a job may follow
   assert.equal(advice(mapOf(4090, 3), [100])?.add, 6);
   assert.equal(advice(mapOf(4096, 3), [100]), null);
   assert.equal(advice({ ...mapOf(1, 3), featureLevel: 2 }), null);
-  const job = (state: string) => ({ state, ring: {} }) as Job;
+  const job = (state: string) => ({ state, ring: {} }) as ClusterJob;
   assert.equal(advice(mapOf(1, 3), [], [job("running")]), null);
   assert.equal(advice(mapOf(1, 3), [], [job("done")])?.add, 5);
 });

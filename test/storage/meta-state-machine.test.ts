@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import fc from "fast-check";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";
-import { type Job, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
+import { type ClusterJob, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
 import { encodeMap } from "../../cluster/sharding/map-json.ts";
 import { NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import {
@@ -100,7 +100,7 @@ describe("the state machine of the meta shard", () => {
 /** The move of a replica of shard 1 from n3 to n4. */
 const replaceN3 = { shard: ShardId(1), from: [NodeId("n3")], to: [NodeId("n4")] };
 
-function store(job: Job, ifEpoch: number, step: MapChange | null = null): MapCommand {
+function store(job: ClusterJob, ifEpoch: number, step: MapChange | null = null): MapCommand {
   return { type: "job", job, change: step, ifEpoch };
 }
 
@@ -134,7 +134,7 @@ describe("the table of jobs", () => {
   it("keeps a job that changes shards and a restore apart, whichever comes first", async () => {
     const arcs = [{ first: 1, last: 2 ** 32 - 1 }];
     const ends = { from: ShardId(1), to: ShardId(2) };
-    const job: Job = {
+    const job: ClusterJob = {
       ...newJob(1, "remove_shard", null, []),
       ring: {
         request: null,

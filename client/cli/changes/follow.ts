@@ -7,7 +7,7 @@ import { Exit, exitCodes } from "../failure.ts";
 import type { Input } from "../input.ts";
 import { formatOf, note, print, printJson, report } from "../output.ts";
 import { startProgress } from "../progress.ts";
-import { endText, jobOf, movesArcs, planLines, type Job } from "./job-text.ts";
+import { endText, jobOf, movesArcs, planLines, type PrintedJob } from "./job-text.ts";
 
 const pollMs = 500;
 const endSignals = ["SIGINT", "SIGTERM"] as const;
@@ -16,7 +16,7 @@ const endSignals = ["SIGINT", "SIGTERM"] as const;
 export async function runJobs(
   input: Input,
   caller: Caller,
-  starts: readonly (() => Promise<Job | readonly Job[]>)[],
+  starts: readonly (() => Promise<PrintedJob | readonly PrintedJob[]>)[],
 ): Promise<void> {
   if (input.has("dryRun")) {
     for (const start of starts) {
@@ -24,7 +24,7 @@ export async function runJobs(
     }
     return;
   }
-  const open = new Set<Job>();
+  const open = new Set<PrintedJob>();
   await withAdvice(open, async () => {
     for (const start of starts) {
       [await start()].flat().forEach((job) => open.add(job));
@@ -41,11 +41,11 @@ export async function runJobs(
 }
 
 /** Shows the progress of a job until it ends. The job goes on if this command is interrupted. */
-export async function follow(input: Input, caller: Caller, job: Job): Promise<void> {
+export async function follow(input: Input, caller: Caller, job: PrintedJob): Promise<void> {
   await withAdvice(new Set(hasEnded(job) ? [] : [job]), () => showProgress(input, caller, job));
 }
 
-function printPlan(input: Input, job: Job): void {
+function printPlan(input: Input, job: PrintedJob): void {
   if (formatOf(input) === "json") {
     printJson(job.document);
   } else {
@@ -54,7 +54,10 @@ function printPlan(input: Input, job: Job): void {
 }
 
 /** Runs `work`. If it fails or is interrupted, says that the `open` jobs continue. */
-async function withAdvice(open: ReadonlySet<Job>, work: () => Promise<unknown>): Promise<void> {
+async function withAdvice(
+  open: ReadonlySet<PrintedJob>,
+  work: () => Promise<unknown>,
+): Promise<void> {
   const advice = (): string => {
     const ids = [...open].map(({ id }) => id);
     const [id] = ids;
@@ -70,8 +73,8 @@ async function withAdvice(open: ReadonlySet<Job>, work: () => Promise<unknown>):
   });
 }
 
-async function showProgress(input: Input, caller: Caller, first: Job): Promise<Job> {
-  const countOf = (job: Job): number =>
+async function showProgress(input: Input, caller: Caller, first: PrintedJob): Promise<PrintedJob> {
+  const countOf = (job: PrintedJob): number =>
     movesArcs(job) ? job.movedKeyCount : Math.round(job.progress * job.moves.length);
   const progress = startProgress(`Job ${first.id}${movesArcs(first) ? ", keys" : ""}`, 1);
   let job = first;

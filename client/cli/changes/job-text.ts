@@ -6,17 +6,17 @@ import type { Document } from "../../wire.ts";
 import { sizeText } from "../output.ts";
 
 /** A job with the JSON that `-o json` prints. */
-export interface Job extends ClusterJob {
+export interface PrintedJob extends ClusterJob {
   readonly document: Document;
 }
 
 /** Reads the JSON of a job, and keeps it. */
-export function jobOf(document: Document): Job {
+export function jobOf(document: Document): PrintedJob {
   return { ...clusterJobOf(document), document };
 }
 
 /** Says how a job changes the shards or the replication factor. Empty for other jobs. */
-export function changeText({ kind, shards, document }: Job): string {
+export function changeText({ kind, shards, document }: PrintedJob): string {
   const { add = 0, previousReplicationFactor, replicationFactor } = resultOf(jobSchema, document);
   switch (kind) {
     case "add_shards":
@@ -31,19 +31,19 @@ export function changeText({ kind, shards, document }: Job): string {
 }
 
 /** Returns how many moves have ended. Dropped arc moves do not count. */
-export function movesText(job: Job): string {
+export function movesText(job: PrintedJob): string {
   const moves = movesArcs(job) ? job.arcMoves : job.moves;
   const ends = movesArcs(job) ? ["done"] : ["done", "dropped"];
   return `${moves.filter(({ state }) => ends.includes(state)).length} of ${moves.length}`;
 }
 
 /** Returns whether a job adds or removes shards. */
-export function movesArcs({ kind }: Job): boolean {
+export function movesArcs({ kind }: PrintedJob): boolean {
   return kind === "add_shards" || kind === "remove_shard";
 }
 
 /** Says how a job has ended, and what it has moved between shards. */
-export function endText(job: Job): string {
+export function endText(job: PrintedJob): string {
   const end = `job ${job.id} is ${job.state}`;
   return movesArcs(job)
     ? `${end}: ${movesText(job)} arc moves, ${counted(job.movedKeyCount, "key")}, ${sizeText(job.movedBytes)}`
@@ -51,7 +51,7 @@ export function endText(job: Job): string {
 }
 
 /** Returns the plan of a dry run as lines. */
-export function planLines(job: Job): readonly string[] {
+export function planLines(job: PrintedJob): readonly string[] {
   const { id, moves, arcMoves, waiting } = job;
   const share = arcMoves.reduce((sum, move) => sum + move.share, 0);
   const replicas = moves.map(({ shard, from, to }) => {

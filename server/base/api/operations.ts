@@ -1,4 +1,4 @@
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { KeyedChange } from "./meta-changes.ts";
 
@@ -33,16 +33,21 @@ export type ShardChange =
  */
 export interface ClusterOperations {
   /** Returns all jobs that this node knows, oldest first. */
-  jobs(): readonly Job[];
+  jobs(): readonly ClusterJob[];
   /** Resolves to a job, even if another node has only just started it. */
-  job(id: number): Promise<Job>;
+  job(id: number): Promise<ClusterJob>;
   /**
    * Moves all replicas away from a node. With `isRemoval`, also removes the node from the cluster.
    * Resolves when the job is stored; the moves follow.
    */
-  vacate(node: NodeId, isRemoval: boolean, deadlineMs: number, once?: KeyedChange): Promise<Job>;
+  vacate(
+    node: NodeId,
+    isRemoval: boolean,
+    deadlineMs: number,
+    once?: KeyedChange,
+  ): Promise<ClusterJob>;
   /** Returns the job that `vacate` would start now, without an id. Changes nothing. */
-  preview(node: NodeId, isRemoval: boolean): Job;
+  preview(node: NodeId, isRemoval: boolean): ClusterJob;
   /**
    * Like `vacate`, for all nodes of a machine. No job starts while one of them can take replicas.
    * If all were removed lately and have the name of the machine, resolves to those jobs.
@@ -52,15 +57,19 @@ export interface ClusterOperations {
     isRemoval: boolean,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<readonly Job[]>;
+  ): Promise<readonly ClusterJob[]>;
   /** Returns the jobs that `vacateMachine` would start now, without ids. Changes nothing. */
-  previewMachine(name: string, isRemoval: boolean): readonly Job[];
+  previewMachine(name: string, isRemoval: boolean): readonly ClusterJob[];
   /** Like `undrain`, for all nodes of a machine. Resolves to the cancelled jobs. */
-  undrainMachine(name: string, deadlineMs: number, once?: KeyedChange): Promise<readonly Job[]>;
+  undrainMachine(
+    name: string,
+    deadlineMs: number,
+    once?: KeyedChange,
+  ): Promise<readonly ClusterJob[]>;
   /** Starts a job for a change. Rejects if the change is impossible. */
-  reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<Job>;
+  reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob>;
   /** Resolves to the job that `reshape` would start now, with its plan. Changes nothing. */
-  previewReshape(change: ShardChange): Promise<Job>;
+  previewReshape(change: ShardChange): Promise<ClusterJob>;
   /**
    * Returns whether nodes can be stopped together without any shard losing its majority. Rejects if
    * a node does not exist.
@@ -70,12 +79,12 @@ export interface ClusterOperations {
    * Lets a node have replicas again. Cancels the job that drains or removes the node, and returns
    * the job. Returns null if there is no such job.
    */
-  undrain(node: NodeId, deadlineMs: number, once?: KeyedChange): Promise<Job | null>;
+  undrain(node: NodeId, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob | null>;
   /**
    * Cancels a job. Moves that cannot be taken back are still completed. Rejects if
    * nothing else is left.
    */
-  cancel(job: number, deadlineMs: number): Promise<Job>;
+  cancel(job: number, deadlineMs: number): Promise<ClusterJob>;
   /** Lets a voter lead a shard. It takes over within seconds. */
   prefer(shard: ShardId, leader: NodeId, deadlineMs: number, once?: KeyedChange): Promise<void>;
   /**

@@ -3,7 +3,7 @@ import { planBalance } from "../../../cluster/sharding/balance.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import {
   isActive,
-  type Job,
+  type ClusterJob,
   jobLimits,
   newJob,
   type ReplicaMove,
@@ -19,7 +19,7 @@ import { Survey } from "./replicas/survey.ts";
 
 /** The dependencies of the balancer. */
 export interface BalancerOptions extends LeaderLoopOptions {
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly isConnected: (id: NodeId) => boolean;
 }
 
@@ -84,7 +84,7 @@ export class Balancer {
   #isCalm({ nodes, featureLevel }: ClusterMap): boolean {
     const { clock, jobs, leadsMeta, isConnected } = this.#options;
     const active = votingNodes({ nodes });
-    const isOfReader = (job: Job): boolean =>
+    const isOfReader = (job: ClusterJob): boolean =>
       nodes.some((node) => node.id === job.node && isReader(node));
     const mayStart =
       leadsMeta() &&

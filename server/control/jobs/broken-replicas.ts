@@ -1,5 +1,11 @@
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, isOpen, type Job, jobLimits, newJob } from "../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  isOpen,
+  type ClusterJob,
+  jobLimits,
+  newJob,
+} from "../../../cluster/sharding/jobs.ts";
 import { Places } from "../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { JobCommand } from "./replicas/steps.ts";
@@ -43,7 +49,7 @@ export class BrokenReplicas {
   }
 
   /** Returns the command that moves one broken replica, or null. Call it with each new survey. */
-  nextChange(map: ClusterMap, jobs: readonly Job[], survey: Survey): JobCommand | null {
+  nextChange(map: ClusterMap, jobs: readonly ClusterJob[], survey: Survey): JobCommand | null {
     const { clock, isConnected } = this.#options;
     const nowMs = clock();
     const broken = map.shards.flatMap((shard) => {
@@ -65,7 +71,7 @@ export class BrokenReplicas {
   /** Returns the job for the first of these replicas that can move, and that no other job moves. */
   #move(
     map: ClusterMap,
-    jobs: readonly Job[],
+    jobs: readonly ClusterJob[],
     lost: readonly { readonly shard: ShardRecord; readonly id: NodeId }[],
   ): JobCommand | null {
     const all = jobs.flatMap(({ moves }) => moves);

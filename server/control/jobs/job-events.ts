@@ -1,10 +1,10 @@
-import { isActive, type Job, type JobMove } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type ClusterJob, type JobMove } from "../../../cluster/sharding/jobs.ts";
 import { circle } from "../../../cluster/sharding/tokens.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 
 /** A job as this node last saw it. */
 interface Seen {
-  readonly job: Job;
+  readonly job: ClusterJob;
   readonly sinceMs: number;
 }
 
@@ -15,7 +15,7 @@ interface Seen {
 export class JobEvents {
   readonly #clock: () => number;
   readonly #onEvent: (event: ClusterEvent) => void;
-  #jobs: readonly Job[] | null = null;
+  #jobs: readonly ClusterJob[] | null = null;
   #seen: ReadonlyMap<number, Seen> | null = null;
 
   constructor(clock: () => number, onEvent: (event: ClusterEvent) => void) {
@@ -24,7 +24,7 @@ export class JobEvents {
   }
 
   /** Reports how the jobs have changed since the last call. The first call reports nothing. */
-  update(jobs: readonly Job[]): void {
+  update(jobs: readonly ClusterJob[]): void {
     if (jobs === this.#jobs) {
       return;
     }
@@ -45,7 +45,7 @@ export class JobEvents {
     }
   }
 
-  #compare(known: Seen | null, job: Job, nowMs: number): void {
+  #compare(known: Seen | null, job: ClusterJob, nowMs: number): void {
     const about = job.node === null ? {} : { nodeId: job.node };
     const name = `job ${job.id} (${job.kind}${job.node === null ? "" : ` ${job.node}`})`;
     if (known === null) {
@@ -79,7 +79,7 @@ export class JobEvents {
 }
 
 /** Returns why the cluster started a job automatically, or what an operator has asked for. */
-function reasonOf({ kind, node, moves, ring, resize }: Job): string {
+function reasonOf({ kind, node, moves, ring, resize }: ClusterJob): string {
   switch (kind) {
     case "replace":
       return `: no node reaches ${node} any more`;

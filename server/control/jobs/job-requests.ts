@@ -3,7 +3,7 @@ import type { ClusterMap, MapChange, NodeRecord } from "../../../cluster/shardin
 import {
   isActive,
   isOpen,
-  type Job,
+  type ClusterJob,
   type JobKind,
   newJob,
 } from "../../../cluster/sharding/jobs.ts";
@@ -39,7 +39,7 @@ export interface JobRequestsOptions {
   readonly clock: () => number;
   readonly timers: Timers;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly isConnected: (id: NodeId) => boolean;
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Asks all nodes for their groups. */
@@ -68,7 +68,11 @@ interface Terms {
 }
 
 /** Decides about one node of a machine. */
-type NodeStep = (node: NodeRecord, map: ClusterMap, jobs: readonly Job[]) => Decision<Job | null>;
+type NodeStep = (
+  node: NodeRecord,
+  map: ClusterMap,
+  jobs: readonly ClusterJob[],
+) => Decision<ClusterJob | null>;
 
 const nothing: Decision<null> = { result: null, command: null };
 
@@ -87,11 +91,11 @@ export class JobRequests implements ClusterOperations {
     this.#options = options;
   }
 
-  jobs(): readonly Job[] {
+  jobs(): readonly ClusterJob[] {
     return this.#options.jobs();
   }
 
-  async job(id: number): Promise<Job> {
+  async job(id: number): Promise<ClusterJob> {
     // Another node may have started the job a moment ago.
     if (id >= nextId(this.jobs())) {
       await this.#options.catchUp();
@@ -121,7 +125,12 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  vacate(id: NodeId, isRemoval: boolean, deadlineMs: number, once?: KeyedChange): Promise<Job> {
+  vacate(
+    id: NodeId,
+    isRemoval: boolean,
+    deadlineMs: number,
+    once?: KeyedChange,
+  ): Promise<ClusterJob> {
     return this.#decide({ deadlineMs, once }, (map, jobs) =>
       vacating(nodeOf(map, id), map, jobs, isRemoval),
     );
@@ -132,7 +141,7 @@ export class JobRequests implements ClusterOperations {
     isRemoval: boolean,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<readonly Job[]> {
+  ): Promise<readonly ClusterJob[]> {
     await this.#options.catchUp();
     const removals = isRemoval ? endedRemovals(this.#map(), this.jobs(), name) : [];
     if (removals.length > 0) {
@@ -148,7 +157,7 @@ export class JobRequests implements ClusterOperations {
     name: string,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<readonly Job[]> {
+  ): Promise<readonly ClusterJob[]> {
     await this.#options.catchUp();
     return this.#forMachine(name, { deadlineMs, once }, [undraining]);
   }
@@ -158,10 +167,10 @@ export class JobRequests implements ClusterOperations {
     name: string,
     { deadlineMs, once }: Terms,
     steps: readonly NodeStep[],
-  ): Promise<Job[]> {
+  ): Promise<ClusterJob[]> {
     const ids = nodesOn(this.#map(), name).map(({ id }) => id);
     return Writes.during(async (writes) => {
-      const results: (Job | null)[] = [];
+      const results: (ClusterJob | null)[] = [];
       for (const [at, step] of steps.entries()) {
         for (const id of ids) {
           const terms = { deadlineMs, once: once?.step(`${at} ${id}`) };
@@ -178,13 +187,13 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  preview(id: NodeId, isRemoval: boolean): Job {
+  preview(id: NodeId, isRemoval: boolean): ClusterJob {
     const map = this.#map();
     nodeOf(map, id);
     return this.#preview(map, id, isRemoval);
   }
 
-  previewMachine(name: string, isRemoval: boolean): readonly Job[] {
+  previewMachine(name: string, isRemoval: boolean): readonly ClusterJob[] {
     const present = this.#map();
     const own = nodesOn(present, name);
     const nodes = present.nodes.map((node) =>
@@ -203,7 +212,7 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  #preview(map: ClusterMap, id: NodeId, isRemoval: boolean): Job {
+  #preview(map: ClusterMap, id: NodeId, isRemoval: boolean): ClusterJob {
     const begun = this.jobs()
       .filter(isActive)
       .flatMap(({ moves }) => moves)
@@ -213,7 +222,7 @@ export class JobRequests implements ClusterOperations {
     return { ...job, waiting: stuck.length > 0 ? noPlaceFor(map, stuck) : null };
   }
 
-  async reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<Job> {
+  async reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob> {
     if (once === undefined || (await once.recall()) === null) {
       await this.previewReshape(change);
     }
@@ -225,7 +234,7 @@ export class JobRequests implements ClusterOperations {
     return job;
   }
 
-  #storeReshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<Job> {
+  #storeReshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob> {
     return this.#decide({ deadlineMs, once }, (map, jobs) => {
       const same = sameJob(jobs, change);
       if (same !== undefined) {
@@ -239,7 +248,7 @@ export class JobRequests implements ClusterOperations {
     });
   }
 
-  async previewReshape(change: ShardChange): Promise<Job> {
+  async previewReshape(change: ShardChange): Promise<ClusterJob> {
     const options = this.#options;
     const [loads, sizes] = await Promise.all([options.loads(), options.sizes(), options.catchUp()]);
     const map = options.map() ?? this.#map();
@@ -270,13 +279,13 @@ export class JobRequests implements ClusterOperations {
     };
   }
 
-  undrain(id: NodeId, deadlineMs: number, once?: KeyedChange): Promise<Job | null> {
+  undrain(id: NodeId, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob | null> {
     return this.#decide({ deadlineMs, once }, (map, jobs) =>
       undraining(nodeOf(map, id), map, jobs),
     );
   }
 
-  async cancel(id: number, deadlineMs: number): Promise<Job> {
+  async cancel(id: number, deadlineMs: number): Promise<ClusterJob> {
     if (id >= nextId(this.jobs())) {
       await this.#options.catchUp();
     }
@@ -366,7 +375,7 @@ export class JobRequests implements ClusterOperations {
    */
   #decide<T>(
     { deadlineMs, once }: Terms,
-    decide: (map: ClusterMap, jobs: readonly Job[]) => Decision<T>,
+    decide: (map: ClusterMap, jobs: readonly ClusterJob[]) => Decision<T>,
   ): Promise<T> {
     const { clock, propose } = this.#options;
     return Writes.during(async (writes) => {
@@ -429,9 +438,9 @@ function closing(node: NodeRecord, { epoch }: ClusterMap): Decision<null> {
 function vacating(
   node: NodeRecord,
   map: ClusterMap,
-  jobs: readonly Job[],
+  jobs: readonly ClusterJob[],
   isRemoval: boolean,
-): Decision<Job> {
+): Decision<ClusterJob> {
   const own = leavingJob(jobs, node.id);
   const kind: JobKind = isRemoval ? "remove" : "drain";
   if (own !== undefined && (own.kind === "remove" || !isRemoval)) {
@@ -443,7 +452,11 @@ function vacating(
   return store(job, withState(node, staysDead ? "dead" : "draining"), map);
 }
 
-function undraining(node: NodeRecord, map: ClusterMap, jobs: readonly Job[]): Decision<Job | null> {
+function undraining(
+  node: NodeRecord,
+  map: ClusterMap,
+  jobs: readonly ClusterJob[],
+): Decision<ClusterJob | null> {
   const change = withState(node, "active");
   const own = leavingJob(jobs, node.id);
   return own === undefined
@@ -455,7 +468,11 @@ function undraining(node: NodeRecord, map: ClusterMap, jobs: readonly Job[]): De
  * Returns the jobs that have removed a machine, or none if a node of it is left. Jobs record no
  * machine, so only the ids `NAME` and `NAME.k` can be recognized.
  */
-function endedRemovals({ nodes }: ClusterMap, jobs: readonly Job[], name: string): readonly Job[] {
+function endedRemovals(
+  { nodes }: ClusterMap,
+  jobs: readonly ClusterJob[],
+  name: string,
+): readonly ClusterJob[] {
   const isOwn = (id: string | null): boolean => id === name || id?.replace(/\.\d+$/, "") === name;
   return nodes.some((node) => machineOf(node) === name || isOwn(node.id))
     ? []
@@ -511,7 +528,11 @@ function orderFor(leader: NodeId, voters: readonly NodeId[]): readonly NodeId[] 
   return others.length === 1 ? [...others, leader] : [leader, ...others.toReversed()];
 }
 
-function store(job: Job, change: MapChange | null, { epoch }: ClusterMap): Decision<Job> {
+function store(
+  job: ClusterJob,
+  change: MapChange | null,
+  { epoch }: ClusterMap,
+): Decision<ClusterJob> {
   return {
     result: { ...job, step: job.step + 1 },
     command: { type: "job", job, change, ifEpoch: epoch },
@@ -519,7 +540,7 @@ function store(job: Job, change: MapChange | null, { epoch }: ClusterMap): Decis
 }
 
 /** Throws if only one arc move of a job is left, and it is past its point of no return. */
-function refuseLateCancel(map: ClusterMap, { id, ring }: Job): void {
+function refuseLateCancel(map: ClusterMap, { id, ring }: ClusterJob): void {
   const attempt = ring?.attempt ?? null;
   const isLast = ring?.transfers.filter(isOpen).length === 1;
   if (attempt !== null && isLast && (attempt.isReleased || isPublished(map, attempt.move))) {
@@ -528,7 +549,7 @@ function refuseLateCancel(map: ClusterMap, { id, ring }: Job): void {
   }
 }
 
-function jobIn(jobs: readonly Job[], id: number): Job {
+function jobIn(jobs: readonly ClusterJob[], id: number): ClusterJob {
   const job = jobs.find((each) => each.id === id);
   if (job === undefined) {
     throw new ServiceError("no_such_job", `there is no job ${id}, or it ended long ago`);
@@ -536,12 +557,12 @@ function jobIn(jobs: readonly Job[], id: number): Job {
   return job;
 }
 
-function nextId(jobs: readonly Job[]): number {
+function nextId(jobs: readonly ClusterJob[]): number {
   return (jobs.at(-1)?.id ?? 0) + 1;
 }
 
 /** Returns the job that drains or removes the node, if one is running. */
-function leavingJob(jobs: readonly Job[], id: NodeId): Job | undefined {
+function leavingJob(jobs: readonly ClusterJob[], id: NodeId): ClusterJob | undefined {
   return jobs.find(
     ({ node, kind, state }) =>
       node === id && state === "running" && (kind === "drain" || kind === "remove"),

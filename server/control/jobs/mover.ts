@@ -1,5 +1,5 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { isActive, isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MetaOutcome } from "../../../storage/commands/meta-commands.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
@@ -16,7 +16,7 @@ import { Survey } from "./replicas/survey.ts";
 /** The dependencies of the mover. */
 export interface MoverOptions extends LeaderLoopOptions, Pick<ArcRunnerOptions, "runArcMove"> {
   readonly alignment: Alignment;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   /** Returns for how long other nodes have been silent. */
   readonly silence: Silence;
   readonly isConnected: (id: NodeId) => boolean;
@@ -194,7 +194,7 @@ export class Mover {
     return outcome;
   }
 
-  #noteStages(jobs: readonly Job[]): void {
+  #noteStages(jobs: readonly ClusterJob[]): void {
     const nowMs = this.#options.clock();
     this.#stages = new Map(
       jobs.filter(isActive).map(({ id, moves, ring }) => {

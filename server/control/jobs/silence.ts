@@ -1,5 +1,5 @@
 import type { ClusterMap, NodeRecord, NodeState } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, type Job, jobLimits, newJob } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type ClusterJob, jobLimits, newJob } from "../../../cluster/sharding/jobs.ts";
 import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../../cluster/types.ts";
@@ -81,7 +81,7 @@ export class Silence {
   }
 
   /** Returns whether a node may be dead, or a dead node is connected. */
-  hasNews(map: ClusterMap, jobs: readonly Job[]): boolean {
+  hasNews(map: ClusterMap, jobs: readonly ClusterJob[]): boolean {
     return map.nodes.some((node) => this.#isSilent(node, jobs) || this.#isBack(node));
   }
 
@@ -94,7 +94,7 @@ export class Silence {
    * is the network. But the nodes of a machine that is silent as a whole count as one failure. A
    * reader needs neither condition, because no replica moves when it is dead.
    */
-  nextChange(map: ClusterMap, jobs: readonly Job[], survey: Survey): MapCommand | null {
+  nextChange(map: ClusterMap, jobs: readonly ClusterJob[], survey: Survey): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
     if (back !== undefined) {
       return this.#welcome(back, map, jobs);
@@ -105,7 +105,7 @@ export class Silence {
         kind === "replace" && state === "running" && node !== null && this.ofNode(node) === 0,
     );
     if (needless !== undefined) {
-      const job: Job = { ...needless, state: "cancelling" };
+      const job: ClusterJob = { ...needless, state: "cancelling" };
       return { type: "job", job, change: null, ifEpoch: map.epoch };
     }
     const silent = map.nodes.filter((node) => this.#isSilent(node, jobs));
@@ -140,7 +140,7 @@ export class Silence {
   }
 
   /** Makes a dead node active again, and cancels the replacement of its replicas. */
-  #welcome(node: NodeRecord, map: ClusterMap, jobs: readonly Job[]): MapCommand {
+  #welcome(node: NodeRecord, map: ClusterMap, jobs: readonly ClusterJob[]): MapCommand {
     const own = jobs.filter((job) => job.state === "running" && job.node === node.id);
     const isLeaving = own.some(({ kind }) => kind !== "replace");
     const change = withState(node, isLeaving ? "draining" : "active");
@@ -154,9 +154,9 @@ export class Silence {
    * Returns whether a node has been away for too long. A drained node never is: its drain moves its
    * replicas anyway, and only its state records that it must stay empty when it returns.
    */
-  #isSilent(node: NodeRecord, jobs: readonly Job[]): boolean {
+  #isSilent(node: NodeRecord, jobs: readonly ClusterJob[]): boolean {
     const { id, state } = node;
-    const isRemoved = (job: Job): boolean =>
+    const isRemoved = (job: ClusterJob): boolean =>
       job.kind === "remove" && job.state === "running" && job.node === id;
     const mayDie =
       state === "active" || (state === "draining" && !isReader(node) && jobs.some(isRemoved));

@@ -4,7 +4,7 @@ import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { attemptedMove, type Job } from "../../../cluster/sharding/jobs.ts";
+import { attemptedMove, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
@@ -204,7 +204,7 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
 /** The state of the meta shard on a survivor. */
 interface Meta {
   readonly map: ClusterMap | null;
-  readonly jobs: readonly Job[];
+  readonly jobs: readonly ClusterJob[];
 }
 
 /** Returns the commands of the forced write, which a revived shard applies before any other. */

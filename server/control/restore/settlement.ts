@@ -1,6 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { cutOff, isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { cutOff, isActive, isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
@@ -36,7 +36,7 @@ export interface SettlementOptions extends MarksOptions {
   readonly router: RestoreRouter;
   readonly namespaces: NamespaceLoader;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly recovery: () => Recovery | null;
   readonly access: () => AccessState;
   /** Returns `RestoreMarkCommand.users` of the present restore. */

@@ -1,7 +1,7 @@
 import type { HelloRequest } from "../../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import type { CensusTaker } from "../../control/recovery/census/census.ts";
@@ -16,7 +16,7 @@ export interface JoinRequestsOptions {
   readonly meta: Pick<MetaShard, "propose">;
   readonly log: Log;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly taker: CensusTaker;
   /**
    * Returns whether this node is connected to the instance that the cluster map records for a node.

@@ -3,7 +3,7 @@ import { rules } from "../../../cluster/health/findings.ts";
 import type { ActiveJob, BackupState, NodeFacts } from "../../../cluster/health/state.ts";
 import { type ClusterHealth, judge, severityOf } from "../../../cluster/health/verdict.ts";
 import { combine, loadsOf, withLoads } from "../../../cluster/health/views.ts";
-import { isActive, isOpen, type Job, progressOf } from "../../../cluster/sharding/jobs.ts";
+import { isActive, isOpen, type ClusterJob, progressOf } from "../../../cluster/sharding/jobs.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { BackupStatus } from "../../base/api/backups.ts";
 import { jsonCluster, jsonLoads } from "../../base/api/cluster-json.ts";
@@ -197,7 +197,7 @@ const earlierRelease: NodeFacts = {
   splitFrom: [],
 };
 
-function activeJob({ id, kind, node, waiting, moves, ring }: Job): ActiveJob {
+function activeJob({ id, kind, node, waiting, moves, ring }: ClusterJob): ActiveJob {
   const shares = ring && progressOf(ring);
   const [done, all] = shares
     ? [shares.shareMoved, shares.share]

@@ -1,5 +1,5 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { Machine } from "../node/machine.ts";
 import type { Feature } from "./coverage.ts";
@@ -12,7 +12,7 @@ export function activity(stage: Stage): Part {
   let isOn = false;
   const look = (): void => {
     const { meta, restorer } = stage.informed ?? {};
-    const runs = (fits: (job: Job) => boolean): boolean =>
+    const runs = (fits: (job: ClusterJob) => boolean): boolean =>
       meta?.jobs.some((job) => job.state === "running" && fits(job)) === true;
     const joined = machines.find(({ id }) => id === `n${scenario.nodes + 1}`);
     const states: Partial<Record<Feature, boolean>> = {

@@ -1,5 +1,5 @@
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, type Job } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { Violation } from "../violation.ts";
 import { groupOf } from "./moving.ts";
@@ -15,7 +15,7 @@ const unexplainedMs = 15_000;
 export class JobChecks {
   /** The newest map and jobs that a leader of the meta shard has had. */
   map: ClusterMap | null = null;
-  jobs: readonly Job[] = [];
+  jobs: readonly ClusterJob[] = [];
   readonly #cluster: ScriptedCluster;
   /** For each job, its last step, and the last time at which it progressed or had a reason. */
   readonly #explained = new Map<number, { readonly step: string; readonly atMs: number }>();
@@ -56,7 +56,7 @@ export class JobChecks {
   /**
    * Returns whether only an operator can help a job: a shard has no leader, or too few nodes work.
    */
-  needsOperator({ state }: Job): boolean {
+  needsOperator({ state }: ClusterJob): boolean {
     const cluster = this.#cluster;
     const { nodes = [], shards = [], replicationFactor = 0 } = this.map ?? {};
     const working = nodes.filter(({ id, state }) => {

@@ -1,4 +1,4 @@
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
@@ -25,7 +25,7 @@ export function isJobFault(kind: string): kind is JobFault {
 export class JobFaults {
   readonly #options: JobFaultsOptions;
   /** Jobs as they were at some earlier time, with the epoch of the cluster map. */
-  readonly #seen: { readonly job: Job; readonly epoch: number }[] = [];
+  readonly #seen: { readonly job: ClusterJob; readonly epoch: number }[] = [];
 
   constructor(options: JobFaultsOptions) {
     this.#options = options;

@@ -2,7 +2,7 @@ import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
 import type { Frame } from "../../../cluster/multiraft/transport.ts";
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
@@ -39,7 +39,7 @@ export class Oracle {
   readonly #leaders = new Map<string, NodeId>();
   readonly #committed = new Map<string, number>();
   readonly #jobs = new Map<string, string>();
-  readonly #seenJobs = new WeakSet<Job>();
+  readonly #seenJobs = new WeakSet<ClusterJob>();
   /**
    * Clients write unique values. A second change with the same value means that a write was applied
    * twice.
@@ -176,7 +176,7 @@ export class Oracle {
    * Checks that every step of a job is the same on all nodes. In particular, a late step of an old
    * mover must not replace a newer step.
    */
-  #lookAtJobs(jobs: readonly Job[]): void {
+  #lookAtJobs(jobs: readonly ClusterJob[]): void {
     for (const job of jobs) {
       if (!this.#seenJobs.has(job)) {
         this.#seenJobs.add(job);

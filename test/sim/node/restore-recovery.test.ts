@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isActive, isRingJob, type Job } from "../../../cluster/sharding/jobs.ts";
+import { isActive, isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
@@ -191,7 +191,7 @@ for (const featureLevel of [5, 6]) {
     const { meta } = cluster.node("n1");
     const add = { type: "add", count: 1, request: "r" } as const;
     const { id } = await ask(cluster, "n4", (requests, endMs) => requests.reshape(add, endMs));
-    const isDue = (job: Job) => job.id === id && job.ring?.attempt !== null;
+    const isDue = (job: ClusterJob) => job.id === id && job.ring?.attempt !== null;
     await cluster.until(() => meta.jobs.some(isDue), moveMs);
     freeze(cluster, [metaShard]);
     await ended(cluster, id);

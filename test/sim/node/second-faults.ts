@@ -1,4 +1,4 @@
-import { isActive, type Job, type JobMove } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type ClusterJob, type JobMove } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
 import { Prng } from "../../support/prng.ts";
@@ -184,7 +184,7 @@ class SecondFaults {
     await this.#until(() => false, 3 * replaceAfterMs);
     // Later jobs do not count: the balancer tries a broken node again and again.
     const lastId = checks.jobs.at(-1)?.id ?? 0;
-    const isExcused = (job: Job): boolean =>
+    const isExcused = (job: ClusterJob): boolean =>
       groupOf(this.#cluster, metaShard) === null ||
       (job.waiting !== null && checks.needsOperator(job));
     const open = () =>

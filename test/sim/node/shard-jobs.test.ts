@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
 import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
@@ -19,10 +19,10 @@ async function filled(nodes: number, config: Partial<Config> = two): Promise<Scr
   return cluster;
 }
 
-const add = (cluster: ScriptedCluster, count: number): Promise<Job> =>
+const add = (cluster: ScriptedCluster, count: number): Promise<ClusterJob> =>
   reshape(cluster, { type: "add", count, request: String(cluster.time.now) });
 
-const cancel = (cluster: ScriptedCluster, id: number): Promise<Job> =>
+const cancel = (cluster: ScriptedCluster, id: number): Promise<ClusterJob> =>
   ask(cluster, "n1", (requests, deadlineMs) => requests.cancel(id, deadlineMs));
 
 const idsOf = (cluster: ScriptedCluster) => newestMap(cluster).shards.map(({ id }) => id);
@@ -53,7 +53,7 @@ test("shards come and go without pauses between the moves, and no key moves twic
     ).length;
   assert.equal(jobOf(cluster, added.id).ring?.keys, inShards([3, 4, 5, 6]));
   const startedMs = cluster.time.now;
-  const removals: Job[] = [];
+  const removals: ClusterJob[] = [];
   for (const id of [1, 4, 6]) {
     removals.push(await reshape(cluster, { type: "remove", shard: ShardId(id) }));
   }
@@ -85,7 +85,7 @@ test("a new leader of the meta shard neither prolongs nor shortens the ten minut
   assert.deepEqual(idsOf(cluster), [0, 1]);
 });
 
-const moments: Readonly<Record<string, (cluster: ScriptedCluster, job: Job) => boolean>> = {
+const moments: Readonly<Record<string, (cluster: ScriptedCluster, job: ClusterJob) => boolean>> = {
   "it is named": (_, { ring }) => ring?.shards.length === 1,
   "it leads the group": ({ nodes }) =>
     nodes.some(({ multiRaft }) => multiRaft.replica(ShardId(3))?.raft.isLeader),

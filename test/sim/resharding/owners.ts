@@ -6,7 +6,7 @@ import {
   union,
 } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { circle } from "../../../cluster/sharding/tokens.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Ownership } from "../../../storage/arcs/ownership.ts";
@@ -87,7 +87,7 @@ export class Owners {
 }
 
 /** Checks that a job moves arcs only to its new shards, or only from its removed shard. */
-function checkAttempt({ id, kind, ring }: Job): void {
+function checkAttempt({ id, kind, ring }: ClusterJob): void {
   const move = ring?.attempt?.move;
   if (ring !== undefined && move !== undefined) {
     const [own, other] = kind === "add_shards" ? [move.to, move.from] : [move.from, move.to];

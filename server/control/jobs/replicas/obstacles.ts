@@ -1,6 +1,6 @@
 import type { ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import type { Health } from "../../../../cluster/sharding/group-sizes.ts";
-import type { Job, JobMove, ReplicaMove } from "../../../../cluster/sharding/jobs.ts";
+import type { ClusterJob, JobMove, ReplicaMove } from "../../../../cluster/sharding/jobs.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
 import type { GroupReport } from "./node-report.ts";
 import type { Survey } from "./survey.ts";
@@ -119,7 +119,7 @@ export function healthOf({ survey, silentMs }: Surroundings): Health {
 }
 
 /** Returns what a job with these moves waits for. Null if one of its moves progresses. */
-export function reasonOf(moves: Job["moves"]): string | null {
+export function reasonOf(moves: ClusterJob["moves"]): string | null {
   const moving = moves.filter(({ state }) => state === "moving");
   const planned = moves.filter(({ state }) => state === "planned");
   const first = [...moving, ...planned].find(({ waiting }) => waiting !== null);

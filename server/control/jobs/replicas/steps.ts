@@ -8,7 +8,7 @@ import { fitsFactor, keepsDeadVoter } from "../../../../cluster/sharding/group-s
 import {
   isActive,
   isOpen,
-  type Job,
+  type ClusterJob,
   type JobKind,
   jobLimits,
   type JobMove,
@@ -38,13 +38,13 @@ export type JobCommand = Extract<MapCommand, { readonly type: "job" }>;
 /** Everything on which the next step of a job depends. */
 export interface World extends Surroundings {
   readonly map: ClusterMap;
-  readonly jobs: readonly Job[];
+  readonly jobs: readonly ClusterJob[];
   /** Time without a connection to a node after which a move uses another node instead. */
   readonly patienceMs: number;
   /** Returns whether a replica on a connected node has not followed its leader for too long. */
   readonly isLost: (shard: ShardId, id: NodeId) => boolean;
   /** Returns whether no move of a job has begun or ended for some seconds. */
-  readonly isSlow: (job: Job) => boolean;
+  readonly isSlow: (job: ClusterJob) => boolean;
 }
 
 /** A step begins no further move when it changes this many shards, so that it stays short. */
@@ -79,14 +79,14 @@ export function nextStep(world: World): JobCommand | null {
 }
 
 /** Returns whether the code in ../shards plans the moves of a job, and ends it. */
-function hasPlanner({ ring, resize }: Job): boolean {
+function hasPlanner({ ring, resize }: ClusterJob): boolean {
   return ring !== undefined || resize !== undefined;
 }
 
 /** Computes the next step of one job. */
 class Step {
   readonly #world: World;
-  readonly #job: Job;
+  readonly #job: ClusterJob;
   readonly #machines: Machines;
   readonly #moves: JobMove[];
   /** Moves in progress, of all jobs. */
@@ -98,7 +98,7 @@ class Step {
    */
   readonly #places = new Map<ShardId, ShardReplicas>();
 
-  constructor(world: World, job: Job) {
+  constructor(world: World, job: ClusterJob) {
     this.#world = world;
     this.#job = job;
     this.#machines = new Machines(world.map);
@@ -142,7 +142,7 @@ class Step {
   }
 
   /** Returns the command that stores the job with these changes. Null if nothing has changed. */
-  #command(changes: Partial<Job>, change: MapChange | null): JobCommand | null {
+  #command(changes: Partial<ClusterJob>, change: MapChange | null): JobCommand | null {
     const job = { ...this.#job, moves: this.#moves, ...changes };
     const isSame =
       change === null &&
@@ -316,7 +316,7 @@ class Step {
   }
 
   /** Returns all jobs that have not ended, with the changes of this step. */
-  #activeJobs(): readonly Job[] {
+  #activeJobs(): readonly ClusterJob[] {
     const others = this.#world.jobs.filter(({ id }) => id !== this.#job.id).filter(isActive);
     return [...others, { ...this.#job, moves: this.#moves }];
   }

@@ -1,7 +1,7 @@
 import { messageOf } from "../../../../cluster/errors.ts";
 import type { ArcMove } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
-import { isActive, type Job } from "../../../../cluster/sharding/jobs.ts";
+import { isActive, type ClusterJob } from "../../../../cluster/sharding/jobs.ts";
 import { isPublished } from "../../../../cluster/sharding/shard-changes.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import type { Log } from "../../../base/runtime/log.ts";
@@ -14,7 +14,7 @@ export interface ArcRunnerOptions {
   readonly clock: () => number;
   readonly map: () => ClusterMap | null;
   readonly alignment: Pick<Alignment, "allows" | "signal">;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly propose: (command: MapCommand) => Promise<MetaOutcome>;
   /** Moves the rows and the ownership of arcs. May be repeated at any stage, from any node. */
   readonly runArcMove: (move: ArcMove, control: ArcMoveControl) => Promise<ArcMoveEnd>;
@@ -75,7 +75,7 @@ export class ArcRunner {
   }
 
   /** Returns whether a job may begin an attempt, or has to pause after a refusal. */
-  mayAttempt({ id }: Job): boolean {
+  mayAttempt({ id }: ClusterJob): boolean {
     return this.#refused.job !== id || this.#options.clock() >= this.#refused.untilMs;
   }
 

@@ -17,7 +17,7 @@ import {
 import {
   isActive,
   isRingJob,
-  type Job,
+  type ClusterJob,
   jobLimits,
   newJob,
   plannedMove,
@@ -39,7 +39,7 @@ import type { ShardChange } from "../../../base/api/operations.ts";
 import { behindText, leavingShards, tooFewNodes } from "./reasons.ts";
 
 /** Returns the job that an earlier copy of a request has started. */
-export function sameJob(jobs: readonly Job[], change: ShardChange): Job | undefined {
+export function sameJob(jobs: readonly ClusterJob[], change: ShardChange): ClusterJob | undefined {
   if (change.type === "add") {
     const same = jobs.find(({ ring }) => ring?.request === change.request);
     if (same !== undefined && same.ring?.count !== change.count) {
@@ -55,7 +55,11 @@ export function sameJob(jobs: readonly Job[], change: ShardChange): Job | undefi
 }
 
 /** Returns the job for a request, without a plan. Throws if the request is impossible. */
-export function jobFor(map: ClusterMap, jobs: readonly Job[], change: ShardChange): Job {
+export function jobFor(
+  map: ClusterMap,
+  jobs: readonly ClusterJob[],
+  change: ShardChange,
+): ClusterJob {
   const active = jobs.filter(isActive);
   const id = (jobs.at(-1)?.id ?? 0) + 1;
   if (change.type === "resize") {
@@ -81,10 +85,10 @@ export function jobFor(map: ClusterMap, jobs: readonly Job[], change: ShardChang
 /** Returns a job of `jobFor` with the plan that it would get if it began now. */
 export function* withPlan(
   map: ClusterMap,
-  jobs: readonly Job[],
-  job: Job,
+  jobs: readonly ClusterJob[],
+  job: ClusterJob,
   isConnected: (id: NodeId) => boolean,
-): Sliced<Job> {
+): Sliced<ClusterJob> {
   const health: Health = { mayTake: isConnected, isDown: (_, id) => !isConnected(id) };
   const world = { map, silentMs: (id: NodeId) => Number(!isConnected(id)) };
   if (!isRingJob(job)) {
@@ -121,7 +125,7 @@ export function* withPlan(
   return { ...job, moves: all, waiting, ring };
 }
 
-function checkFactor(map: ClusterMap, active: readonly Job[], factor: number): void {
+function checkFactor(map: ClusterMap, active: readonly ClusterJob[], factor: number): void {
   const other = active.find(({ kind }) => kind === "resize");
   if (other !== undefined) {
     refuse(`job ${other.id} changes the replication factor: wait until it has ended, or cancel it`);
@@ -133,7 +137,7 @@ function checkFactor(map: ClusterMap, active: readonly Job[], factor: number): v
   }
 }
 
-function checkAdding(map: ClusterMap, active: readonly Job[], count: number): void {
+function checkAdding(map: ClusterMap, active: readonly ClusterJob[], count: number): void {
   const queued = active.filter(isRingJob).filter(({ ring }) => ring.shards.length === 0);
   const existing = map.shards.filter(isDataShard).length;
   const present = queued.reduce((sum, { ring }) => sum + ring.count, existing);
@@ -146,7 +150,7 @@ function checkAdding(map: ClusterMap, active: readonly Job[], count: number): vo
   }
 }
 
-function checkRemoving(map: ClusterMap, active: readonly Job[], id: ShardId): void {
+function checkRemoving(map: ClusterMap, active: readonly ClusterJob[], id: ShardId): void {
   const shard = map.shards.find((each) => each.id === id);
   if (id === metaShard) {
     refuse("shard 0 holds the cluster map, and cannot be removed");

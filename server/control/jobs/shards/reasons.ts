@@ -1,18 +1,18 @@
 import type { ArcMove } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap, ShardReplicas } from "../../../../cluster/sharding/cluster-map.ts";
-import { type Job, jobBefore } from "../../../../cluster/sharding/jobs.ts";
+import { type ClusterJob, jobBefore } from "../../../../cluster/sharding/jobs.ts";
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
 import { lackOfPlace } from "../../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 
 /** Returns the shards that these jobs remove. */
-export function leavingShards(jobs: readonly Job[]): ReadonlySet<ShardId> {
+export function leavingShards(jobs: readonly ClusterJob[]): ReadonlySet<ShardId> {
   const removals = jobs.filter(({ kind }) => kind === "remove_shard");
   return new Set(removals.flatMap(({ ring }) => ring?.shards ?? []));
 }
 
 /** Says which job changes the ring before the job `id` does. Null if none does. */
-export function behindText(jobs: readonly Job[], id: number): string | null {
+export function behindText(jobs: readonly ClusterJob[], id: number): string | null {
   const before = jobBefore(jobs, id);
   return before === undefined ? null : `job ${before.id} changes the shards first`;
 }

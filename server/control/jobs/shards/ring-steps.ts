@@ -13,7 +13,7 @@ import {
   type MoveAttempt,
   isActive,
   isOpen,
-  type Job,
+  type ClusterJob,
   type JobTransfer,
   plannedMove,
   plannedTransfer,
@@ -275,7 +275,7 @@ class RingStep {
   }
 
   /** Returns the command that stores the job with these changes. Null if nothing has changed. */
-  #command(changes: Partial<Job>, change: MapChange | null = null): JobCommand | null {
+  #command(changes: Partial<ClusterJob>, change: MapChange | null = null): JobCommand | null {
     const { state, waiting, moves, ring } = this.#job;
     // Open replica moves give the reason. Two writers would replace each other's text for ever.
     const kept = moves.some(isOpen) ? { waiting } : {};

@@ -1,7 +1,7 @@
 import { ownersOf, type Sliced } from "../../../../cluster/sharding/arc-plan.ts";
 import { hashCount } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import { inMiB, roomsOf } from "../../../data/large/room.ts";
 import type { LoadByNode } from "../../../routing/node-loads.ts";
@@ -12,7 +12,7 @@ import type { LoadByNode } from "../../../routing/node-loads.ts";
  */
 export function* lackOfRoom(
   map: ClusterMap,
-  job: Job,
+  job: ClusterJob,
   sizes: ReadonlyMap<ShardId, number>,
   loads: LoadByNode,
 ): Sliced<string | null> {
@@ -39,7 +39,7 @@ export function* lackOfRoom(
     : `node ${room.name} needs about ${inMiB(room.needed)} of disk space for this job, and can use ${inMiB(room.usable)}: free some space, or give it a larger disk`;
 }
 
-function needsOfCopies(job: Job, bytesOf: (shard: ShardId) => number): Map<NodeId, number> {
+function needsOfCopies(job: ClusterJob, bytesOf: (shard: ShardId) => number): Map<NodeId, number> {
   const needs = new Map<NodeId, number>();
   for (const { shard, to } of job.moves) {
     to.forEach((node) => needs.set(node, (needs.get(node) ?? 0) + bytesOf(shard)));
@@ -53,7 +53,7 @@ function needsOfCopies(job: Job, bytesOf: (shard: ShardId) => number): Map<NodeI
  */
 function needsOfArcs(
   map: ClusterMap,
-  { moves, ring }: Job,
+  { moves, ring }: ClusterJob,
   bytesOf: (from: ShardId, hashes: number) => number,
 ): Map<NodeId, number> {
   const holders = new Map(map.shards.map(({ id, voters }) => [id, voters]));

@@ -5,7 +5,7 @@ import {
   isActive,
   isOpen,
   isRingJob,
-  type Job,
+  type ClusterJob,
   jobLimits,
   plannedMove,
   type Resize,
@@ -64,7 +64,7 @@ export class ShardSteps {
   }
 
   /** Returns whether a retired shard is new to this node, or a shard is due to be deleted. */
-  hasNews(map: ClusterMap, jobs: readonly Job[]): boolean {
+  hasNews(map: ClusterMap, jobs: readonly ClusterJob[]): boolean {
     return map.shards.some((shard) =>
       shard.retired === true
         ? !this.#retiredSince.has(shard.id) || this.#isDue(shard.id)
@@ -134,8 +134,9 @@ function times(
 }
 
 /** Returns whether a job that was cut off has left a new shard without keys. */
-function isLeftOver(shard: ShardRecord, jobs: readonly Job[]): boolean {
-  const isOf = ({ state, ring }: Job) => state === "cancelled" && ring?.shards.includes(shard.id);
+function isLeftOver(shard: ShardRecord, jobs: readonly ClusterJob[]): boolean {
+  const isOf = ({ state, ring }: ClusterJob) =>
+    state === "cancelled" && ring?.shards.includes(shard.id);
   return isUnfilled(shard) && jobs.some(isOf);
 }
 
@@ -146,12 +147,12 @@ function isLeftOver(shard: ShardRecord, jobs: readonly Job[]): boolean {
  * Cancelling has restored the old factor in the map. The job then shrinks the groups that have
  * grown. The balancer enlarges those that have shrunk.
  */
-function* resizeStep(world: World, job: Job, resize: Resize): Sliced<JobCommand | null> {
+function* resizeStep(world: World, job: ClusterJob, resize: Resize): Sliced<JobCommand | null> {
   if (job.moves.some(isOpen)) {
     return null;
   }
   const { map } = world;
-  const store = (changes: Partial<Job>): JobCommand => {
+  const store = (changes: Partial<ClusterJob>): JobCommand => {
     const next = { ...job, waiting: null, ...changes };
     return { type: "job", job: next, change: null, ifEpoch: map.epoch };
   };

@@ -1,5 +1,5 @@
 import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import type { Job } from "../../../../cluster/sharding/jobs.ts";
+import type { ClusterJob } from "../../../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { ClusterEvent } from "../../../base/api/events.ts";
 import type { Log } from "../../../base/runtime/log.ts";
@@ -10,7 +10,7 @@ import { openMoves, shardNames } from "./last-copy.ts";
 export interface DiagnosisOptions {
   readonly taker: CensusTaker;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly Job[];
+  readonly jobs: () => readonly ClusterJob[];
   readonly hasLeader: (shard: ShardId) => boolean;
   /** Returns whether the map makes this node a voter of the shard, although it lacks the data. */
   readonly lacks: (shard: ShardRecord) => boolean;

@@ -1,6 +1,11 @@
 import { isBanned } from "../../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import { isActive, isOpen, type Job, type JobMove } from "../../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  isOpen,
+  type ClusterJob,
+  type JobMove,
+} from "../../../../cluster/sharding/jobs.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { Census, Copy } from "./census.ts";
 
@@ -15,7 +20,7 @@ const namedMax = 8;
 export function lastCopyObjection(
   { id, instanceId }: NodeRecord,
   map: ClusterMap,
-  jobs: readonly Job[],
+  jobs: readonly ClusterJob[],
   census: Census,
 ): string | null {
   if (isBanned({ instanceId })) {
@@ -53,7 +58,7 @@ export function lastCopyObjection(
 }
 
 /** Returns the moves of replicas that have not ended. */
-export function openMoves(jobs: readonly Job[]): readonly JobMove[] {
+export function openMoves(jobs: readonly ClusterJob[]): readonly JobMove[] {
   return jobs.filter(isActive).flatMap(({ moves }) => moves.filter(isOpen));
 }
 

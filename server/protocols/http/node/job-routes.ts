@@ -4,7 +4,7 @@ import type { jobSchema, ringSchema } from "../../../../cluster/documents/operat
 import type { Static } from "../../../../cluster/documents/schema.ts";
 import {
   isActive,
-  type Job,
+  type ClusterJob,
   progressOf,
   type RingWork,
 } from "../../../../cluster/sharding/jobs.ts";
@@ -201,12 +201,12 @@ const shardRoutes: Routes = (app, kit) => {
 /** Sends the job after each of its steps, until it has ended. */
 async function follow(
   kit: RouteKit,
-  first: Job,
+  first: ClusterJob,
   stream: EventStream,
   signal: AbortSignal,
 ): Promise<void> {
   let sentStep = -1;
-  for (let job: Job | undefined = first; job !== undefined && !signal.aborted;) {
+  for (let job: ClusterJob | undefined = first; job !== undefined && !signal.aborted;) {
     // Begin to wait before sending the event. Otherwise a change during the sending would be
     // missed.
     const changed = kit.service.operations.jobsChanged(signal);
@@ -253,7 +253,7 @@ function jsonJob({
   moves,
   ring,
   resize,
-}: Job): Static<typeof jobSchema> {
+}: ClusterJob): Static<typeof jobSchema> {
   return {
     job_id: id,
     kind,
