@@ -13,6 +13,8 @@ export type Write = (...request: Request) => Promise<Readonly<Record<string, str
 interface Content {
   /** A route that a release must have for this kind. */
   readonly route: string;
+  /** The feature level of this kind, if its route is older. */
+  readonly level?: number;
   /** The node stores this kind only with the flags for this feature. */
   readonly needs?: "continuous backup" | "issuer";
   /** Stores the data, and returns the requests that find it. */
@@ -30,6 +32,8 @@ export const contents: readonly Content[] = [
   { route: "POST /v1/restores", store: payloads },
   { route: "GET /v1/terraform-versions/{}", store: terraformVersions },
   { route: "PUT /v1/users/{}/limit", needs: "issuer", store: accessTerms },
+  { route: "PUT /v1/queues/{}", level: 7, store: appointments },
+  { route: "POST /v1/batch", level: 7, store: answersOfOtherRoutes },
   // Last, so that the feeds are as continuous backup has left them.
   { route: "GET /v1/backups/stored", needs: "continuous backup", store: feeds },
 ];
@@ -132,6 +136,31 @@ async function jobStates(write: Write): Promise<readonly Probe[]> {
     [200, `PATCH /v1/queues/{j}/2?token=${token}`, { error: "no" }],
     [200, "GET /v1/queues/{j}failed/?jobs=true"],
   ];
+}
+
+async function appointments(write: Write): Promise<readonly Probe[]> {
+  const at = new Date(Date.now() + 364 * 86_400_000).toISOString();
+  await write(`PUT /v1/kv/{a}/1?at=${at}`, "at a time of day");
+  // The job is due in the tests of later years, so no probe asks for its state.
+  return [[200, "GET /v1/kv/{a}/1"]];
+}
+
+/** Each repetition would give another answer if its request were applied again. */
+async function answersOfOtherRoutes(write: Write): Promise<readonly Probe[]> {
+  await write("PUT /v1/ttl-groups/{r}group?ttl=1d");
+  const { token } = await write("POST /v1/locks/r", { owner: "a", ttl: "1d" });
+  await write("PUT /v1/roles/gone", { grants: [] });
+  const operations = [1, 2].map((at) => ({ op: "increment", key: `{r}${at}` }));
+  const requests: readonly Request[] = [
+    ["POST /v1/batch", { operations }, { "idempotency-key": "batch" }],
+    ["DELETE /v1/ttl-groups/{r}group", null, { "idempotency-key": "group" }],
+    [`DELETE /v1/locks/r?owner=a&token=${token}`, null, { "idempotency-key": "lock" }],
+    ["DELETE /v1/roles/gone", null, { "idempotency-key": "role" }],
+  ];
+  for (const request of requests) {
+    await write(...request);
+  }
+  return [...requests.map((each): Probe => [200, ...each]), [200, "GET /v1/kv?prefix={r}"]];
 }
 
 /** Returns a key and its value for the JSON form of etcd's API. */

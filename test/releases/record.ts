@@ -35,8 +35,13 @@ async function recordDirectory(
     ? await checkout.run(data, (url) => users(writerTo(url, {})))
     : { probes: [], administrator: {} };
   const { administrator } = access;
+  const cluster = await checkout.run(data, (url) =>
+    writerTo(url, administrator)("GET /v1/cluster"),
+  );
+  const level = Number(cluster["feature_level"] ?? 1);
+  const stored = contents.filter((each) => has(each.route) && (each.level ?? 1) <= level);
   // Each start moves the earlier data from LevelDB's log to its tables, so that both have some.
-  for (const { store, needs } of contents.filter(({ route }) => has(route))) {
+  for (const { store, needs } of stored) {
     const flags = needs === undefined ? [] : flagsFor[needs];
     lists.push(await checkout.run(data, (url) => store(writerTo(url, administrator)), flags));
   }
