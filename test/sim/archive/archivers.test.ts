@@ -2,10 +2,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
+import { reportCall } from "../../../server/control/backup/continuous/archive-report.ts";
 import { surveyArchive } from "../../../storage/backup/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
+import { on } from "../node/going-back.ts";
 import { recordsIn } from "../node/memory-archive.ts";
 import { leaderOf } from "../node/moving.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
@@ -86,4 +88,16 @@ test("continuous backup ends when the last node has given up the setting", async
     cluster.nodes.map(({ archiver }) => archiver.status()),
     [null, null, null],
   );
+});
+
+test("no node gives release 0.5.0 a report with a presence, not even one that it has heard", async () => {
+  const cluster = await startAt(3, () => ({ shards: 1, ...continuous }), 6);
+  await takeBase(cluster);
+  for (const [at, { env }] of cluster.nodes.entries()) {
+    const report = await on(cluster, `n${((at + 1) % 3) + 1}`, ({ peers }) =>
+      peers.ask(reportCall, env.nodeId, new Uint8Array(0), { timeoutMs: 1000 }),
+    );
+    assert.ok(report !== null);
+    assert.equal(report.presence, undefined, env.nodeId);
+  }
 });

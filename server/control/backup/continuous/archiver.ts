@@ -339,8 +339,10 @@ export class Archiver implements ContinuousBackup {
     this.#pointMs = isRestorable ? atMs : this.#pointMs;
   }
 
-  #learn(marks: ArchiveMarks, storedMs: number): void {
-    this.#options.onArchived((this.#marks = marks));
+  /** Keeps only the marks of a report. Its other parts are not for every node that asks this one. */
+  #learn({ revision, namespaces }: ArchiveMarks, storedMs: number): void {
+    this.#marks = { revision, namespaces };
+    this.#options.onArchived(this.#marks);
     this.#storedMs = Math.max(this.#storedMs, storedMs);
   }
 
