@@ -11,6 +11,8 @@ import {
 } from "../server/repeat-table.ts";
 import { startCluster, startMaxMs } from "../support/cluster.ts";
 import { contextsIn, launchFlotilla, runOn } from "../support/command.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { startProxy } from "../support/proxy.ts";
 
@@ -182,6 +184,10 @@ test("A request for keys, locks, jobs or states changes nothing after a switchov
     for (const at of operation.scenes.keys()) {
       all.push(await play(operation, at, url, other));
     }
+  });
+  await eventually("a base", limits.jobMs, async () => {
+    const { continuous } = await other("GET /v1/backups");
+    return continuous.point_at;
   });
   const successor = standby.urls.join();
   const words = ["restore", target, "--follow", `--endpoints=${successor}`];

@@ -105,7 +105,7 @@ test("In a script, the command", async (context) => {
     await expect("flotilla del d/1 d/3 --dry-run", 0, /^d\/1\n1 key would be/);
     const lossy = () => startLossyProxy(context, url, firstWrite());
     await expect(`flotilla del --prefix d/ -e ${await lossy()}`, 0, /^2 keys deleted/);
-    await expect(`flotilla user delete u -e ${await lossy()}`, 0, /it is gone/);
+    await expect(`flotilla user delete u -e ${await lossy()}`, 0, /^deleted/);
     const failing = await startScriptedNode(
       context,
       answers(200, { schedule: null }),
