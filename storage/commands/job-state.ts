@@ -97,8 +97,12 @@ export function jobWithRest(
   if (record.job === undefined) {
     return undefined;
   }
-  const { isSuspect: _, ...job } = record.job;
-  return job.delayMs > 0 ? { ...job, delayMs: Math.max(1, left(job.delayMs)) } : unlessNew(job);
+  const { isSuspect, ...job } = record.job;
+  if (job.delayMs > 0) {
+    return { ...job, delayMs: Math.max(1, left(job.delayMs)) };
+  }
+  // Feeds and restores use the result, so every state of release 0.5.0 stays, even an empty one.
+  return isSuspect ? unlessNew(job) : job;
 }
 
 /** Returns the feature that a command needs to carry the state of a job. */

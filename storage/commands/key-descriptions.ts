@@ -36,7 +36,14 @@ import {
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { readManifest, withManifest, writeManifest } from "./manifest.ts";
-import { featureOfJob, isDelayed, readJobState, withJob, writeJobState } from "./job-state.ts";
+import {
+  featureOfJob,
+  isDelayed,
+  readJobState,
+  unlessNew,
+  withJob,
+  writeJobState,
+} from "./job-state.ts";
 
 /* The binary forms and the rows of the commands in key-commands.ts. */
 
@@ -293,10 +300,11 @@ export const singleDescriptions: Descriptions<SingleCommand> = {
     ...operationForms.put,
     grows: always,
     feature: (command) => {
-      if (command.keepsDelay) {
+      const { job, large } = command;
+      // An empty state asks for another run without a delay. Release 0.5.0 would store it.
+      if (command.keepsDelay || (job !== undefined && unlessNew(job) === undefined)) {
         return "job_starts";
       }
-      const { job, large } = command;
       return job ? featureOfJob(job) : large ? "large_values" : onKey.feature(command);
     },
     deadline: (command, shard) =>

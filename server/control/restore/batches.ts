@@ -8,10 +8,10 @@ import type {
 } from "../../../storage/backup/records.ts";
 import { lockOfAnswer, type StampedLock } from "../../../storage/backup/lock-records.ts";
 import { CodecError } from "../../../storage/codec/wire-codec.ts";
-import { groupTtlMs } from "../../../storage/commands/commands.ts";
+import { type CommandResult, groupTtlMs } from "../../../storage/commands/commands.ts";
 import { lockValueBytesMax } from "../../../storage/commands/lock-commands.ts";
 import { type MovedLock, movedLockBytes } from "../../../storage/commands/moved-locks.ts";
-import { decodeOutcome } from "../../../storage/commands/outcome-codec.ts";
+import { decodeOutcome, featureOfResult } from "../../../storage/commands/outcome-codec.ts";
 import type {
   RestoredAnswer,
   RestoredKey,
@@ -180,8 +180,13 @@ export class RestoreBatches {
       return;
     }
     const mayDelete = this.#attempt !== null && hasFeature(this.#table.featureLevel, "fed_answers");
-    if (name.length !== nameBytes || !(outcome.length === 0 ? mayDelete : isOutcome(outcome))) {
+    if (name.length !== nameBytes || (outcome.length === 0 && !mayDelete)) {
       throw malformed("a kept answer is malformed");
+    }
+    if (outcome.length > 0) {
+      // Every replica decodes the answer when it applies a retry.
+      const feature = featureOfResult(checkedResult(outcome));
+      requireFeature(this.#table, feature, "a kept answer of this backup");
     }
     // Without a resource, the retry may arrive at any shard.
     const { shards, ring } = this.#table;
@@ -253,15 +258,12 @@ function divided(locks: readonly MovedLock[]): MovedLock[][] {
   return batches;
 }
 
-function isOutcome(bytes: Uint8Array): boolean {
+/** Returns the result in a kept answer. Throws if it is malformed. */
+function checkedResult(outcome: Uint8Array): CommandResult {
   try {
-    decodeOutcome(bytes);
-    return true;
+    return decodeOutcome(outcome).result;
   } catch (error) {
-    if (error instanceof CodecError) {
-      return false;
-    }
-    throw error;
+    throw error instanceof CodecError ? malformed("a kept answer is malformed") : error;
   }
 }
 
