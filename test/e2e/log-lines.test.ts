@@ -19,9 +19,10 @@ test("nodes log one line for each event that a person cares about", async (conte
     onLine: (_id, line) => lines.push(JSON.parse(line) as Line),
   });
   // These lines depend on the speed of the machine: a node may start slowly or stall, and the
-  // leaderships may gather before the next step of the test.
+  // leaderships may gather before the next step of the test. The comparison of the rows ends
+  // in the background.
   const timed =
-    /^(waiting for the other nodes|handing over shards|this process was paused|still no connection)/;
+    /^(waiting for the other nodes|handing over shards|this process was paused|still no connection|compared the rows)/;
   const linesOf = (id: string): readonly string[] =>
     lines
       .filter(({ node, msg }) => node === id && !timed.test(msg))
