@@ -137,7 +137,30 @@ export class Transactions {
 
   #check(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
     const refusal = this.#preconditionRefusal(operations);
-    return refusal === null ? this.#checkValues(operations) : { refusal, bytes: 0 };
+    const checked = refusal === null ? this.#checkValues(operations) : { refusal, bytes: 0 };
+    return { ...checked, refusal: checked.refusal ?? this.#sparedRefusal(operations) };
+  }
+
+  /**
+   * Checks the updates that follow a deletion which spares its key. `#checkValues` must count such
+   * a key as deleted, because replicas of release 0.5.0 add up the sizes in that way.
+   */
+  #sparedRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {
+    const branch = this.#withHolders(operations);
+    if (!branch.some(({ spares }) => spares)) {
+      return null;
+    }
+    const draft = { keys: new Draft(this.#options.keys), groups: { join: noRevision } };
+    for (const [at, operation] of branch.entries()) {
+      if (operation.type === "increment" || operation.type === "append") {
+        const value = updated(draft.keys.find(operation.key).record, operation);
+        if (!(value instanceof Uint8Array)) {
+          return { at, result: value };
+        }
+      }
+      operate(operation, draft, noRevision);
+    }
+    return null;
   }
 
   #preconditionRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {

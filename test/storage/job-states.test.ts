@@ -261,3 +261,19 @@ describe("A search for free jobs", () => {
     }
   });
 });
+
+describe("A job that its holder's transaction deletes in vain", () => {
+  const updates = {
+    not_a_number: make.increment("q/1", 1n),
+    value_too_large: make.append("q/1", "more", { valueBytesMax: 5 }),
+  };
+  for (const [refusal, update] of Object.entries(updates)) {
+    it(`keeps its value, so a later ${update.type} can be refused`, async () => {
+      const harness = await started();
+      const { fence } = take(harness);
+      harness.run(make.put("q/1", "new"));
+      const result = harness.run(transaction(make.delete("q/1", { fence }), update));
+      assert.deepEqual([result.type, valueOf(harness)], [refusal, "new"]);
+    });
+  }
+});
