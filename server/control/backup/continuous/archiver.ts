@@ -339,7 +339,7 @@ export class Archiver implements ContinuousBackup {
     this.#pointMs = isRestorable ? atMs : this.#pointMs;
   }
 
-  /** Keeps only the marks of a report. Its other parts are not for every node that asks this one. */
+  /** Keeps only the marks of a report. Its other parts are not for every node that asks. */
   #learn({ revision, namespaces }: ArchiveMarks, storedMs: number): void {
     this.#marks = { revision, namespaces };
     this.#options.onArchived(this.#marks);
