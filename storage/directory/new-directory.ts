@@ -71,7 +71,7 @@ const shownMax = 3;
 
 /** Names of all that a node writes into its directory, except its identity. */
 const nodeNames =
-  /^(flotilla\.json\..*new|(store|log)(\.garbage.*)?|payloads|witness|reserve|(peers|starts)(\.new)?|seen|voters(\.new)?|damaged(\.keys.*)?)$/;
+  /^(flotilla\.json\..*new|(store|log)(\.garbage.*)?|payloads|witness|reserve|(peers|starts|terms|voters)(\.new)?|seen|damaged(\.keys.*)?)$/;
 
 /**
  * Names of files that an interrupted first start leaves behind, of the folder of further processes,
