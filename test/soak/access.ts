@@ -30,6 +30,9 @@ export async function addLimitedUser(stage: Stage): Promise<string> {
   return String((await send("POST", "/v1/users/heir/tokens", {}))["token"]);
 }
 
+/** The key may be deleted, and a node that was frozen may find that a request took too long. */
+const harmless = new Set([404, 408]);
+
 /** Sends twice as many reads as the limit allows in a second. */
 export async function exceedLimit(stage: Stage, token: string, node: number): Promise<void> {
   const headers = { authorization: `Bearer ${token}` };
@@ -41,7 +44,7 @@ export async function exceedLimit(stage: Stage, token: string, node: number): Pr
       stage.count("reads within the limit");
     } else if (answer?.text.includes('"rate_limited"')) {
       stage.count("reads over the limit");
-    } else if (answer !== null && answer.status !== 404 && answer.status < 500) {
+    } else if (answer !== null && !harmless.has(answer.status) && answer.status < 500) {
       stage.options.onSurprise(`the user with a limit got ${answer.text}`);
     }
   });
