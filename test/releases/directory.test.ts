@@ -11,21 +11,28 @@ import { send, unpack, type RecordedDirectory } from "./directory.ts";
 const recorded = join(import.meta.dirname, "recorded");
 const checkout = new Checkout(join(import.meta.dirname, "../.."));
 
+/** The revision of a namespace, which rises at each start from feature level 7 on. */
+const namespaceRevision = /\.(header|namespaces)\.revision$/;
+
 /** Returns the members of `now` that `before` also has, in the form that they had then. */
-function asBefore(now: unknown, before: unknown, isAfterWrite: boolean, name = ""): unknown {
+function asBefore(now: unknown, before: unknown, isAfterWrite: boolean, path = ""): unknown {
+  const name = path.slice(path.lastIndexOf(".") + 1);
   if (Array.isArray(now) && Array.isArray(before)) {
-    return now.map((each, at) => asBefore(each, before[at], isAfterWrite));
+    return now.map((each, at) => asBefore(each, before[at], isAfterWrite, path));
   }
   if (typeof now === "object" && now !== null && typeof before === "object" && before !== null) {
     const members = new Map(Object.entries(now));
     return Object.fromEntries(
       Object.entries(before).map(([each, old]) => [
         each,
-        asBefore(members.get(each), old, isAfterWrite, each),
+        asBefore(members.get(each), old, isAfterWrite, `${path}.${each}`),
       ]),
     );
   }
   if (isAfterWrite && /revision|token/.test(name) && typeof now === "string") {
+    return before;
+  }
+  if (namespaceRevision.test(path) && Number(now) > Number(before)) {
     return before;
   }
   if (name === "expires_in_ms" && typeof now === "number" && typeof before === "number") {
