@@ -13,6 +13,8 @@ const checkout = new Checkout(join(import.meta.dirname, "../.."));
 
 /** The revision of a namespace, which rises at each start from feature level 7 on. */
 const namespaceRevision = /\.(header|namespaces)\.revision$/;
+/** Only a recording of level 7 has a revision of a namespace that is this high. */
+const risenRevisionMin = 1e13;
 
 /** Returns the members of `now` that `before` also has, in the form that they had then. */
 function asBefore(now: unknown, before: unknown, isAfterWrite: boolean, path = ""): unknown {
@@ -32,7 +34,8 @@ function asBefore(now: unknown, before: unknown, isAfterWrite: boolean, path = "
   if (isAfterWrite && /revision|token/.test(name) && typeof now === "string") {
     return before;
   }
-  if (namespaceRevision.test(path) && Number(now) > Number(before)) {
+  const mayRise = namespaceRevision.test(path) && Number(before) >= risenRevisionMin;
+  if (mayRise && Number(now) > Number(before)) {
     return before;
   }
   if (name === "expires_in_ms" && typeof now === "number" && typeof before === "number") {
