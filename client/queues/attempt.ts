@@ -1,6 +1,6 @@
 /** Runs the function of `work` for one job, and decides what becomes of the job. */
 import { callSafely } from "../connection.ts";
-import { hasCode, NotDoneError } from "../errors.ts";
+import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { warn } from "../setbacks.ts";
 import { after, sleep, type Timer } from "../time.ts";
 import { errorSummary } from "./error-text.ts";
@@ -123,6 +123,10 @@ export async function fail(worker: AttemptContext, job: Job, error: unknown): Pr
 function reportCut(worker: AttemptContext, job: Job, cause: unknown): void {
   if (Job.stateOf(job).isSettled) {
     return;
+  }
+  // The function's last call may have finished the job, so nothing here is known to be not done.
+  if (cause instanceof OutcomeUnknownError) {
+    return report(worker, job, cause, `${job.name} may run again: ${errorSummary(cause)}`);
   }
   if (job.remainingMs === 0) {
     return reportLoss(worker, job, cause);

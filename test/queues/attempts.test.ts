@@ -3,7 +3,13 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Flotilla, NotDoneError, type Job, type WorkOptions } from "../../client/index.ts";
+import {
+  Flotilla,
+  NotDoneError,
+  OutcomeUnknownError,
+  type Job,
+  type WorkOptions,
+} from "../../client/index.ts";
 import { errorText } from "../../client/queues/error-text.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { startShell } from "../client/input/shell.ts";
@@ -81,6 +87,24 @@ test("A job", { concurrency: true }, async (context) => {
         return signal.aborted;
       });
       assert.deepEqual(result, { ...done, left: ["waiting 0"], reported: ["aborted"] });
+    },
+    async "reports an unknown outcome as such, also after a stop or the loss of its claim"() {
+      const unknown = new OutcomeUnknownError({ code: "timeout", message: "no answer" }, "key");
+      const reported: unknown[] = [];
+      const onError = (error: unknown) => reported.push(error);
+      await workOn({ onError }, (_job, stop) => {
+        stop();
+        throw unknown;
+      });
+      await workOn({ onError, ttl: "1s" }, async ({ name, owner, token, signal }, stop) => {
+        const lost = once(signal, "abort");
+        const path = `/v1/locks/${name}?owner=${owner}&token=${token}`;
+        await fetch(`${urls[0]}${path}`, { method: "DELETE" });
+        await lost;
+        stop();
+        throw unknown;
+      });
+      assert.deepEqual(reported, [unknown, unknown]);
     },
     async "is done during a stop if its function ignores the signal, or finishes it"() {
       assert.deepEqual(await workOn({}, (_job, stop) => stop()), done);
