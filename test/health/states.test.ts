@@ -145,7 +145,11 @@ const everyday: Record<string, State> = {
   "full disks that refuse writes": {
     async enter(stage) {
       await fill(stage, "n1", "n2", "n3");
-      await stage.until("writes_refused");
+      // Each node looks at its disk at its own time, and two full ones already refuse writes.
+      await eventually("all three disks count as full", limits.settleMs, async () => {
+        const [finding] = await stage.until("writes_refused");
+        return finding?.detail.match(/n\d needs/g)?.length === 3 || null;
+      });
       await stage.send("PUT", "/v1/kv/k", 507, "1");
     },
     ...{ codes: "writes_refused", exitCode: 1, advice: /(n1 needs.*n2 needs.*n3 needs .*)\./ },
