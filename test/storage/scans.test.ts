@@ -75,7 +75,9 @@ for (const { name, open } of databases) {
       const piece = fc.constantFrom("00", "61", "62", "c3a4", "c3", "efbbbf", "efbfbd", "ff");
       const word = fc.array(piece, { minLength: 1, maxLength: 3 }).map((all) => all.join(""));
       const changes = fc.array(fc.tuple(word, fc.boolean()), { maxLength: 30, size: "max" });
-      const bounds = fc.tuple(word, word).map((both) => both.toSorted());
+      // The bounds differ, because `countKeys` asks no shard about an empty range.
+      const pairs = fc.uniqueArray(word, { minLength: 2, maxLength: 2 });
+      const bounds = pairs.map((both) => both.toSorted());
       const keyOf = (hex: string) => Buffer.from(hex, "hex");
       const harness = await ShardHarness.create({}, await open());
       const texts = Array.from({ length: 1100 }, (_, at) => `0${at}`);
