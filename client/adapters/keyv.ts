@@ -32,6 +32,8 @@ interface Item {
   readonly key: string;
   readonly value: unknown;
   readonly ttl?: number | undefined;
+  /** The time of day at which the value expires, as Keyv 6 passes it. */
+  readonly expires?: number | undefined;
 }
 
 /** A value as the node has it, and its last millisecond on the clock that Keyv uses. */
@@ -63,6 +65,7 @@ export class KeyvFlotilla {
   readonly #guard: OutageGuard;
   readonly #turns = new Turns<Call, Stored | null>((key, calls) => this.#run(key, calls), keysMax);
   #isKeyv5 = false;
+  #getsTimesOfDay = false;
   #hasKeyv = false;
   /** The namespaces of the Keyvs that had this store before the last one. */
   readonly #earlier = new Set<string | undefined>();
@@ -86,6 +89,15 @@ export class KeyvFlotilla {
   get opts(): { dialect: string } {
     this.#isKeyv5 = true;
     return { dialect: "etcd" };
+  }
+
+  /**
+   * Keyv 6 reads this, and then passes the time of day at which a value expires. Otherwise it would
+   * compute a time to live, and pass none for a value that expires at that very moment.
+   */
+  get capabilities(): { expires: true } {
+    this.#getsTimesOfDay = true;
+    return { expires: true };
   }
 
   /**
@@ -114,10 +126,12 @@ export class KeyvFlotilla {
     return isLive(stored) && !(this.#isKeyv5 && stored.expires === Date.now());
   }
 
-  /** Stores a value for `ttl` milliseconds. 0 means forever. */
+  /** Stores a value for `ttl` milliseconds, where 0 means forever. Keyv 6 passes a time of day. */
   async set(key: string, value: unknown, ttl = 0): Promise<boolean> {
+    // A program may call the store of its Keyv 6, too. Its time to live is far below a time of day.
+    const isTimeOfDay = this.#getsTimesOfDay && ttl > Date.now() / 2;
     // Keyv 5 also passes text on, such as a variable of the environment.
-    const expires = Date.now() + (Number(ttl) || Infinity);
+    const expires = isTimeOfDay ? ttl : Date.now() + (Number(ttl) || Infinity);
     await this.#call(key, ttl < 0 ? "delete" : { data: dataOf(String(key), value), expires });
     return true;
   }
@@ -138,7 +152,9 @@ export class KeyvFlotilla {
   /** Keyv 5 declares no result, but passes it on to its caller. */
   setMany(items: readonly Item[]): Promise<void>;
   async setMany(items: readonly Item[]): Promise<boolean[] | void> {
-    return allWrites(items.map(({ key, value, ttl }) => this.set(key, value, ttl)));
+    return allWrites(
+      items.map(({ key, value, ttl, expires }) => this.set(key, value, expires ?? ttl)),
+    );
   }
 
   /** Returns to Keyv 6 whether each key existed. */

@@ -175,6 +175,36 @@ test("A time to live may be text, as from the environment", async (context) => {
   assert.equal(await keyv.get("k"), undefined);
 });
 
+test("A value expires although its time runs out on the way to the store", async (context) => {
+  let nowMs = Date.now();
+  context.mock.method(Date, "now", () => nowMs++);
+  for (const Version of [Keyv, Keyv6 as unknown as typeof Keyv]) {
+    const client = memoryClient();
+    const keyv = new Version(new KeyvFlotilla(client));
+    for (let ttl = 1; ttl < 10; ttl++) {
+      await keyv.set(`one${ttl}`, 1, ttl);
+      await keyv.setMany([{ key: `many${ttl}`, value: 1, ttl }]);
+    }
+    nowMs += 1000;
+    const left = await collect(client.list({ prefix: "cache/" }));
+    assert.deepEqual(
+      left.map(({ key }) => key),
+      [],
+    );
+  }
+});
+
+test("The store of a Keyv 6 still takes a time to live from a program", async (context) => {
+  const tick = stopClock(context);
+  const store = new KeyvFlotilla(memoryClient());
+  assert.ok(new Keyv6(store));
+  await store.set("a", "1", 10);
+  await store.setMany([{ key: "b", value: "2", ttl: 10 }]);
+  assert.deepEqual(await store.getMany(["a", "b"]), ["1", "2"]);
+  tick(11);
+  assert.deepEqual(await store.getMany(["a", "b"]), [undefined, undefined]);
+});
+
 test("A deletion needs no right to read", async () => {
   const client = memoryClient();
   const remove = client.delete.bind(client);
