@@ -1,6 +1,6 @@
 /** Runs the function of `work` for one job, and decides what becomes of the job. */
 import { callSafely } from "../connection.ts";
-import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { hasCode, NotDoneError, OutcomeUnknownError, type FailureDetails } from "../errors.ts";
 import { warn } from "../setbacks.ts";
 import { after, sleep, type Timer } from "../time.ts";
 import { errorSummary } from "./error-text.ts";
@@ -132,12 +132,22 @@ function reportCut(worker: AttemptContext, job: Job, cause: unknown): void {
     return reportLoss(worker, job, cause);
   }
   const message = `${job.name} was stopped, and returns to the queue`;
-  report(worker, job, new NotDoneError({ code: "aborted", message, cause }), message);
+  reportUnfinished(worker, job, { code: "aborted", message, cause });
 }
 
 function reportLoss(worker: AttemptContext, job: Job, cause: unknown): void {
   const message = `the claim of ${job.name} was lost, so the job may run again; if it blocks this program for ${secondsText(job.ttlMs)}, raise the ttl`;
-  report(worker, job, new NotDoneError({ code: "lock_lost", message, cause }), message);
+  reportUnfinished(worker, job, { code: "lock_lost", message, cause });
+}
+
+/** A job counts as not done only if no request may have finished it. */
+function reportUnfinished(worker: AttemptContext, job: Job, details: FailureDetails): void {
+  if (Job.stateOf(job).mayBeFinished) {
+    const message = `no node has confirmed the end of ${job.name}, so the job may run again`;
+    report(worker, job, new OutcomeUnknownError({ ...details, message }, null), message);
+  } else {
+    report(worker, job, new NotDoneError(details), details.message);
+  }
 }
 
 function report({ onError }: AttemptContext, job: Job, error: unknown, text: string): void {

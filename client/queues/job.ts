@@ -5,7 +5,7 @@ import { answerWith } from "../calls/miss.ts";
 import { pastLimit } from "../calls/rounds.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { shareClass } from "../copies.ts";
-import { hasCode, NotDoneError } from "../errors.ts";
+import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { Lock } from "../lock.ts";
 import type { Operation } from "../operations.ts";
 import { Scope } from "../scope.ts";
@@ -46,6 +46,8 @@ interface JobState {
   readonly wasSignalRead: boolean;
   /** Whether the program has finished the job, or has given it back. */
   readonly isSettled: boolean;
+  /** Whether a request that finishes the job has had an unknown outcome. */
+  readonly mayBeFinished: boolean;
   /** A call of `finish` that has not ended yet. */
   readonly finishing: Promise<void> | null;
   /** The call of `fail`. */
@@ -75,6 +77,7 @@ export class Job extends Lock {
   #failure: JobState["failure"] = null;
   #finishing: JobState["finishing"] = null;
   #isSettled = false;
+  #mayBeFinished = false;
   #wasSignalRead = false;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
@@ -105,6 +108,7 @@ export class Job extends Lock {
       signal: super.signal,
       wasSignalRead: this.#wasSignalRead,
       isSettled: this.#isSettled,
+      mayBeFinished: this.#mayBeFinished,
       finishing: this.#finishing,
       failure: this.#failure,
     };
@@ -132,6 +136,16 @@ export class Job extends Lock {
     }
   }
 
+  /** Records the error of a request that would have finished a job. */
+  static noteFinishError(job: Job, error: unknown): void {
+    if (#isCommitted in (job as object)) {
+      job.#mayBeFinished ||= error instanceof OutcomeUnknownError;
+    } else {
+      // An older copy of the client lacks this function.
+      (job.constructor as Partial<typeof Job>).noteFinishError?.(job, error);
+    }
+  }
+
   /**
    * Deletes the job, and applies `writes` in the same atomic step. Rejects with the code
    * `lock_lost` if another worker may have the job now. The keys of `writes` are those of the view
@@ -154,9 +168,8 @@ export class Job extends Lock {
     if (writes.length > 0) {
       const whole = new Scope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
-      await pastLimit([super.signal], () =>
-        runTransaction(this.#caller, json, { fence: this }, true),
-      );
+      const send = () => runTransaction(this.#caller, json, { fence: this }, true);
+      await this.#awaitFinish(pastLimit([super.signal], send));
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       await this.#delete("write");
@@ -172,9 +185,18 @@ export class Job extends Lock {
   }
 
   async #delete(kind: FinishKind): Promise<void> {
-    await sendFinish(this.#caller, this, kind);
+    await this.#awaitFinish(sendFinish(this.#caller, this, kind));
     this.#isSettled = true;
     this.end();
+  }
+
+  async #awaitFinish(request: Promise<unknown>): Promise<void> {
+    try {
+      await request;
+    } catch (error) {
+      Job.noteFinishError(this, error);
+      throw error;
+    }
   }
 
   /**

@@ -152,16 +152,24 @@ export class Transact<Result> {
       }
       return succeeded;
     } catch (error) {
-      // A new run would send another request, so the idempotency key is of no use to the program.
-      if (error instanceof OutcomeUnknownError) {
-        throw Object.assign(error, { idempotencyKey: null });
+      const failure = this.#commitFailureOf(error, hasWrites);
+      if (job !== null) {
+        Job.noteFinishError(job, failure);
       }
-      if (hasWrites && this.#signal.aborted && error === this.#signal.reason) {
-        const message = "the transaction was aborted during its commit";
-        throw new OutcomeUnknownError({ code: "aborted", message, cause: error }, null);
-      }
-      throw error;
+      throw failure;
     }
+  }
+
+  #commitFailureOf(error: unknown, hasWrites: boolean): unknown {
+    // A new run would send another request, so the idempotency key is of no use to the program.
+    if (error instanceof OutcomeUnknownError) {
+      return Object.assign(error, { idempotencyKey: null });
+    }
+    if (hasWrites && this.#signal.aborted && error === this.#signal.reason) {
+      const message = "the transaction was aborted during its commit";
+      return new OutcomeUnknownError({ code: "aborted", message, cause: error }, null);
+    }
+    return error;
   }
 
   /** `over` resolves after `ms`, or when the call is aborted or the client is closed. */
