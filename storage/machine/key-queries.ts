@@ -220,7 +220,8 @@ export class KeyQueries {
     const asOf = this.#asOf();
     const items: ScanItem[] = [];
     if (end !== null && Buffer.compare(start, end) >= 0) {
-      return { type: "scan", items, more: false, ...asOf };
+      const none = query.mode === "count" && { counted: { count: 0, next: null } };
+      return { type: "scan", items, more: false, ...none, ...asOf };
     }
     const isClosed = asOf.revision >= (query.at ?? 0);
     const earlier = isClosed ? earlierKeys(this.#options.history, query) : null;

@@ -75,9 +75,7 @@ for (const { name, open } of databases) {
       const piece = fc.constantFrom("00", "61", "62", "c3a4", "c3", "efbbbf", "efbfbd", "ff");
       const word = fc.array(piece, { minLength: 1, maxLength: 3 }).map((all) => all.join(""));
       const changes = fc.array(fc.tuple(word, fc.boolean()), { maxLength: 30, size: "max" });
-      // The bounds differ, because `countKeys` asks no shard about an empty range.
-      const pairs = fc.uniqueArray(word, { minLength: 2, maxLength: 2 });
-      const bounds = pairs.map((both) => both.toSorted());
+      const bounds = fc.tuple(word, word).map((both) => both.toSorted());
       const keyOf = (hex: string) => Buffer.from(hex, "hex");
       const harness = await ShardHarness.create({}, await open());
       const texts = Array.from({ length: 1100 }, (_, at) => `0${at}`);
@@ -90,7 +88,7 @@ for (const { name, open } of databases) {
           harness.run({ ...(isPut ? make.put("", "") : make.delete("")), key: keyOf(hex) });
           keys[isPut ? "add" : "delete"](hex);
         }
-        for (const [start = "", end = "ffffffff"] of [range, []]) {
+        for (const [start = "", end = "ffffffff"] of [range, [range[0], range[0]], []]) {
           const inside = [...keys].filter((hex) => hex >= start && hex < end).sort();
           const query = { mode: "count", start: keyOf(start), end: keyOf(end), limit } as const;
           const { count, next } = (await scan(harness, query)).counted ?? assert.fail();
