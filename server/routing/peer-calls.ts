@@ -57,7 +57,7 @@ export class PeerCalls {
     this.#forwarder = forwarder;
   }
 
-  /** Resolves to null if the node does not answer in time, or cannot serve the call. */
+  /** Resolves to null if the node cannot serve the call, or its answer is late or malformed. */
   async ask<Request, Answer>(
     call: PeerCall<Request, Answer>,
     node: NodeId,
@@ -68,7 +68,7 @@ export class PeerCalls {
     const message = { shard, kind: call.kind, epoch, payload, timeoutMs, trace: "", client: "" };
     const outcome = await this.#forwarder.call(node, message);
     const isOk = outcome.type === "answered" && outcome.response.status === "ok";
-    return isOk ? call.answer.decode(outcome.response.payload) : null;
+    return isOk ? unlessMalformed(() => call.answer.decode(outcome.response.payload)) : null;
   }
 
   /** Answers a kind of call from now on. If `handle` rejects, the caller gets null. */
@@ -86,13 +86,18 @@ export class PeerCalls {
 
   /** Returns the reply to a request, or undefined if no feature serves its kind. */
   reply(from: NodeId, { kind, payload }: ForwardRequest): Reply | undefined {
-    try {
-      return this.#handlers.get(kind)?.(from, payload);
-    } catch (error) {
-      if (error instanceof CodecError) {
-        return null;
-      }
-      throw error;
+    return unlessMalformed(() => this.#handlers.get(kind)?.(from, payload));
+  }
+}
+
+/** Malformed bytes from another node must not end this one. */
+function unlessMalformed<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof CodecError) {
+      return null;
     }
+    throw error;
   }
 }
