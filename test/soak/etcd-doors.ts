@@ -10,8 +10,12 @@ type KeyDoor = Pick<Door, "read" | "write" | "writeMortal" | "writeMember">;
 
 /** Sends each request once. By default the library repeats it, which can apply a write twice. */
 const once = { execute: (run: () => unknown) => run() } as never;
-/** Errors of a node that is away or has no leader, and of a lease that has ended before its use. */
-const expectedErrors = /UNAVAILABLE|DEADLINE_EXCEEDED|CANCELLED|RST_STREAM|lease not found/;
+/**
+ * Errors of a node that is away, has no leader or has a full disk, and of a lease that has ended
+ * before its use.
+ */
+const expectedErrors =
+  /UNAVAILABLE|DEADLINE_EXCEEDED|CANCELLED|RST_STREAM|database space exceeded|lease not found/;
 
 /** Sends the requests of a client to a namespace, in the gRPC protocol of etcd. */
 export class EtcdDoors implements Doors {
