@@ -1,7 +1,7 @@
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { Field } from "../../storage/codec/fields.ts";
-import { CodecError, decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
+import { decodeWith, encodeWith, unlessMalformed } from "../../storage/codec/wire-codec.ts";
 import type { Forwarder } from "./forwarder.ts";
 
 /** The bytes of a request or of an answer. `decode` throws CodecError. */
@@ -87,17 +87,5 @@ export class PeerCalls {
   /** Returns the reply to a request, or undefined if no feature serves its kind. */
   reply(from: NodeId, { kind, payload }: ForwardRequest): Reply | undefined {
     return unlessMalformed(() => this.#handlers.get(kind)?.(from, payload));
-  }
-}
-
-/** Malformed bytes from another node must not end this one. */
-function unlessMalformed<T>(read: () => T): T | null {
-  try {
-    return read();
-  } catch (error) {
-    if (error instanceof CodecError) {
-      return null;
-    }
-    throw error;
   }
 }

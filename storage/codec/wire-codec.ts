@@ -25,6 +25,18 @@ export class CodecError extends Error {
   }
 }
 
+/** Returns the result of `decode`, or null if the data has the wrong format. */
+export function unlessMalformed<T>(decode: () => T): T | null {
+  try {
+    return decode();
+  } catch (error) {
+    if (error instanceof CodecError) {
+      return null;
+    }
+    throw error;
+  }
+}
+
 const initialBytes = 16 * 1024;
 /**
  * Maximum size of the buffer that is kept for reuse. After a huge value, `clear` replaces the

@@ -1,5 +1,5 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import { CodecError } from "../../../storage/codec/wire-codec.ts";
+import { unlessMalformed } from "../../../storage/codec/wire-codec.ts";
 import type { HeldPart, WatchPosition } from "../../base/api/service.ts";
 import type { WatchAccess } from "./access.ts";
 import {
@@ -460,7 +460,7 @@ export class ShardFeed {
     const own = (this.#poll = { to, abandon: () => resolve(null) });
     access.ask(to, shard, poll, waitMs + pollGraceMs).then(resolve, reject);
     const answer = await promise;
-    const decoded = answer === null ? null : decodedOrNull(answer);
+    const decoded = answer === null ? null : unlessMalformed(() => decodeAnswer(answer));
     if (this.#poll === own) {
       this.#poll = null;
       this.#contact = decoded?.type === "changes" ? "served" : "failing";
@@ -472,17 +472,5 @@ export class ShardFeed {
     const moves = (decoded.type === "changes" && decoded.moves) || [];
     this.#moves = lastMoveOf(moves) > lastMoveOf(this.#moves) ? moves : this.#moves;
     return { ...decoded, from: to };
-  }
-}
-
-/** Decodes an answer. Returns null if this release does not understand it. */
-function decodedOrNull(answer: Uint8Array): WatchAnswer | null {
-  try {
-    return decodeAnswer(answer);
-  } catch (error) {
-    if (error instanceof CodecError) {
-      return null;
-    }
-    throw error;
   }
 }

@@ -5,7 +5,7 @@ import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { decodeMap } from "../../../../cluster/sharding/map-json.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import { bool, list, optional, struct, uint } from "../../../../storage/codec/fields.ts";
-import { CodecError, decodeWith, encodeWith } from "../../../../storage/codec/wire-codec.ts";
+import { decodeWith, encodeWith, unlessMalformed } from "../../../../storage/codec/wire-codec.ts";
 import { nodeIdField, shardIdField } from "../../../../storage/commands/job-codec.ts";
 import { entryIdField, outlineField } from "../../../../storage/commands/outline-codec.ts";
 import type { CopyDecision } from "../../../../storage/directory/watermarks.ts";
@@ -94,19 +94,8 @@ export function copiesIn(answers: readonly HelloResponse[]): readonly ReportedCo
   const byNode = new Map(answers.map((answer) => [answer.hello.nodeId, answer]));
   return [...byNode.values()].flatMap((answer) => {
     const { hello, copy } = answer;
-    const report = copy === undefined ? null : decodeReport(copy);
+    const report = copy && unlessMalformed(() => decodeWith(reportField.read, copy));
     const { nodeId: id, instanceId } = hello;
     return report ? [{ id, instanceId, stamp: stampOf(hello), map: mapIn(answer), report }] : [];
   });
-}
-
-function decodeReport(bytes: Uint8Array): DirectoryReport | null {
-  try {
-    return decodeWith(reportField.read, bytes);
-  } catch (error) {
-    if (error instanceof CodecError) {
-      return null;
-    }
-    throw error;
-  }
 }
