@@ -118,6 +118,9 @@ export function suggestions({ backups, suggested }: Inventory, show: ShowTarget)
       `  ${show(target, backup?.encrypted === true)}`,
     ];
   });
+  if (backups.some(({ state }) => state === "unreadable")) {
+    return [...lines, "Some backups there cannot be read, so their keys and times are unknown."];
+  }
   return lines.length > 0 ? lines : ["No complete backup there has any key."];
 }
 

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { mkdir, rm, truncate, writeFile } from "node:fs/promises";
+import { mkdir, rm, symlink, truncate, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { test } from "node:test";
 import { gzipSync } from "node:zlib";
@@ -90,6 +90,19 @@ test("a hint names no empty backup, and does not hide a far larger one", async (
   await assert.rejects(readBackup(parent), /has 40 keys as of 2026-01-02\S+\n.*\/b$/);
   await storeSample(parent.below("few"), "new", 29, 2);
   assert.deepEqual(await suggested(), ["few", "b"]);
+});
+
+test("a list does not call backups empty, or one the newest, if it cannot read them all", async (context) => {
+  const cwd = await temporaryDirectory(context);
+  const parent = await openTarget(join(cwd, "all"));
+  // Rights do not bind root, but nobody can read a link to itself.
+  await mkdir(join(parent.name, "later"), { recursive: true });
+  await symlink("manifest.json", join(parent.name, "later/manifest.json"));
+  const alone = await flotillaWith(cwd)("backups", "all");
+  assert.match(alone.stdout, /Some backups there cannot be read/);
+  assert.doesNotMatch(alone.stdout, /No complete backup/);
+  await storeSample(parent.below("earlier"), "lost", 1, 5);
+  await assert.rejects(readBackup(parent), /has 5 keys[^]*Some backups there cannot be read/);
 });
 
 test("a file or a folder that is no backup is named for what it is", async (context) => {
