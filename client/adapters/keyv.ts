@@ -130,8 +130,12 @@ export class KeyvFlotilla {
   async set(key: string, value: unknown, ttl = 0): Promise<boolean> {
     // A program may call the store of its Keyv 6, too. Its time to live is far below a time of day.
     const isTimeOfDay = this.#getsTimesOfDay && ttl > Date.now() / 2;
+    return this.#set(isTimeOfDay ? { key, value, expires: ttl } : { key, value, ttl });
+  }
+
+  async #set({ key, value, ttl = 0, expires: given }: Item): Promise<boolean> {
     // Keyv 5 also passes text on, such as a variable of the environment.
-    const expires = isTimeOfDay ? ttl : Date.now() + (Number(ttl) || Infinity);
+    const expires = given || Date.now() + (Number(ttl) || Infinity);
     await this.#call(key, ttl < 0 ? "delete" : { data: dataOf(String(key), value), expires });
     return true;
   }
@@ -152,9 +156,7 @@ export class KeyvFlotilla {
   /** Keyv 5 declares no result, but passes it on to its caller. */
   setMany(items: readonly Item[]): Promise<void>;
   async setMany(items: readonly Item[]): Promise<boolean[] | void> {
-    return allWrites(
-      items.map(({ key, value, ttl, expires }) => this.set(key, value, expires ?? ttl)),
-    );
+    return allWrites(items.map((item) => this.#set(item)));
   }
 
   /** Returns to Keyv 6 whether each key existed. */

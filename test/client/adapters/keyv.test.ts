@@ -205,6 +205,16 @@ test("The store of a Keyv 6 still takes a time to live from a program", async (c
   assert.deepEqual(await store.getMany(["a", "b"]), [undefined, undefined]);
 });
 
+test("A batch tells a time to live from a time of day by its name, not its size", async () => {
+  const store = new KeyvFlotilla(memoryClient());
+  assert.ok(new Keyv6(store));
+  await store.setMany([
+    { key: "long", value: "1", ttl: Date.now() - 60_000 },
+    { key: "old", value: "2", expires: 60_000 },
+  ]);
+  assert.deepEqual(await store.getMany(["long", "old"]), ["1", undefined]);
+});
+
 test("A deletion needs no right to read", async () => {
   const client = memoryClient();
   const remove = client.delete.bind(client);
