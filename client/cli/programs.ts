@@ -1,6 +1,7 @@
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
+import { resetPipes } from "../../cluster/daemon/exit.ts";
 import { commonOptions } from "./commands.ts";
 import { Exit, exitCodes } from "./failure.ts";
 
@@ -64,6 +65,7 @@ export async function become(program: string, args: readonly string[]): Promise<
   const path = fileURLToPath(new URL(`../../${file}`, import.meta.url));
   const command = ["--max-semi-space-size=16", "--use-largepages=silent", path, ...args];
   if (process.platform !== "win32" && typeof process.execve === "function") {
+    resetPipes([process.stdin, process.stdout, process.stderr]);
     // Node.js 22.18 would pass an empty environment by default.
     process.execve(process.execPath, [process.execPath, ...command], process.env);
   }

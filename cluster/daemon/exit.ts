@@ -28,14 +28,21 @@ export function exitProcess(code: number, isClosed = false): never {
 }
 
 /**
+ * Makes open pipes blocking again, before this process becomes another program. Node.js does so
+ * only at a real exit, and the next program of a script may share them.
+ */
+export function resetPipes(streams: readonly object[]): void {
+  for (const stream of streams) {
+    (Reflect.get(stream, "_handle") as Handle | undefined)?.setBlocking?.(true);
+  }
+}
+
+/**
  * Node.js waits for all its threads at an exit, and process 1 of a container cannot kill itself.
  * But the system ends the threads of a process that becomes another program. Returns if it cannot.
  */
 function becomeProgramThatExits(code: number): void {
-  // Node.js resets its pipes only at a real exit, and the next program of a script may share them.
-  for (const stream of [process.stdout, process.stderr]) {
-    (Reflect.get(stream, "_handle") as Handle | undefined)?.setBlocking?.(true);
-  }
+  resetPipes([process.stdout, process.stderr]);
   for (const words of [
     ["/bin/sh", "-c", `exit ${code}`],
     [process.execPath, "-e", `process.exit(${code})`],
