@@ -178,7 +178,7 @@ describe("A planted violation is found:", () => {
       "kit.service.map;",
       "const { shardOf } = kit;",
       'import "../../../routing/router.ts";',
-      'import "../../../data/keyspace/guard.ts";',
+      'import "../../../data/keyspace/gatekeeper.ts";',
       'import "../../../../cluster/types.ts";',
     ]) {
       assert.deepEqual(found(path, code), ["entrance:1"], code);

@@ -6,10 +6,10 @@ import { fateText, finishJob, isFaultOfValue, type WorkerContext } from "../queu
 import { setbackPauseMs } from "../setbacks.ts";
 import { after, sleep } from "../time.ts";
 import { describeFailure, Exit, exitCodes, PassingExit } from "./failure.ts";
-import type { Interrupts } from "./guard/interrupts.ts";
-import type { RunnerPool } from "./guard/runner-pool.ts";
-import type { ProgramEnd, Runner } from "./guard/runner.ts";
-import type { SignalWitness } from "./guard/witness.ts";
+import type { Interrupts } from "./watchdog/interrupts.ts";
+import type { RunnerPool } from "./watchdog/runner-pool.ts";
+import type { ProgramEnd, Runner } from "./watchdog/runner.ts";
+import type { SignalWitness } from "./watchdog/witness.ts";
 import { keyText, note, timeText } from "./output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 

@@ -6,10 +6,10 @@ import { untilEmpty } from "../queues/worker-steps.ts";
 import { concurrencyMax } from "../queues/worker.ts";
 import { Setbacks } from "../setbacks.ts";
 import { Exit, exitCodes } from "./failure.ts";
-import { Interrupts } from "./guard/interrupts.ts";
-import { RunnerPool } from "./guard/runner-pool.ts";
-import { hasTerminal } from "./guard/runner.ts";
-import { SignalWitness } from "./guard/witness.ts";
+import { Interrupts } from "./watchdog/interrupts.ts";
+import { RunnerPool } from "./watchdog/runner-pool.ts";
+import { hasTerminal } from "./watchdog/runner.ts";
+import { SignalWitness } from "./watchdog/witness.ts";
 import { UsageError, type Input } from "./input.ts";
 import { note, noteConnection } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -102,7 +102,7 @@ class Worker {
   }
 
   async #work(): Promise<void> {
-    // If no guard can start, take no job.
+    // If no watchdog can start, take no job.
     await this.#context.runners.lend(async () => {});
     this.#addLoop();
     const watching = this.#input.has("untilEmpty") ? this.#endWhenEmpty() : null;

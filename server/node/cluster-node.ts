@@ -71,7 +71,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     ...env,
     calls: router.calls,
     replicas: namespaceReplicas,
-    guard: data.keyspace.checks,
+    gatekeeper: data.keyspace.checks,
     openGrants: data.keyspace.openGrants,
     map: () => meta.newestMap,
     catchUp: () => core.access.catchUp(),

@@ -96,8 +96,8 @@ export function buildData(
     hold: () => archiver.hold,
     ids,
     clusterId: () => (router.hasTable ? (meta.newestMap?.clusterId ?? null) : null),
-    large: (guard) =>
-      new Transfers(guard, {
+    large: (gatekeeper) =>
+      new Transfers(gatekeeper, {
         ...env,
         cleanup: collector.cleanup,
         limits: collector.limits,

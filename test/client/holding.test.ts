@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
-import { listProcesses, listWithPs } from "../../client/cli/guard/process-table.ts";
+import { listProcesses, listWithPs } from "../../client/cli/watchdog/process-table.ts";
 import { Flotilla } from "../../client/index.ts";
 import { startServer } from "../server/support.ts";
 import { launcher } from "../support/command.ts";
@@ -99,15 +99,15 @@ describe("No process of a command outlives its lock", { skip, concurrency: 2 }, 
     await until("the children have ended", () => running(pids).length === 0);
   });
 
-  test("after SIGKILL for the guard", async (context) => {
+  test("after SIGKILL for the watchdog", async (context) => {
     const { start, children } = await setUp(context);
     const command = start("lock L --ttl 1h", stubborn);
     const pids = await children();
-    const guard = listProcesses().find(({ parent }) => parent === command.child.pid);
-    process.kill(Number(guard?.pid), "SIGKILL");
+    const watchdog = listProcesses().find(({ parent }) => parent === command.child.pid);
+    process.kill(Number(watchdog?.pid), "SIGKILL");
     assert.deepEqual(await command.ended, [1, null]);
     assert.deepEqual(running(pids), []);
-    assert.match(command.stderr, /guard process was killed/);
+    assert.match(command.stderr, /watchdog process was killed/);
   });
 
   for (const signal of ["SIGTERM", "SIGKILL"] as const) {
@@ -223,7 +223,7 @@ describe("The command", { skip, concurrency: 2 }, () => {
     assert.match(second.stderr, /\n1 job done\n$/);
   });
 
-  test("work keeps one guard when it is idle, and replaces it if it is killed", async (context) => {
+  test("work keeps one watchdog when it is idle, and replaces it if it is killed", async (context) => {
     const { client, start, touch, read } = await setUp(context);
     await Promise.all([1, 2, 3].map((each) => client.enqueue("{q}/", each)));
     const script = "echo run >> log; until [ -f end ]; do sleep 0.05; done";
@@ -231,7 +231,7 @@ describe("The command", { skip, concurrency: 2 }, () => {
     const children = () => listProcesses().filter(({ parent }) => parent === command.child.pid);
     await until("all jobs run", () => read("log") === "run\n".repeat(3));
     touch("end");
-    await until("one guard and the witness of signals are left", () => children().length === 2);
+    await until("one watchdog and the witness of signals are left", () => children().length === 2);
     children().forEach(({ pid }) => process.kill(pid, "SIGKILL"));
     await client.enqueue("{q}/", 4);
     await until("the next job runs", () => read("log") === "run\n".repeat(4));

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { ServiceError } from "../../server/base/api/errors.ts";
-import { Guard } from "../../server/data/keyspace/guard.ts";
+import { Gatekeeper } from "../../server/data/keyspace/gatekeeper.ts";
 import { MergedScan } from "../../server/data/keyspace/merged-scan.ts";
 import { make } from "../support/shard-harness.ts";
 import { startServer, type TestServer } from "./support.ts";
@@ -221,8 +221,8 @@ describe("ranges of keys", () => {
   });
 
   test("the merge skips to a key that no shard has read yet", async () => {
-    const guard = new Guard({ ...server.parts, openGrants: server.keyspace.openGrants });
-    const scan = new MergedScan(guard, server.call(), {
+    const gatekeeper = new Gatekeeper({ ...server.parts, openGrants: server.keyspace.openGrants });
+    const scan = new MergedScan(gatekeeper, server.call(), {
       prefix: Buffer.from("k/"),
       start: Buffer.from("k/"),
       end: Buffer.from("k0"),

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { suspended } from "../../server/base/access/revocation-bound.ts";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { type ErrorCode, ServiceError } from "../../server/base/api/errors.ts";
-import { Guard } from "../../server/data/keyspace/guard.ts";
+import { Gatekeeper } from "../../server/data/keyspace/gatekeeper.ts";
 import { LockRequests } from "../../server/data/locks/lock-requests.ts";
 import { Contenders } from "../../server/data/namespaces/contenders.ts";
 import { OpenNamespace } from "../../server/data/namespaces/open-namespace.ts";
@@ -53,7 +53,7 @@ test("a lock that cannot be given back is not reported as refused", async () => 
 
 test("a wait that has succeeded is not reported as refused if the users have lapsed", async () => {
   const lost = AbortSignal.abort(suspended());
-  const guard = new Guard({
+  const gatekeeper = new Gatekeeper({
     router: { hasTable: true },
     access: { renewed: () => anyone },
     restore: () => null,
@@ -61,13 +61,18 @@ test("a wait that has succeeded is not reported as refused if the users have lap
     openGrants: { begin: () => ({ lost, end: () => {} }) },
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
-  const take = guard.runWaiting(rule, context, { waitMs: 1, gone: never }, async () => "a job");
+  const take = gatekeeper.runWaiting(
+    rule,
+    context,
+    { waitMs: 1, gone: never },
+    async () => "a job",
+  );
   await assert.rejects(take, unknown);
 });
 
 test("the loss of a right does not hide an unknown outcome of a wait", async () => {
   const lost = AbortSignal.abort(new ServiceError("forbidden", "for a test"));
-  const guard = new Guard({
+  const gatekeeper = new Gatekeeper({
     router: { hasTable: true },
     access: { renewed: () => anyone },
     restore: () => null,
@@ -76,7 +81,7 @@ test("the loss of a right does not hide an unknown outcome of a wait", async () 
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
   const run = inTurn("outcome_unknown", "no_leader");
-  const take = () => guard.runWaiting(rule, context, { waitMs: 1, gone: never }, run);
+  const take = () => gatekeeper.runWaiting(rule, context, { waitMs: 1, gone: never }, run);
   await assert.rejects(take(), unknown);
   await assert.rejects(take(), { code: "forbidden" });
 });
@@ -104,9 +109,9 @@ test("a contender is refused only after its key and its own lease are gone", asy
 });
 
 test("a compaction whose wait for the sweep fails is not reported as refused", async () => {
-  const guard = { run: inTurn({ revision: 5 }, "no_leader") };
+  const gatekeeper = { run: inTurn({ revision: 5 }, "no_leader") };
   const record = () => ({ name: "n" }) as never;
-  const options = { guard, clock: () => 0 } as never;
+  const options = { gatekeeper, clock: () => 0 } as never;
   const namespace = new OpenNamespace(1 as never, record, options, () => {});
   await assert.rejects(namespace.compact(3, true, { context: () => context } as never), unknown);
 });

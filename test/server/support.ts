@@ -85,8 +85,8 @@ function partsOf(
     ids: { issuer: [1, 2, 36], isUndone: (issuer) => issuer.join() !== "1,2,36" },
     restore: () => service.restores.mark,
     locks: service.locks,
-    large: (guard) =>
-      new Transfers(guard, {
+    large: (gatekeeper) =>
+      new Transfers(gatekeeper, {
         cleanup: new UploadCleanup(
           service,
           () => 0,

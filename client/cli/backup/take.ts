@@ -11,7 +11,7 @@ import type { Caller } from "../../caller.ts";
 import { FlotillaError } from "../../errors.ts";
 import { jsonBody } from "../../wire.ts";
 import { describeFailure, Exit, exitCodes } from "../failure.ts";
-import { Interrupts } from "../guard/interrupts.ts";
+import { Interrupts } from "../watchdog/interrupts.ts";
 import type { Input } from "../input.ts";
 import { note } from "../output.ts";
 import { startProgress } from "../progress.ts";

@@ -5,7 +5,7 @@ import { authorize } from "../../base/access/authorize.ts";
 import { noSuchKey, ServiceError, errorForClient } from "../../base/api/errors.ts";
 import type { Consistency } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import type { IndependentWrite } from "./joint-command.ts";
 import { executeAll, servedOf, type WriteAnswer } from "./joint-writes.ts";
 import { checkOperations, type Limits } from "./limits.ts";
@@ -74,15 +74,15 @@ interface Found extends Asked {
  * the value out.
  */
 export class Batch {
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #limits: Limits;
   readonly #request: BatchRequest;
   readonly #call: Call;
   /** Number of bytes that are left for values in the answer. */
   #room: number;
 
-  constructor(guard: Guard, limits: Limits, request: BatchRequest, call: Call) {
-    this.#guard = guard;
+  constructor(gatekeeper: Gatekeeper, limits: Limits, request: BatchRequest, call: Call) {
+    this.#gatekeeper = gatekeeper;
     this.#limits = limits;
     this.#request = request;
     this.#call = call;
@@ -96,7 +96,7 @@ export class Batch {
   async run(): Promise<BatchAnswer> {
     const { operations } = this.#request;
     checkOperations(operations, "operation", this.#limits);
-    await this.#guard.started(this.#call.context());
+    await this.#gatekeeper.started(this.#call.context());
     this.#checkFence();
     const results = new Array<BatchResult>(operations.length);
     const gets = operations.flatMap(({ type, key }, at) => (type === "get" ? { at, key } : []));
@@ -116,7 +116,7 @@ export class Batch {
       return;
     }
     const writes = operations.filter(({ type }) => type !== "get");
-    requireOneShard(this.#guard.map, [fence.lock, ...writes.map(({ key }) => key)]);
+    requireOneShard(this.#gatekeeper.map, [fence.lock, ...writes.map(({ key }) => key)]);
     const endsClaim = ({ type, key }: Operation): boolean =>
       type === "delete" && Buffer.compare(key, fence.lock) === 0;
     if (writes.length > 1 && writes.some(endsClaim)) {
@@ -128,7 +128,7 @@ export class Batch {
   }
 
   #readAll(gets: readonly Asked[]): Promise<readonly Found[]> {
-    const shards = [...Map.groupBy(gets, ({ key }) => this.#guard.map.shardOf(key))];
+    const shards = [...Map.groupBy(gets, ({ key }) => this.#gatekeeper.map.shardOf(key))];
     const reads = shards.map(([shard, asked]) => this.#read(shard, asked));
     return Promise.all(reads).then((found) => found.flat());
   }
@@ -145,7 +145,7 @@ export class Batch {
         writes.push({ command, idempotency, operation, at });
       }
     });
-    await executeAll(this.#guard, writes, this.#call, ({ operation, at }, answer) => {
+    await executeAll(this.#gatekeeper, writes, this.#call, ({ operation, at }, answer) => {
       results[at] = this.#writeResult(operation, answer);
     });
   }
@@ -166,13 +166,13 @@ export class Batch {
     const keys = asked.map(({ key }) => key);
     const query = { type: "get_many", keys, bytesMax: this.#room } as const;
     try {
-      const value = await this.#guard.queryShard(
+      const value = await this.#gatekeeper.queryShard(
         shard,
         query,
         this.#request.consistency,
         this.#call.context(),
       );
-      this.#call.saw({ shard, lastMove: this.#guard.map.lastMove, value });
+      this.#call.saw({ shard, lastMove: this.#gatekeeper.map.lastMove, value });
       return asked.map((each, position) => {
         const record = value.records[position];
         const found = record === undefined ? this.#noRoom() : (record ?? noSuchKey(shard));
@@ -182,7 +182,7 @@ export class Batch {
       const error = errorForClient(thrown);
       if (
         error.code === "key_moving" &&
-        asked.some(({ key }) => this.#guard.map.shardOf(key) !== shard)
+        asked.some(({ key }) => this.#gatekeeper.map.shardOf(key) !== shard)
       ) {
         return this.#readAll(asked);
       }

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { Choices } from "../../base/api/service.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { successOf } from "./results.ts";
 
 /** `Choices` for a caller that sends the commands of a step itself. */
@@ -15,11 +15,11 @@ export interface KeyedChoices extends Choices {
  * or if the cluster cannot keep choices yet.
  */
 export function choicesOf(
-  guard: Guard,
+  gatekeeper: Gatekeeper,
   prefix: Uint8Array,
   idempotency: IdempotencyKey | null,
 ): KeyedChoices | null {
-  if (idempotency === null || !hasFeature(guard.map.featureLevel, "kept_choices")) {
+  if (idempotency === null || !hasFeature(gatekeeper.map.featureLevel, "kept_choices")) {
     return null;
   }
   let step = 0;
@@ -28,12 +28,12 @@ export function choicesOf(
   return {
     async keep(choice, context) {
       const command = { type: "keep_choice", prefix, choice } as const;
-      const served = await guard.execute(command, context, named(`choice ${step}`));
+      const served = await gatekeeper.execute(command, context, named(`choice ${step}`));
       const { result, replayed } = successOf("keep_choice", served).value;
       return result.choice && { choice: result.choice, replayed };
     },
     async execute(command, context) {
-      const served = await guard.execute(command, context, named(String(step)));
+      const served = await gatekeeper.execute(command, context, named(String(step)));
       successOf(command.type, served);
       return served;
     },

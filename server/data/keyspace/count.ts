@@ -3,7 +3,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { Counted } from "../../../storage/commands/queries.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { type Listing, rangeOf } from "./listing.ts";
 import type { ScanRange } from "./merged-scan.ts";
 
@@ -17,23 +17,31 @@ const pageKeys = 131_072;
 const pageBytes = 64 * 1024 * 1024;
 
 /** Counts the first keys of a range. The shards send only numbers. */
-export async function countKeys(guard: Guard, request: ScanRange, call: Call): Promise<CountPage> {
+export async function countKeys(
+  gatekeeper: Gatekeeper,
+  request: ScanRange,
+  call: Call,
+): Promise<CountPage> {
   const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
   const isEmpty = range.end !== null && Buffer.compare(range.start, range.end) >= 0;
   let counted: Counted | null = isEmpty ? { count: 0, next: null } : null;
   while (counted === null) {
-    counted = await countOnRing(guard, range, call);
+    counted = await countOnRing(gatekeeper, range, call);
   }
   return { ...counted, listing: null };
 }
 
 /** Resolves to null if keys have moved meanwhile. */
-async function countOnRing(guard: Guard, range: ScanRange, call: Call): Promise<Counted | null> {
-  const { lastMove } = guard.map;
+async function countOnRing(
+  gatekeeper: Gatekeeper,
+  range: ScanRange,
+  call: Call,
+): Promise<Counted | null> {
+  const { lastMove } = gatekeeper.map;
   if (lastMove !== (range.moment?.lastMove ?? lastMove)) {
     throw snapshotExpired("keys have moved to another shard");
   }
-  const shards = guard.map.shardsOf(range.prefix);
+  const shards = gatekeeper.map.shardsOf(range.prefix);
   const answers = new Map<ShardId, Counted>();
   const page: { next: Uint8Array | null } = { next: null };
   const isBeyond = (end: Uint8Array | null): boolean =>
@@ -50,8 +58,8 @@ async function countOnRing(guard: Guard, range: ScanRange, call: Call): Promise<
       keysOnly: true,
       at: range.moment?.revision,
     } as const;
-    const value = await guard.queryShard(shard, query, range.consistency, call.step());
-    call.saw({ shard, lastMove: guard.map.lastMove, value });
+    const value = await gatekeeper.queryShard(shard, query, range.consistency, call.step());
+    call.saw({ shard, lastMove: gatekeeper.map.lastMove, value });
     assert(value.counted !== undefined, "a shard answers a count with a number");
     const reached = value.counted.next ?? next;
     answers.set(shard, { count: value.counted.count, next: reached });
@@ -63,7 +71,7 @@ async function countOnRing(guard: Guard, range: ScanRange, call: Call): Promise<
     // In a long range, one shard works at a time, which leaves room for other requests.
     const asked = answers.size === 0 || page.next !== null ? open.slice(0, 1) : open;
     await Promise.all(asked.map((shard) => ask(shard, share)));
-    if (guard.map.lastMove !== lastMove) {
+    if (gatekeeper.map.lastMove !== lastMove) {
       return null;
     }
     const passed = [...answers].filter(([, { count, next }]) => count > 0 && isBeyond(next));

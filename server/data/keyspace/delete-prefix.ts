@@ -6,7 +6,7 @@ import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "./call.ts";
 import { choicesOf, type KeyedChoices } from "./choices.ts";
 import { isUnknown } from "./deletion-log.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { KeyDeletions } from "./key-deletions.ts";
 import type { Limits } from "./limits.ts";
 import { MergedScan } from "./merged-scan.ts";
@@ -49,7 +49,7 @@ const choiceBytes = stateLimits.answerBytesMax - 9 * 1024;
  * the function throws the error.
  */
 export async function deletePrefix(
-  guard: Guard,
+  gatekeeper: Gatekeeper,
   limits: Limits,
   { prefix, start, limit, fence, idempotency = null }: DeletePrefixRequest,
   call: Call,
@@ -59,13 +59,13 @@ export async function deletePrefix(
   if (prefix.length === 0) {
     throw new ServiceError("bad_request", "DELETE needs a key, or a ?prefix= that is not empty");
   }
-  await guard.started(call.context());
+  await gatekeeper.started(call.context());
   if (fence !== null) {
-    requireShardOfFence(guard.map, prefix, fence);
+    requireShardOfFence(gatekeeper.map, prefix, fence);
   }
   const position = start ?? prefix;
   const scanFrom = (first: Uint8Array): MergedScan =>
-    new MergedScan(guard, call, {
+    new MergedScan(gatekeeper, call, {
       prefix,
       start: first,
       end: endOfPrefix(prefix),
@@ -76,8 +76,8 @@ export async function deletePrefix(
     });
   // One Idempotency-Key serves all pages of a deletion.
   const page = idempotency && { ...idempotency, key: `${idempotency.key}\n${latin1Of(position)}` };
-  const choices = choicesOf(guard, prefix, page);
-  const deletions = new KeyDeletions(guard, call, fence, onDeleted);
+  const choices = choicesOf(gatekeeper, prefix, page);
+  const deletions = new KeyDeletions(gatekeeper, call, fence, onDeleted);
   return choices === null
     ? deleteScanned(deletions, scanFrom(position), position, limit)
     : deleteOnce(deletions, { choices, call, scanFrom }, position, limit);

@@ -1,7 +1,7 @@
 import type { CommandOutcome, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import type { IndependentWrite } from "./joint-command.ts";
 import { groupsOf } from "./joint-writes.ts";
 import { checkSizes, type Limits } from "./limits.ts";
@@ -21,12 +21,12 @@ interface Waiting extends IndependentWrite {
  * for each other, and a shard without a leader delays no other shard.
  */
 export class Gathering {
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #limits: Limits;
   #waiting: Waiting[] = [];
 
-  constructor(guard: Guard, limits: Limits) {
-    this.#guard = guard;
+  constructor(gatekeeper: Gatekeeper, limits: Limits) {
+    this.#gatekeeper = gatekeeper;
     this.#limits = limits;
   }
 
@@ -37,7 +37,7 @@ export class Gathering {
     idempotency: IdempotencyKey | null,
   ): Promise<Executed<Request["type"]>> {
     checkSizes(request, this.#limits);
-    this.#guard.bulk.small();
+    this.#gatekeeper.bulk.small();
     const command = commandOf(request, this.#limits.valueBytesMax);
     const served = await new Promise<Served<CommandOutcome>>((resolve) => {
       this.#waiting.push({ command, idempotency, context: call.context(), resolve });
@@ -49,12 +49,12 @@ export class Gathering {
   send(): void {
     const waiting = this.#waiting;
     this.#waiting = [];
-    const groups = this.#guard.hasStarted
-      ? groupsOf(this.#guard.map, waiting)
+    const groups = this.#gatekeeper.hasStarted
+      ? groupsOf(this.#gatekeeper.map, waiting)
       : waiting.map((write) => ({ writes: [write] }));
     for (const { writes } of groups) {
       const [first] = writes;
-      const answers = first ? this.#guard.executeTogether(writes, first.context) : [];
+      const answers = first ? this.#gatekeeper.executeTogether(writes, first.context) : [];
       answers.forEach((answer, at) => writes[at]?.resolve(answer));
     }
   }

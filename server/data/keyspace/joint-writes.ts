@@ -5,7 +5,7 @@ import type { CommandOutcome } from "../../../storage/commands/commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Served } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import type { IndependentWrite } from "./joint-command.ts";
 import type { ShardMap } from "./shard-rules.ts";
 
@@ -32,10 +32,10 @@ interface Group<W> {
 /**
  * Runs independent writes at the same time, and calls `onAnswer` for each. The small writes of a
  * shard become one command if the cluster has the feature. If one client sends many writes, they
- * wait for each other; see `Account.batchWrites`. The guard must have started.
+ * wait for each other; see `Account.batchWrites`. The gatekeeper must have started.
  */
 export async function executeAll<W extends IndependentWrite>(
-  guard: Guard,
+  gatekeeper: Gatekeeper,
   all: readonly W[],
   call: Call,
   onAnswer: (write: W, answer: WriteAnswer) => void,
@@ -43,11 +43,11 @@ export async function executeAll<W extends IndependentWrite>(
   const run = async (writes: readonly W[]): Promise<void> => {
     const answers = call.isOverdue
       ? []
-      : await Promise.allSettled(guard.executeTogether(writes, call.context()));
+      : await Promise.allSettled(gatekeeper.executeTogether(writes, call.context()));
     writes.forEach((write, at) => onAnswer(write, answers[at] ?? overdue()));
   };
-  await guard.bulk.begin(all.length, call.leftMs);
-  const running = groupsOf(guard.map, all).map(({ writes }) =>
+  await gatekeeper.bulk.begin(all.length, call.leftMs);
+  const running = groupsOf(gatekeeper.map, all).map(({ writes }) =>
     call.batchWrites.run(() => run(writes), Math.max(1, sharedCost * writes.length)),
   );
   await Promise.all(running);

@@ -3,7 +3,7 @@ import { errorForClient, ServiceError } from "../../base/api/errors.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { Call } from "./call.ts";
 import { isUnknown } from "./deletion-log.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import type { Dispatch } from "./joint-command.ts";
 import { groupsOf, servedOf } from "./joint-writes.ts";
 import { successOf } from "./results.ts";
@@ -25,7 +25,7 @@ const commandsMax = 50;
  * leader refuses one, for example because its values are large, its keys follow in smaller ones.
  */
 export class KeyDeletions {
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #call: Call;
   readonly #fence: Fence | null;
   readonly #onDeleted: (count: number, isExact: boolean) => void;
@@ -34,12 +34,12 @@ export class KeyDeletions {
 
   /** @param onDeleted gets the number of keys that each `run` has deleted by itself */
   constructor(
-    guard: Guard,
+    gatekeeper: Gatekeeper,
     call: Call,
     fence: Fence | null,
     onDeleted: (count: number, isExact: boolean) => void,
   ) {
-    this.#guard = guard;
+    this.#gatekeeper = gatekeeper;
     this.#call = call;
     this.#fence = fence;
     this.#onDeleted = onDeleted;
@@ -61,9 +61,9 @@ export class KeyDeletions {
     let deleted = 0;
     /** The keys that an earlier request has deleted. */
     let earlier = 0;
-    const runs = groupsOf(this.#guard.map, writes).map(async (group) => {
-      await this.#guard.bulk.begin(group.writes.length, this.#call.leftMs);
-      const sent = this.#guard.executeTogether(group.writes, this.#call.step(), dispatch);
+    const runs = groupsOf(this.#gatekeeper.map, writes).map(async (group) => {
+      await this.#gatekeeper.bulk.begin(group.writes.length, this.#call.leftMs);
+      const sent = this.#gatekeeper.executeTogether(group.writes, this.#call.step(), dispatch);
       const answers = await Promise.allSettled(sent);
       answers.forEach((answer, at) => {
         try {

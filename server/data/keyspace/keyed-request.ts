@@ -3,7 +3,7 @@ import type { IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { untilSuccess } from "../../../storage/retries/until-success.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { successOf } from "./results.ts";
 
 /** The answer to a request, and whether an earlier attempt has given it. */
@@ -19,12 +19,12 @@ export interface KeptAnswer<T> {
  */
 export class KeyedRequest {
   readonly idempotency: IdempotencyKey;
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #call: Call;
 
-  constructor(guard: Guard, idempotency: IdempotencyKey, call: Call) {
+  constructor(gatekeeper: Gatekeeper, idempotency: IdempotencyKey, call: Call) {
     this.idempotency = idempotency;
-    this.#guard = guard;
+    this.#gatekeeper = gatekeeper;
     this.#call = call;
   }
 
@@ -74,13 +74,13 @@ export class KeyedRequest {
   }
 
   #with(changes: Partial<IdempotencyKey>): KeyedRequest {
-    return new KeyedRequest(this.#guard, { ...this.idempotency, ...changes }, this.#call);
+    return new KeyedRequest(this.#gatekeeper, { ...this.idempotency, ...changes }, this.#call);
   }
 
   /** Resolves to the kept outcome of any command with this key, or to that of the choice. */
   async #keep(prefix: Uint8Array, choice: readonly Uint8Array[] | null, key: IdempotencyKey) {
     const command = { type: "keep_choice", prefix, choice } as const;
-    const served = await this.#guard.execute(command, this.#call.step(), key);
+    const served = await this.#gatekeeper.execute(command, this.#call.step(), key);
     successOf("keep_choice", served);
     return served.value;
   }

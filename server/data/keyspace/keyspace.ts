@@ -27,7 +27,7 @@ import { type CountPage, countKeys, countListed } from "./count.ts";
 import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
 import { Gathering } from "./gathering.ts";
-import { Guard, type GuardOptions } from "./guard.ts";
+import { Gatekeeper, type GatekeeperOptions } from "./gatekeeper.ts";
 import { KeyedRequest } from "./keyed-request.ts";
 import { checkedKey, checkLockValue, checkSizes, type Limits } from "./limits.ts";
 import { Listing, type ScanRequest } from "./listing.ts";
@@ -47,13 +47,13 @@ import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
 
 /** The parts of a node that the keyspace uses. */
-export interface KeyspaceOptions extends Omit<GuardOptions, "openGrants"> {
-  readonly router: GuardOptions["router"] & MomentRouter;
+export interface KeyspaceOptions extends Omit<GatekeeperOptions, "openGrants"> {
+  readonly router: GatekeeperOptions["router"] & MomentRouter;
   readonly limits: Limits & AdmissionLimits;
   readonly budget: Budget;
   readonly usage?: Usage;
   /** Builds the part that transfers large values. */
-  readonly large: (guard: Guard) => LargeValues;
+  readonly large: (gatekeeper: Gatekeeper) => LargeValues;
   /** Returns the HTTP address of the leader of a shard, or null if it is not known. */
   readonly leaderAddress: (shard: ShardId) => string | null;
   /** Returns the id of the cluster, or null while this node has no map. */
@@ -94,14 +94,14 @@ export class Keyspace {
   readonly large: LargeValues;
   /** Checks and records the operations of namespaces and queues. */
   readonly checks: Pick<
-    Guard,
+    Gatekeeper,
     "map" | "started" | "run" | "runWaiting" | "admit" | "confirm" | "check"
   >;
   /** Recognises the watch ids of states that an old copy has undone. */
   readonly ids: IdIssuer;
   readonly #usage: Usage | undefined;
   readonly #router: KeyspaceOptions["router"];
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #moments: Moments;
   readonly #clock: () => number;
   readonly #timers: Timers;
@@ -116,9 +116,9 @@ export class Keyspace {
     this.#router = options.router;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
     this.openGrants = new OpenGrants(options.access, options.timers);
-    this.#guard = new Guard({ ...options, openGrants: this.openGrants });
-    this.checks = this.#guard;
-    this.large = options.large(this.#guard);
+    this.#gatekeeper = new Gatekeeper({ ...options, openGrants: this.openGrants });
+    this.checks = this.#gatekeeper;
+    this.large = options.large(this.#gatekeeper);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
     this.#moments = new Moments(options.router);
     this.#clock = options.clock;
@@ -133,7 +133,7 @@ export class Keyspace {
    * so, because a command of too high a level is refused, and not misunderstood.
    */
   get hasJobStarts(): boolean {
-    return !this.#router.hasTable || hasFeature(this.#guard.map.featureLevel, "job_starts");
+    return !this.#router.hasTable || hasFeature(this.#gatekeeper.map.featureLevel, "job_starts");
   }
 
   /** Names the history to which the positions of a new watch belong; see `encodePositions`. */
@@ -151,7 +151,7 @@ export class Keyspace {
   /** The tag for new watch ids and cursors. It is empty while a node may not understand it. */
   get writtenTag(): string {
     const tag = this.clusterTag;
-    return tag !== null && hasFeature(this.#guard.map.featureLevel, "cluster_tags") ? tag : "";
+    return tag !== null && hasFeature(this.#gatekeeper.map.featureLevel, "cluster_tags") ? tag : "";
   }
 
   /** Returns the options for the calls of one listener; see `ListenerParts`. */
@@ -163,7 +163,7 @@ export class Keyspace {
 
   /** Returns the HTTP address of the node that leads the shard of a key, or null if unknown. */
   leaderAddressOf(key: Uint8Array): string | null {
-    return this.#leaderAddress(this.#guard.map.shardOf(checkedKey(key, this.limits)));
+    return this.#leaderAddress(this.#gatekeeper.map.shardOf(checkedKey(key, this.limits)));
   }
 
   /**
@@ -176,12 +176,12 @@ export class Keyspace {
     idempotency: IdempotencyKey | null = null,
   ): Promise<Executed<Request["type"]>> {
     checkSizes(request, this.limits);
-    this.#guard.bulk.small();
+    this.#gatekeeper.bulk.small();
     if (request.type === "transaction") {
       call.meter?.countTransaction(request);
     }
     const command = commandOf(request, this.limits.valueBytesMax);
-    const served = await this.#guard.execute(command, call.context(), idempotency);
+    const served = await this.#gatekeeper.execute(command, call.context(), idempotency);
     return successOf<Request["type"]>(request.type, call.saw(served));
   }
 
@@ -190,24 +190,24 @@ export class Keyspace {
     if (idempotency === null) {
       return null;
     }
-    await this.#guard.started(call.context());
-    return hasFeature(this.#guard.map.featureLevel, "keyed_routes")
-      ? new KeyedRequest(this.#guard, idempotency, call)
+    await this.#gatekeeper.started(call.context());
+    return hasFeature(this.#gatekeeper.map.featureLevel, "keyed_routes")
+      ? new KeyedRequest(this.#gatekeeper, idempotency, call)
       : null;
   }
 
   /** Begins to gather the writes of several calls; see `Gathering`. */
   gather(): Gathering {
-    return new Gathering(this.#guard, this.limits);
+    return new Gathering(this.#gatekeeper, this.limits);
   }
 
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */
   async acknowledge(key: Uint8Array, idempotencyKey: string, call: Call): Promise<void> {
     checkedKey(key, this.limits);
-    await this.#guard.started(call.context());
+    await this.#gatekeeper.started(call.context());
     // A cluster without this feature needs no acknowledgements: it drops old answers when it has
     // too many.
-    if (hasFeature(this.#guard.map.featureLevel, "kept_answers")) {
+    if (hasFeature(this.#gatekeeper.map.featureLevel, "kept_answers")) {
       await this.execute({ type: "acknowledge", key, idempotencyKey }, call);
     }
   }
@@ -218,26 +218,26 @@ export class Keyspace {
     consistency: Consistency,
     call: Call,
   ): Promise<Served<QueryResultOf<Type>>> {
-    this.#guard.bulk.small();
+    this.#gatekeeper.bulk.small();
     const keys = namesOf(query);
     keys.forEach((key) => checkedKey(key, this.limits));
-    const served = this.#guard.query<Type>(keys, query, consistency, call.context());
+    const served = this.#gatekeeper.query<Type>(keys, query, consistency, call.context());
     return served.then((answer) => call.saw(answer));
   }
 
   /** Reads a key, and waits until the result is the awaited one or the wait is over. */
   async waitFor(request: WaitRequest, call: Call): Promise<Served<QueryResultOf<"get">>> {
     checkedKey(request.key, this.limits);
-    return waitForKey(this.#guard, request, call);
+    return waitForKey(this.#gatekeeper, request, call);
   }
 
   /** Begins to list a range of keys in byte order. */
   async scan(request: ScanRequest, call: Call): Promise<Listing> {
-    await this.#guard.started(call.context());
-    requireFeature(this.#guard.map, request.reverse ? "list_modes" : null, "a reverse list");
+    await this.#gatekeeper.started(call.context());
+    requireFeature(this.#gatekeeper.map, request.reverse ? "list_modes" : null, "a reverse list");
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const bytesMax = Math.min(request.bytesMax, this.limits.pageBytesMax);
-    return new Listing(this.#guard, { ...request, limit, bytesMax }, call);
+    return new Listing(this.#gatekeeper, { ...request, limit, bytesMax }, call);
   }
 
   /**
@@ -250,10 +250,10 @@ export class Keyspace {
 
   /** Counts the first keys of a range. A page with a `moment` counts as of that moment. */
   async count(request: ScanRequest, call: Call): Promise<CountPage> {
-    await this.#guard.started(call.context());
-    requireFeature(this.#guard.map, "list_modes", "counting keys");
+    await this.#gatekeeper.started(call.context());
+    requireFeature(this.#gatekeeper.map, "list_modes", "counting keys");
     if (request.delimiter === null && request.partial === undefined) {
-      return countKeys(this.#guard, request, call);
+      return countKeys(this.#gatekeeper, request, call);
     }
     const listing = await this.scan({ ...request, keysOnly: true }, call);
     return countListed(listing, Math.min(request.limit, this.limits.pageItemsMax));
@@ -262,9 +262,9 @@ export class Keyspace {
   /** Returns the request with a moment: its own, or now. */
   async atMoment(request: SnapshotRequest, call: Call): Promise<ScanRequest> {
     const context = call.context();
-    await this.#guard.started(context);
-    requireFeature(this.#guard.map, "closed_revisions", "a list of one moment");
-    await this.#guard.checkQuery({ ...request, type: "scan" }, context);
+    await this.#gatekeeper.started(context);
+    requireFeature(this.#gatekeeper.map, "closed_revisions", "a list of one moment");
+    await this.#gatekeeper.checkQuery({ ...request, type: "scan" }, context);
     if (request.tag !== undefined && request.tag !== this.clusterTag) {
       throw snapshotExpired("the cluster has been replaced");
     }
@@ -279,7 +279,7 @@ export class Keyspace {
       checkDeletion(operations, deletion);
     }
     call.meter?.countOperations(Math.max(0, operations.length - 1));
-    const answer = await new Batch(this.#guard, this.limits, request, call).run();
+    const answer = await new Batch(this.#gatekeeper, this.limits, request, call).run();
     if (deletion !== undefined) {
       this.deletions.addBatch(call, deletion, answer);
     }
@@ -296,7 +296,7 @@ export class Keyspace {
       this.deletions.add(call, { prefix, hasMore: true }, count, isExact);
     };
     const deleted = await deletePrefix(
-      this.#guard,
+      this.#gatekeeper,
       this.limits,
       { ...request, limit },
       call,
@@ -316,11 +316,15 @@ export class Keyspace {
     const all = { type: "prefix", prefix: new Uint8Array(0) } as const;
     const filter = selectors.length === 0 ? all : combine(selectors);
     if (filter.type === "any_of") {
-      requireFeature(this.#guard.map, "watch_selectors", "a watch of several keys or prefixes");
+      requireFeature(
+        this.#gatekeeper.map,
+        "watch_selectors",
+        "a watch of several keys or prefixes",
+      );
     }
     call.becomeWatcher();
     const pacing = { part: () => call.part(), nextSlice: () => call.nextSlice() };
-    return this.#guard.watch(
+    return this.#gatekeeper.watch(
       { ...request, ...pacing, filter, failsIfStalled: true },
       call.context(),
     );
@@ -331,7 +335,7 @@ export class Keyspace {
     checkedKey(request.lock, this.limits);
     checkLockValue(request.value);
     const waiting = { ...request, ...signalsOf(call) };
-    const served = await this.#guard.acquireLock(waiting, call.context());
+    const served = await this.#gatekeeper.acquireLock(waiting, call.context());
     return acquired(request.owner, call.saw(served));
   }
 
@@ -347,13 +351,13 @@ export class Keyspace {
 
   /** Returns one page of the locks with a prefix. */
   async listLocks(request: LockListRequest, call: Call): Promise<LockPage> {
-    await this.#guard.started(call.context());
-    return listLocks(this.#guard, request, call);
+    await this.#gatekeeper.started(call.context());
+    return listLocks(this.#gatekeeper, request, call);
   }
 
   /** Returns the steps of a request on a prefix that is applied once; see `choicesOf`. */
   choicesOf(prefix: Uint8Array, idempotency: IdempotencyKey | null): KeyedChoices | null {
-    return choicesOf(this.#guard, prefix, idempotency);
+    return choicesOf(this.#gatekeeper, prefix, idempotency);
   }
 }
 

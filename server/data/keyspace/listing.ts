@@ -1,7 +1,7 @@
 import type { ScanItem } from "../../../storage/commands/queries.ts";
 import { endOfPrefix } from "../../../storage/disk/key-ranges.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { MergedScan, type ScanRange } from "./merged-scan.ts";
 import type { ListMoment } from "./moments.ts";
 
@@ -50,7 +50,7 @@ export class Listing {
   /** The moment that the list shows, if it is a snapshot. */
   readonly moment: ListMoment | undefined;
 
-  constructor(guard: Guard, request: ScanRequest, call: Call) {
+  constructor(gatekeeper: Gatekeeper, request: ScanRequest, call: Call) {
     const range = rangeOf(request.prefix, request.start, request.end);
     this.#passed = { bound: range.start };
     this.moment = request.moment;
@@ -58,7 +58,7 @@ export class Listing {
     this.#delimiter = request.delimiter?.length === 0 ? null : request.delimiter;
     this.#isReverse = request.reverse === true;
     this.#call = call;
-    this.#scan = new MergedScan(guard, call, { ...request, ...range });
+    this.#scan = new MergedScan(gatekeeper, call, { ...request, ...range });
   }
 
   /** The shards that a partial scan has left out so far, in ascending order. */

@@ -4,7 +4,7 @@ import { lockListBytes, locksBytes, type NamedLock } from "../../../storage/comm
 import { ServiceError } from "../../base/api/errors.ts";
 import type { Consistency, Served } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import { type SuccessOf, successOf } from "./results.ts";
 
 /** A lock that its client holds. */
@@ -59,23 +59,23 @@ export interface LockPage {
  * before the last lock of that list.
  */
 export async function listLocks(
-  guard: Guard,
+  gatekeeper: Gatekeeper,
   { prefix, start, limit, consistency }: LockListRequest,
   call: Call,
 ): Promise<LockPage> {
-  const hasPages = hasFeature(guard.map.featureLevel, "lock_pages");
+  const hasPages = hasFeature(gatekeeper.map.featureLevel, "lock_pages");
   const first = start ?? (hasPages ? prefix : null);
   const query = { type: "locks", prefix, start: first, limit: limit + 1 } as const;
-  const { lastMove } = guard.map;
+  const { lastMove } = gatekeeper.map;
   const answers = await Promise.all(
-    guard.map.shardsOf(prefix).map(async (shard) => {
-      const value = await guard.queryShard(shard, query, consistency, call.step());
+    gatekeeper.map.shardsOf(prefix).map(async (shard) => {
+      const value = await gatekeeper.queryShard(shard, query, consistency, call.step());
       return call.saw({ shard, lastMove, value }).value;
     }),
   );
-  if (guard.map.lastMove !== lastMove) {
+  if (gatekeeper.map.lastMove !== lastMove) {
     // A lock that has moved may be in two answers, or in none.
-    return listLocks(guard, { prefix, start, limit, consistency }, call);
+    return listLocks(gatekeeper, { prefix, start, limit, consistency }, call);
   }
   const lists = answers.map(({ locks }) => locks);
   const shortened = lists.filter((list) => locksBytes(list.slice(0, -1)) >= lockListBytes);

@@ -2,7 +2,7 @@ import type { Revision } from "../../../cluster/types.ts";
 import type { LiveRecord, QueryResultOf } from "../../../storage/commands/queries.ts";
 import type { Consistency, RequestContext, Served } from "../../base/api/service.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 
 /** A read that waits until the key changes. */
 export interface WaitRequest {
@@ -23,12 +23,12 @@ export interface WaitRequest {
  * differs from the last read.
  */
 export async function waitForKey(
-  guard: Guard,
+  gatekeeper: Gatekeeper,
   { key, consistency, isAwaited, signal }: WaitRequest,
   call: Call,
 ): Promise<Served<QueryResultOf<"get">>> {
   const read = (context: RequestContext): Promise<Served<QueryResultOf<"get">>> =>
-    guard.query([key], { type: "get", key }, consistency, context);
+    gatekeeper.query([key], { type: "get", key }, consistency, context);
   let latest = await read(call.context());
   if (isAwaited(latest.value.record) || signal.aborted) {
     return latest;
@@ -37,7 +37,7 @@ export async function waitForKey(
   const filter = { type: "key", key } as const;
   const nextSlice = (): Promise<void> | null => call.nextSlice();
   const start = { after: null, initial: true, wantPrevious: false };
-  const stream = await guard.watch(
+  const stream = await gatekeeper.watch(
     { filter, ...start, signal, nextSlice, failsIfStalled: true },
     call.step(),
   );

@@ -7,7 +7,7 @@ import type { Consistency, HeldPart } from "../../base/api/service.ts";
 import { KeysLost, type DamagedKeys } from "../../routing/damage.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
-import type { Guard } from "./guard.ts";
+import type { Gatekeeper } from "./gatekeeper.ts";
 import type { ListMoment } from "./moments.ts";
 
 /** The range of keys, and how to read it. */
@@ -79,7 +79,7 @@ export class MergedScan {
   readonly missing: ShardId[];
   /** The damaged ranges that a partial scan has left out. */
   readonly lost: DamagedKeys[] = [];
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #call: Call;
   readonly #range: ScanRange;
   readonly #chunkItems: number;
@@ -99,11 +99,11 @@ export class MergedScan {
   /** `Router.lastMove` when the parts were chosen. Null before the first `fill`. */
   #lastMove: number | null = null;
 
-  constructor(guard: Guard, call: Call, range: ScanRange) {
-    this.#guard = guard;
+  constructor(gatekeeper: Gatekeeper, call: Call, range: ScanRange) {
+    this.#gatekeeper = gatekeeper;
     this.#call = call;
     this.#range = range;
-    const all = guard.map.shardsOf(range.prefix);
+    const all = gatekeeper.map.shardsOf(range.prefix);
     this.missing = all.filter((shard) => range.partial?.skipped.includes(shard));
     this.#rest = { start: range.start, end: range.end };
     const shards = Math.max(1, all.length - this.missing.length);
@@ -181,12 +181,12 @@ export class MergedScan {
   }
 
   get #hasMoved(): boolean {
-    return this.#guard.map.lastMove !== this.#lastMove;
+    return this.#gatekeeper.map.lastMove !== this.#lastMove;
   }
 
   /** Drops all chunks, and continues after the last key with the shards of the present ring. */
   #chooseParts(): void {
-    const { map } = this.#guard;
+    const { map } = this.#gatekeeper;
     if (this.#last !== null) {
       this.#narrow(this.#rest, this.boundAfter(this.#last));
     }
@@ -311,8 +311,8 @@ export class MergedScan {
   /** Reads the first keys within the bounds of a part. */
   async #ask(part: ShardPart, limit: number, held: HeldPart): Promise<QueryResultOf<"scan">> {
     const { keysOnly, withGroups, consistency } = this.#range;
-    const hasGroups = hasFeature(this.#guard.map.featureLevel, "listed_groups");
-    const value = await this.#guard.queryShard(
+    const hasGroups = hasFeature(this.#gatekeeper.map.featureLevel, "listed_groups");
+    const value = await this.#gatekeeper.queryShard(
       part.shard,
       {
         type: "scan",
@@ -328,7 +328,7 @@ export class MergedScan {
       consistency,
       { ...this.#call.step(), hold: held.hold },
     );
-    this.#call.saw({ shard: part.shard, lastMove: this.#guard.map.lastMove, value });
+    this.#call.saw({ shard: part.shard, lastMove: this.#gatekeeper.map.lastMove, value });
     return value;
   }
 

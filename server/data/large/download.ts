@@ -86,7 +86,7 @@ export class Download {
     }
     const query = { type: "chunk", key, id: large.id, index } as const;
     const ask = async (type: "stale" | "linearizable", context: RequestContext) =>
-      (await this.#options.guard.queryStep(query, { type }, context)).value.bytes;
+      (await this.#options.gatekeeper.queryStep(query, { type }, context)).value.bytes;
     // Chunks never change, so any replica that has one may serve it.
     const bytes = await persist(
       this.#options,

@@ -4,13 +4,13 @@ import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
 import { pause, type Timer, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { Guard } from "../keyspace/guard.ts";
+import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
 import type { UploadCleanup } from "./upload-cleanup.ts";
 import type { LargeLimits } from "./large-limits.ts";
 
 /** The dependencies of uploads and downloads. */
 export interface TransferOptions {
-  readonly guard: Pick<Guard, "execute" | "executeStep" | "queryStep">;
+  readonly gatekeeper: Pick<Gatekeeper, "execute" | "executeStep" | "queryStep">;
   readonly cleanup: UploadCleanup;
   readonly limits: LargeLimits;
   /** Has `nodeChunksInFlight` slots. */

@@ -4,7 +4,7 @@ import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.t
 import { type LargeValue, uploadIdLength } from "../../../storage/commands/manifest.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { Guard } from "../keyspace/guard.ts";
+import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
 import type {
   DownloadRequest,
   LargeValues,
@@ -21,7 +21,7 @@ import { tooLarge, Upload } from "./upload.ts";
 /** The parts of a node that uploads and downloads use. */
 export interface TransfersOptions extends Omit<
   TransferOptions,
-  "guard" | "bytesMax" | "chunkSlots"
+  "gatekeeper" | "bytesMax" | "chunkSlots"
 > {
   readonly sizes: Limits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
@@ -35,14 +35,19 @@ const checkedBytesMin = 2 * 1024 * 1024;
 
 /** Checks the requests for large values, and starts their uploads and downloads. */
 export class Transfers implements LargeValues {
-  readonly #guard: Guard;
+  readonly #gatekeeper: Gatekeeper;
   readonly #options: TransfersOptions & TransferOptions;
   #ids = 0;
 
-  constructor(guard: Guard, options: TransfersOptions) {
-    this.#guard = guard;
+  constructor(gatekeeper: Gatekeeper, options: TransfersOptions) {
+    this.#gatekeeper = gatekeeper;
     const chunkSlots = new Slots(options.limits.nodeChunksInFlight);
-    this.#options = { ...options, guard, chunkSlots, bytesMax: anyValueBytesMax(options.sizes) };
+    this.#options = {
+      ...options,
+      gatekeeper,
+      chunkSlots,
+      bytesMax: anyValueBytesMax(options.sizes),
+    };
   }
 
   async upload(
@@ -75,7 +80,7 @@ export class Transfers implements LargeValues {
       throw tooLarge(bytesMax);
     }
     await this.check(request.put, call, idempotency);
-    requireFeature(this.#guard.map, "large_values", "a value of this size");
+    requireFeature(this.#gatekeeper.map, "large_values", "a value of this size");
     if (announcedBytes >= checkedBytesMin) {
       await checkRoom(announcedBytes);
     }
@@ -87,15 +92,19 @@ export class Transfers implements LargeValues {
     call: Call,
     idempotency: IdempotencyKey | null,
   ): Promise<void> {
-    const guard = this.#guard;
+    const gatekeeper = this.#gatekeeper;
     const put = { ...head, value: new Uint8Array(0) };
     checkSizes(put, this.#options.sizes);
-    await guard.started(call.step());
-    await guard.check(put, call.step());
+    await gatekeeper.started(call.step());
+    await gatekeeper.check(put, call.step());
     // A retry must get its first answer, and a lost lock is reported before a condition.
     if (put.condition !== null && put.fence === null && idempotency === null) {
       const query = { type: "get", key: put.key } as const;
-      const { value, shard } = await guard.queryStep(query, { type: "linearizable" }, call.step());
+      const { value, shard } = await gatekeeper.queryStep(
+        query,
+        { type: "linearizable" },
+        call.step(),
+      );
       if (!isMet(put.condition, value.record)) {
         throw conditionFailed(value.record, shard);
       }

@@ -209,14 +209,14 @@ export class Upload {
         if (refusal !== null) {
           throw refusal;
         }
-        const { guard } = this.#options;
+        const { gatekeeper } = this.#options;
         // The time of a chunk's step begins with its slot.
         const sending =
           command.type === "chunk_put"
             ? inSlot(this.#options, () =>
-                guard.executeStep(command, { ...this.#call.step(), hold: part.hold }),
+                gatekeeper.executeStep(command, { ...this.#call.step(), hold: part.hold }),
               )
-            : guard.executeStep(command, context);
+            : gatekeeper.executeStep(command, context);
         successOf(command.type, await sending);
       });
     } catch (error) {
@@ -236,7 +236,7 @@ export class Upload {
       return await persist(this.#options, this.#call, this.#part, async (context) => {
         this.#checkEra();
         try {
-          const served = await this.#options.guard.execute(command, context, idempotency);
+          const served = await this.#options.gatekeeper.execute(command, context, idempotency);
           // The shard does not keep this answer, so an earlier attempt may still be applied.
           return served.value.result.type === "too_many_keys" ? successOf("put", served) : served;
         } catch (error) {

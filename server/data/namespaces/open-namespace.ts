@@ -24,7 +24,7 @@ import { afterWrite } from "../../base/api/writes.ts";
 import { diskFull } from "../../routing/failures.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { Guard, Guarded } from "../keyspace/guard.ts";
+import type { Gatekeeper, OperationRule } from "../keyspace/gatekeeper.ts";
 import type {
   AtRevision,
   LeaseState,
@@ -51,7 +51,7 @@ import { Watches } from "./watches.ts";
 
 /** The parts of a node that every namespace uses. */
 export interface OpenNamespaceOptions extends NamespaceShardOptions {
-  readonly guard: Pick<Guard, "run" | "admit" | "confirm">;
+  readonly gatekeeper: Pick<Gatekeeper, "run" | "admit" | "confirm">;
   readonly openGrants: OpenGrants;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly random: () => number;
@@ -125,9 +125,9 @@ export class OpenNamespace implements Namespace {
         isOvertaken(request, error) ? overtaken() : error;
       const read = (context: RequestContext) =>
         this.#read(request, context, () => readingOf(context, explain));
-      return this.#guarded(rule, call, read, isLong);
+      return this.#withRule(rule, call, read, isLong);
     }
-    return this.#guarded(rule, call, async (context) => {
+    return this.#withRule(rule, call, async (context) => {
       this.#checkDisk(parts.some(({ type }) => type === "put"));
       const command = { type: "run", request, quotaBytes: this.#record().quotaBytes } as const;
       const verdict = await this.#shard.send<"verdict">(command, context, admit);
@@ -181,7 +181,7 @@ export class OpenNamespace implements Namespace {
 
   swept(call: Call): Promise<AtRevision> {
     const rule = this.#rights.rule("sweep", () => [["write", allKeys]]);
-    return this.#guarded(rule, call, async (context) => {
+    return this.#withRule(rule, call, async (context) => {
       for (; ; await pause(this.#options.timers, sweepPollMs)) {
         const status = await this.#shard.ask({ type: "status" }, confirmed, context);
         if (!status.isSweeping) {
@@ -213,7 +213,7 @@ export class OpenNamespace implements Namespace {
     let rule = this.#rights.ruleOfCommand(command);
     if (rule.check(call.principal) !== null) {
       const anyKey = this.#rights.ruleForAnyKey("revoke", "write");
-      const { keys } = await this.#guarded(anyKey, call, (context) =>
+      const { keys } = await this.#withRule(anyKey, call, (context) =>
         this.#lease(id, true, context),
       );
       const forKeys = this.#rights.rule("revoke", () =>
@@ -227,7 +227,7 @@ export class OpenNamespace implements Namespace {
   renew(id: bigint, call: Call): Promise<Renewed> {
     const command = { type: "renew", id } as const;
     const rule = this.#rights.ruleOfCommand(command);
-    return this.#guarded(rule, call, async (context) => {
+    return this.#withRule(rule, call, async (context) => {
       const inMemory = hasFeature(this.#options.featureLevel(), "leader_renewals")
         ? await this.#renewals.renew(id, context, call.timeoutMs)
         : null;
@@ -238,18 +238,18 @@ export class OpenNamespace implements Namespace {
   }
 
   lease(id: bigint, withKeys: boolean, call: Call): Promise<LeaseState> {
-    return this.#guarded(this.#rights.ruleForAnyKey("lease", "read"), call, async (context) => {
+    return this.#withRule(this.#rights.ruleForAnyKey("lease", "read"), call, async (context) => {
       const lease = await this.#lease(id, withKeys, context);
       const rule = this.#rights.rule("lease", () =>
         lease.keys.map((key) => ["read", rangeOfKey(key)]),
       );
-      await this.#options.guard.confirm(rule, context);
+      await this.#options.gatekeeper.confirm(rule, context);
       return lease;
     });
   }
 
   leases(call: Call): Promise<AtRevision & { readonly ids: readonly bigint[] }> {
-    return this.#guarded(this.#rights.ruleForAnyKey("leases", "read"), call, (context) =>
+    return this.#withRule(this.#rights.ruleForAnyKey("leases", "read"), call, (context) =>
       this.#shard.ask({ type: "leases" }, confirmed, context),
     );
   }
@@ -268,13 +268,13 @@ export class OpenNamespace implements Namespace {
 
   watch(client: WatchClient, call: Call): WatchSet {
     const status = (isConfirmed: boolean) => this.status(isConfirmed, call);
-    const guarded = <T>(rule: Guarded, run: () => Promise<T>): Promise<T> =>
-      this.#guarded(rule, call, async (context) => {
+    const withRule = <T>(rule: OperationRule, run: () => Promise<T>): Promise<T> =>
+      this.#withRule(rule, call, async (context) => {
         const result = await run();
-        this.#options.guard.admit(rule, context);
+        this.#options.gatekeeper.admit(rule, context);
         return result;
       });
-    const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, status, guarded };
+    const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, status, withRule };
     return new Watches({ ...this.#options, ...own }, client, call);
   }
 
@@ -359,15 +359,15 @@ export class OpenNamespace implements Namespace {
   #command(
     command: NamespaceCommand,
     call: Call,
-    rule: Guarded = this.#rights.ruleOfCommand(command),
+    rule: OperationRule = this.#rights.ruleOfCommand(command),
   ): Promise<Done> {
-    return this.#guarded(rule, call, async (context) =>
+    return this.#withRule(rule, call, async (context) =>
       this.#noteWrite(await this.#shard.send<"done">(command, context, this.#admitting(rule))),
     );
   }
 
-  async #guarded<T>(
-    rule: Guarded,
+  async #withRule<T>(
+    rule: OperationRule,
     call: Call,
     run: (context: RequestContext) => Promise<T>,
     isLong = false,
@@ -375,15 +375,15 @@ export class OpenNamespace implements Namespace {
     this.#record();
     // Most requests need no signal, and aborting one at their end is expensive.
     const deadlineMs = this.#options.clock() + call.timeoutMs;
-    return this.#options.guard.run(
+    return this.#options.gatekeeper.run(
       rule,
       isLong ? call.step() : { ...call.context(), deadlineMs },
       run,
     );
   }
 
-  #admitting(rule: Guarded): (context: RequestContext) => RequestContext {
-    return (context) => this.#options.guard.admit(rule, context);
+  #admitting(rule: OperationRule): (context: RequestContext) => RequestContext {
+    return (context) => this.#options.gatekeeper.admit(rule, context);
   }
 
   #checkDisk(grows: boolean): void {

@@ -10,7 +10,7 @@ import {
 import { type Denial, lacksInRange, prefixOfRange } from "../../base/access/authorize.ts";
 import type { AccessTarget } from "../../base/access/operation-keys.ts";
 import type { Principal } from "../../base/api/principal.ts";
-import type { Guarded } from "../keyspace/guard.ts";
+import type { OperationRule } from "../keyspace/gatekeeper.ts";
 
 /** A permission that a client needs for some keys of a namespace. */
 export type RangeNeed = readonly [Permission, NamespaceRange];
@@ -53,7 +53,7 @@ export class NamespaceRights {
   }
 
   /** Returns the rule of an operation that has these needs. */
-  rule(operation: string, needs: () => readonly RangeNeed[]): Guarded {
+  rule(operation: string, needs: () => readonly RangeNeed[]): OperationRule {
     return {
       name: `namespace_${operation}`,
       targets: () => needs().map(([, range]) => this.#target(range)),
@@ -71,7 +71,7 @@ export class NamespaceRights {
   }
 
   /** Returns the rule of an operation on leases, which needs a permission for any key. */
-  ruleForAnyKey(operation: string, permission: Permission): Guarded {
+  ruleForAnyKey(operation: string, permission: Permission): OperationRule {
     const on = this.#prefix;
     const check = ({ rights }: Principal): Denial | null =>
       rights[permission].some((granted) => startsWith(on, granted) || startsWith(granted, on))
@@ -81,7 +81,7 @@ export class NamespaceRights {
   }
 
   /** Returns the rule of a command. For `revoke`, the rights to the lease's keys also suffice. */
-  ruleOfCommand(command: NamespaceCommand): Guarded {
+  ruleOfCommand(command: NamespaceCommand): OperationRule {
     switch (command.type) {
       case "run":
         return this.rule(command.request.type, () => needsOf(command.request));

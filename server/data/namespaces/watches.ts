@@ -6,7 +6,7 @@ import {
 } from "../../../storage/namespace/requests.ts";
 import type { Timer, Timers } from "../../base/runtime/timers.ts";
 import type { Call, WaitingPart } from "../keyspace/call.ts";
-import type { Guarded } from "../keyspace/guard.ts";
+import type { OperationRule } from "../keyspace/gatekeeper.ts";
 import type {
   NamespaceWatch,
   WatchClient,
@@ -33,7 +33,7 @@ export interface WatchesOptions extends EventSource {
   readonly openGrants: OpenGrants;
   readonly status: (isConfirmed: boolean) => Promise<NamespaceStatus>;
   /** Checks the client's rights before and after an operation, and records it. */
-  readonly guarded: <T>(rule: Guarded, run: () => Promise<T>) => Promise<T>;
+  readonly withRule: <T>(rule: OperationRule, run: () => Promise<T>) => Promise<T>;
   readonly timers: Timers;
 }
 
@@ -111,12 +111,12 @@ export class Watches implements WatchSet {
   }
 
   async add(id: bigint, watch: NamespaceWatch, isPipelined = false): Promise<void> {
-    const { feed, rights, guarded } = this.#options;
+    const { feed, rights, withRule } = this.#options;
     const { start, end, startRevision, wantPrevious } = watch;
     this.#asked = isPipelined ? this.#asked : null;
     await this.#reserve(bytesOf(watch));
     const rule = rights.rule("watch", () => needsOfWatch(watch));
-    const status = await guarded(rule, () => this.#status(startRevision === 0));
+    const status = await withRule(rule, () => this.#status(startRevision === 0));
     if (this.#isClosed) {
       return;
     }

@@ -9,7 +9,7 @@ import type { WorkObserver } from "../../base/api/work-observer.ts";
 import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Gathering } from "../keyspace/gathering.ts";
-import type { Guarded } from "../keyspace/guard.ts";
+import type { OperationRule } from "../keyspace/gatekeeper.ts";
 import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
 import { judgement } from "../keyspace/operations.ts";
@@ -203,7 +203,7 @@ export class QueueService {
   }
 }
 
-function ruleOfTake({ prefix, policy }: Pick<TakeRequest, "prefix" | "policy">): Guarded {
+function ruleOfTake({ prefix, policy }: Pick<TakeRequest, "prefix" | "policy">): OperationRule {
   return {
     name: "take",
     targets: () => [{ type: "prefix", name: prefix }],

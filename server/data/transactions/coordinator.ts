@@ -11,7 +11,7 @@ import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import { isKeyMoving, lockWaitMs } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Coordinated } from "../keyspace/guard.ts";
+import type { Coordinated } from "../keyspace/gatekeeper.ts";
 import { requireFeature, type ShardMap } from "../keyspace/shard-rules.ts";
 import { readConsistently } from "./consistent-read.ts";
 import type { Finisher } from "./finisher.ts";
@@ -61,7 +61,7 @@ export class TransactionCoordinator {
     this.#options = options;
   }
 
-  /** See `GuardOptions.coordinate`. */
+  /** See `GatekeeperOptions.coordinate`. */
   readonly coordinate = (command: Command, hasIdempotencyKey: boolean): Coordinated | null => {
     if (!maySpread(command)) {
       return null;

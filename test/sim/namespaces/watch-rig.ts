@@ -62,7 +62,7 @@ export class WatchRig {
       timers: { after },
       rights: new NamespaceRights("n"),
       openGrants: { begin: () => ({ lost: new AbortController().signal, end: () => {} }) },
-      guarded: (_: unknown, run: () => unknown) => run(),
+      withRule: (_: unknown, run: () => unknown) => run(),
       status: (isConfirmed: boolean) => {
         this.counts.confirmations += Number(isConfirmed);
         return Promise.resolve(harness.machine.status);

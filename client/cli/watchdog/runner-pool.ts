@@ -2,10 +2,10 @@ import { after, type Timer } from "../../time.ts";
 import type { Input } from "../input.ts";
 import { Runner } from "./runner.ts";
 
-/** Time after which a guard process without a program ends. Each needs about 35 MiB. */
+/** Time after which a watchdog process without a program ends. Each needs about 35 MiB. */
 const idleMs = 2000;
 
-/** Has a guard process for each running program, and keeps only one when all have ended. */
+/** Has a watchdog process for each running program, and keeps only one when all have ended. */
 export class RunnerPool {
   readonly #input: Input;
   readonly #idle: { readonly runner: Runner; readonly timer: Timer }[] = [];
@@ -27,7 +27,7 @@ export class RunnerPool {
     }
   }
 
-  /** Lets all guards end. No runner may be in use. */
+  /** Lets all watchdogs end. No runner may be in use. */
   close(): void {
     for (const { runner, timer } of this.#idle.splice(0)) {
       timer.cancel();

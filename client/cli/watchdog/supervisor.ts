@@ -1,7 +1,7 @@
 import { after, type Timer } from "../../time.ts";
 import { ProcessTree, signalAll, type Marks } from "./process-tree.ts";
 
-/** A message from `flotilla` to the guard. Times are those of `systemMs`. */
+/** A message from `flotilla` to the watchdog. Times are those of `systemMs`. */
 export type Order =
   /** A program is about to start. `graceMs` is the time between a request to end and SIGKILL. */
   | { readonly type: "begin"; readonly marks: Marks; readonly graceMs: number }
@@ -17,7 +17,7 @@ export type Order =
   /** The program itself has ended. Its children may still run. */
   | { readonly type: "exited" };
 
-/** A message from the guard to `flotilla`. */
+/** A message from the watchdog to `flotilla`. */
 export type Report =
   | { readonly type: "ready" }
   | { readonly type: "note"; readonly text: string }

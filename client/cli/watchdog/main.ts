@@ -1,12 +1,12 @@
 /**
- * The guard: a process that ends the program of `lock`, `elect` or `work`, also when `flotilla`
+ * The watchdog: a process that ends the program of `lock`, `elect` or `work`, also when `flotilla`
  * itself is killed or stopped. It has its own session, so signals of the terminal do not reach it.
  */
 import { Supervisor, type Order, type Report } from "./supervisor.ts";
 
-// A command that kills processes by name must not kill the guard together with `flotilla`.
+// A command that kills processes by name must not kill the watchdog together with `flotilla`.
 process.title = "claim-guard";
-// The guard ends after `flotilla` and the program, even if a service manager signals them all.
+// The watchdog ends after `flotilla` and the program, even if a service manager signals them all.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"]) {
   process.on(signal, () => {});
 }

@@ -49,14 +49,14 @@ import type { OpenGrant, OpenGrants } from "./open-grants.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 import { type LargeCommand, routingKeyOfLarge } from "../../../storage/commands/large-commands.ts";
 
-/** Runs a command that the guard has allowed. */
+/** Runs a command that the gatekeeper has allowed. */
 export type Coordinated = (
   context: RequestContext,
   idempotency: IdempotencyKey | null,
 ) => Promise<Served<CommandOutcome>>;
 
-/** The dependencies of a `Guard`. */
-export interface GuardOptions extends BulkPaceOptions {
+/** The dependencies of a `Gatekeeper`. */
+export interface GatekeeperOptions extends BulkPaceOptions {
   readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
   /**
    * Returns the function that runs a command over several shards, or null if the command goes to
@@ -81,7 +81,7 @@ export interface GuardOptions extends BulkPaceOptions {
 }
 
 /** An operation of a client, with its rule. */
-export interface Guarded {
+export interface OperationRule {
   /** Name of the operation for the audit log. */
   readonly name: string;
   readonly targets: () => readonly AccessTarget[];
@@ -106,14 +106,14 @@ type Operation<T> = (present: RequestContext) => Promise<T>;
  *
  * Operations on the cluster are not checked here, but by the rules of their routes.
  */
-export class Guard {
+export class Gatekeeper {
   /** Finds shards. Valid after `started`. */
   readonly map: ShardMap;
   readonly bulk: BulkPace;
-  readonly #options: GuardOptions;
+  readonly #options: GatekeeperOptions;
   readonly #rightsWait: RefusalWait;
 
-  constructor(options: GuardOptions) {
+  constructor(options: GatekeeperOptions) {
     this.#options = options;
     this.map = options.router;
     this.bulk = new BulkPace(options);
@@ -282,7 +282,7 @@ export class Guard {
 
   /** Like `run`, for an operation that may wait. It ends when the client loses the right to it. */
   runWaiting<T>(
-    rule: Guarded,
+    rule: OperationRule,
     context: RequestContext,
     { gone, waitMs }: { readonly gone: AbortSignal; readonly waitMs: number | null },
     run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
@@ -305,7 +305,7 @@ export class Guard {
 
   async #watch(request: WatchRequest, context: RequestContext): Promise<WatchStream> {
     const { filter } = request;
-    const rule: Guarded = {
+    const rule: OperationRule = {
       name: "watch",
       targets: () => targetsOfWatch(filter),
       check: (principal) => authorizeWatch(principal, filter),
@@ -332,7 +332,7 @@ export class Guard {
   }
 
   /** Checks an operation, runs it with the client's present rights, and records its outcome. */
-  run<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
+  run<T>(rule: OperationRule, context: RequestContext, run: Operation<T>): Promise<T> {
     if (!this.hasStarted || this.#options.audit.hasData) {
       return this.#runAndRecord(rule, context, run);
     }
@@ -345,7 +345,11 @@ export class Guard {
     }
   }
 
-  async #runAndRecord<T>(rule: Guarded, context: RequestContext, run: Operation<T>): Promise<T> {
+  async #runAndRecord<T>(
+    rule: OperationRule,
+    context: RequestContext,
+    run: Operation<T>,
+  ): Promise<T> {
     if (!this.hasStarted) {
       await this.started(context);
     }
@@ -361,7 +365,7 @@ export class Guard {
   }
 
   /** Like `admit`, but asks for newer roles before it refuses. For the first check of a rule. */
-  async confirm(rule: Guarded, context: RequestContext): Promise<RequestContext> {
+  async confirm(rule: OperationRule, context: RequestContext): Promise<RequestContext> {
     return (
       this.#allowed(rule, context) ??
       this.admit(rule, context, (await this.#inTime(this.#rightsWait.next(), context)) === true)
@@ -369,7 +373,7 @@ export class Guard {
   }
 
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
-  admit(rule: Guarded, context: RequestContext, isCurrent = true): RequestContext {
+  admit(rule: OperationRule, context: RequestContext, isCurrent = true): RequestContext {
     const principal = this.#options.access.renewed(context.principal);
     const denial = principal === null ? null : rule.check(principal);
     if (principal !== null && denial === null) {
@@ -388,7 +392,7 @@ export class Guard {
   }
 
   /** Like `admit`, but returns null if newer users and roles may allow the operation. */
-  #allowed(rule: Guarded, context: RequestContext): RequestContext | null {
+  #allowed(rule: OperationRule, context: RequestContext): RequestContext | null {
     const { access } = this.#options;
     const principal = access.renewed(context.principal);
     if (principal !== null && (rule.check(principal) !== null || isSuspended(access, principal))) {
@@ -397,7 +401,7 @@ export class Guard {
     return principal === context.principal ? context : this.admit(rule, context);
   }
 
-  #record(rule: Guarded, context: RequestContext, error: unknown): void {
+  #record(rule: OperationRule, context: RequestContext, error: unknown): void {
     const { audit } = this.#options;
     if (audit.hasData) {
       const code = error instanceof ServiceError ? error.code : "internal";
@@ -406,7 +410,7 @@ export class Guard {
   }
 
   async #wait<T>(
-    { check }: Guarded,
+    { check }: OperationRule,
     present: RequestContext,
     gone: AbortSignal,
     run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
@@ -496,7 +500,7 @@ function ofWrite(context: RequestContext): RequestContext {
   return context.allowsClosed === true ? { ...context, allowsClosed: false } : context;
 }
 
-function ruleOf(operation: Command | Query): Guarded {
+function ruleOf(operation: Command | Query): OperationRule {
   return {
     name: operation.type,
     targets: () => targetsOf(operation),
@@ -504,7 +508,10 @@ function ruleOf(operation: Command | Query): Guarded {
   };
 }
 
-function entryOf({ name, targets }: Guarded, { principal, client, requestId }: RequestContext) {
+function entryOf(
+  { name, targets }: OperationRule,
+  { principal, client, requestId }: RequestContext,
+) {
   return { operation: name, targets: targets(), principal, client: client ?? "", requestId };
 }
 

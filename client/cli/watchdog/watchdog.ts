@@ -5,10 +5,10 @@ import { note } from "../output.ts";
 import type { Marks } from "./process-tree.ts";
 import { Supervisor, type Order, type Report } from "./supervisor.ts";
 
-/** In a clone of the repository, the guard runs from its source. */
+/** In a clone of the repository, the watchdog runs from its source. */
 const mainUrl = new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "main.js", import.meta.url);
 
-/** The program that the guard supervises at present. */
+/** The program that the watchdog supervises at present. */
 interface Supervised {
   readonly marks: Marks;
   readonly graceMs: number;
@@ -18,10 +18,10 @@ interface Supervised {
 }
 
 /**
- * The connection to the guard process, which supervises one program at a time. If the guard is
- * killed, this process ends the program itself.
+ * The connection to the watchdog process, which supervises one program at a time. If the watchdog
+ * is killed, this process ends the program itself.
  */
-export class ProgramGuard {
+export class Watchdog {
   readonly #process: ChildProcess;
   #supervised: Supervised | null = null;
   #substitute: Supervisor | null = null;
@@ -33,8 +33,8 @@ export class ProgramGuard {
     child.on("exit", () => this.#takeOver());
   }
 
-  /** Starts the guard process, and waits until it is ready. */
-  static async start(): Promise<ProgramGuard> {
+  /** Starts the watchdog process, and waits until it is ready. */
+  static async start(): Promise<Watchdog> {
     const child = spawn(process.execPath, [fileURLToPath(mainUrl)], {
       stdio: ["ignore", "ignore", "ignore", "ipc"],
       // Options such as --inspect are meant for `flotilla` or for the program.
@@ -44,28 +44,28 @@ export class ProgramGuard {
     });
     await new Promise((resolve, reject) => {
       const fail = (): void =>
-        reject(new PassingExit(exitCodes.error, "the guard process cannot start"));
+        reject(new PassingExit(exitCodes.error, "the watchdog process cannot start"));
       child.once("message", resolve).on("error", fail).once("exit", fail);
     });
-    return new ProgramGuard(child);
+    return new Watchdog(child);
   }
 
-  /** A file that only this guard's programs have open, as their mark. It may not exist. */
+  /** A file that only this watchdog's programs have open, as their mark. It may not exist. */
   get markPath(): string {
     return `/proc/${this.#process.pid}/comm`;
   }
 
-  /** Whether the guard process has ended. */
+  /** Whether the watchdog process has ended. */
   get isGone(): boolean {
     return this.#isGone;
   }
 
-  /** Throws if the guard process has ended. */
+  /** Throws if the watchdog process has ended. */
   check(): void {
     if (this.#isGone) {
       throw new PassingExit(
         exitCodes.error,
-        "the guard process was killed, so the command cannot run",
+        "the watchdog process was killed, so the command cannot run",
       );
     }
   }
@@ -89,7 +89,7 @@ export class ProgramGuard {
     this.#send(order);
   }
 
-  /** Lets the guard process end. */
+  /** Lets the watchdog process end. */
   close(): void {
     if (this.#process.connected) {
       this.#process.disconnect();
@@ -98,7 +98,7 @@ export class ProgramGuard {
   }
 
   #send(order: Order): void {
-    // An error means that the guard has ended, which `#takeOver` handles.
+    // An error means that the watchdog has ended, which `#takeOver` handles.
     this.#process.send(order, () => {});
   }
 

@@ -7,7 +7,7 @@ import { messageOf } from "../../../cluster/errors.ts";
 import type { Lock } from "../../lock.ts";
 import { Exit, exitCodes, PassingExit } from "../failure.ts";
 import type { Input } from "../input.ts";
-import { ProgramGuard } from "./guard.ts";
+import { Watchdog } from "./watchdog.ts";
 import { isIgnoring } from "./process-table.ts";
 import { markDescriptor, type Marks } from "./process-tree.ts";
 import { systemMs } from "./supervisor.ts";
@@ -49,28 +49,28 @@ export interface ProgramEnd {
 
 /** Runs the program of a command line, and makes sure that it runs only while a claim is held. */
 export class Runner {
-  readonly #guard: ProgramGuard;
+  readonly #watchdog: Watchdog;
   readonly #words: readonly string[];
   readonly #graceMs: number;
   #inputFailure: { readonly error: unknown } | null = null;
   readonly #hasTerminal = hasTerminal();
   #pid: number | undefined;
 
-  private constructor(guard: ProgramGuard, words: readonly string[], graceMs: number) {
-    this.#guard = guard;
+  private constructor(watchdog: Watchdog, words: readonly string[], graceMs: number) {
+    this.#watchdog = watchdog;
     this.#words = words;
     this.#graceMs = graceMs;
   }
 
-  /** Starts the guard. Call `close` at the end. */
+  /** Starts the watchdog. Call `close` at the end. */
   static async start(input: Input): Promise<Runner> {
     const graceMs = input.duration("grace") ?? 10_000;
-    return new Runner(await ProgramGuard.start(), input.rest, graceMs);
+    return new Runner(await Watchdog.start(), input.rest, graceMs);
   }
 
-  /** Whether the guard has ended, so that no program can run. */
+  /** Whether the watchdog has ended, so that no program can run. */
   get isGone(): boolean {
-    return this.#guard.isGone;
+    return this.#watchdog.isGone;
   }
 
   /** Runs the program, and resolves when it and all processes that it has started have ended. */
@@ -79,17 +79,17 @@ export class Runner {
       return { code: exitCodes.error, wasCut: true };
     }
     this.#inputFailure = null;
-    const guard = this.#guard;
-    const path = guard.markPath;
+    const watchdog = this.#watchdog;
+    const path = watchdog.markPath;
     const hasSession = !this.#hasTerminal;
     const marks = { id: randomUUID(), path: canOpen(path) ? path : null, hasSession };
-    const ended = guard.begin(marks, this.#graceMs);
+    const ended = watchdog.begin(marks, this.#graceMs);
     const extend = (): void => {
       const endMs = systemMs() + claim.remainingMs;
       const termAtMs = endMs - termShare * claim.ttlMs;
-      guard.order({ type: "deadline", termAtMs, killAtMs: endMs - killShare * claim.ttlMs });
+      watchdog.order({ type: "deadline", termAtMs, killAtMs: endMs - killShare * claim.ttlMs });
     };
-    const lose = (): void => guard.order({ type: "lost" });
+    const lose = (): void => watchdog.order({ type: "lost" });
     extend();
     claim.onRenewed = extend;
     claim.signal.addEventListener("abort", lose);
@@ -100,7 +100,7 @@ export class Runner {
       return child;
     });
     options.onExit?.();
-    guard.order({ type: "exited" });
+    watchdog.order({ type: "exited" });
     const wasCut = await ended;
     claim.onRenewed = null;
     claim.signal.removeEventListener("abort", lose);
@@ -114,7 +114,7 @@ export class Runner {
     }
     this.#checkInput();
     if (wasCut) {
-      guard.check();
+      watchdog.check();
     }
     return { ...exit, wasCut, errors };
   }
@@ -125,12 +125,12 @@ export class Runner {
    */
   pass(signal: NodeJS.Signals): void {
     const isKey = this.#hasTerminal && (signal === "SIGINT" || signal === "SIGQUIT");
-    this.#guard.order({ type: isKey ? "pass" : "stop", signal });
+    this.#watchdog.order({ type: isKey ? "pass" : "stop", signal });
   }
 
   /** Ends all processes of the program: first with `signal`, and after `--grace` with SIGKILL. */
   stop(signal: NodeJS.Signals): void {
-    this.#guard.order({ type: "stop", signal });
+    this.#watchdog.order({ type: "stop", signal });
   }
 
   /** Returns whether the program certainly takes no notice of a signal. */
@@ -138,9 +138,9 @@ export class Runner {
     return this.#pid !== undefined && isIgnoring(this.#pid, signal);
   }
 
-  /** Lets the guard end. */
+  /** Lets the watchdog end. */
   close(): void {
-    this.#guard.close();
+    this.#watchdog.close();
   }
 
   #checkInput(): void {
@@ -162,7 +162,7 @@ export class Runner {
           resolve({ code: code ?? exitCodes.error, signal: signal ?? undefined }),
         );
       if (child.pid !== undefined) {
-        this.#guard.order({ type: "started", pid: child.pid });
+        this.#watchdog.order({ type: "started", pid: child.pid });
       }
     }).catch((error: unknown) => ({ error }));
   }
@@ -171,7 +171,7 @@ export class Runner {
     const [program = "", ...args] = this.#words;
     const mark = marks.path === null ? [] : [openSync(marks.path, "r")];
     const unused = Array<"ignore">(mark.length * (markDescriptor - 3)).fill("ignore");
-    // Keep the ids of outer runs, so that their guards find these processes, too.
+    // Keep the ids of outer runs, so that their watchdogs find these processes, too.
     const runs = `${process.env["FLOTILLA_LOCK_RUNS"] ?? ""} ${marks.id}`.trim();
     try {
       const child = spawn(program, args, {
