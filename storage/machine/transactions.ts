@@ -136,31 +136,18 @@ export class Transactions {
   }
 
   #check(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
+    const { locks, transactionAnswerBytesMax: bytesMax } = this.#options;
     const refusal = this.#preconditionRefusal(operations);
-    const checked = refusal === null ? this.#checkValues(operations) : { refusal, bytes: 0 };
-    return { ...checked, refusal: checked.refusal ?? this.#sparedRefusal(operations) };
-  }
-
-  /**
-   * Checks the updates that follow a deletion which spares its key. `#checkValues` must count such
-   * a key as deleted, because replicas of release 0.5.0 add up the sizes in that way.
-   */
-  #sparedRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {
+    if (refusal !== null) {
+      return { refusal, bytes: 0 };
+    }
     const branch = this.#withHolders(operations);
-    if (!branch.some(({ spares }) => spares)) {
-      return null;
+    if (locks.mayPostpone || !branch.some(({ spares }) => spares)) {
+      return this.#checkValues(branch, bytesMax);
     }
-    const draft = { keys: new Draft(this.#options.keys), groups: { join: noRevision } };
-    for (const [at, operation] of branch.entries()) {
-      if (operation.type === "increment" || operation.type === "append") {
-        const value = updated(draft.keys.find(operation.key).record, operation);
-        if (!(value instanceof Uint8Array)) {
-          return { at, result: value };
-        }
-      }
-      operate(operation, draft, noRevision);
-    }
-    return null;
+    // Below level 7, replicas of release 0.5.0 add up the sizes as if a spared key were deleted.
+    const older = this.#checkValues(operations, bytesMax);
+    return { ...older, refusal: older.refusal ?? this.#checkValues(branch, Infinity).refusal };
   }
 
   #preconditionRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {
@@ -187,8 +174,8 @@ export class Transactions {
    * Checks that every increment finds a number, and that all values are within their limits. Takes
    * into account how the operations will change the values.
    */
-  #checkValues(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
-    const { keys, transactionAnswerBytesMax: bytesMax } = this.#options;
+  #checkValues(operations: readonly BranchOperation[], bytesMax: number): Omit<Trial, "results"> {
+    const { keys } = this.#options;
     const written = new Map<string, Content | null>();
     let bytes = 0;
     for (const [at, operation] of operations.entries()) {
@@ -203,7 +190,7 @@ export class Transactions {
         }
         written.set(name, { value });
         bytes += value.length;
-      } else {
+      } else if (operation.spares !== true) {
         bytes +=
           operation.type === "get" || operation.wantPrevious ? (valueOf()?.value.length ?? 0) : 0;
         if (operation.type !== "get") {

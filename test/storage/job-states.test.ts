@@ -276,4 +276,22 @@ describe("A job that its holder's transaction deletes in vain", () => {
       assert.deepEqual([result.type, valueOf(harness)], [refusal, "new"]);
     });
   }
+
+  it("counts in the size of the answer, from level 7 on", async () => {
+    for (const [level, type] of [
+      [6, "transaction"],
+      [7, "value_too_large"],
+    ] as const) {
+      const harness = await ShardHarness.create({ limits: { transactionAnswerBytesMax: 5 } });
+      const run = (command: Command) => harness.apply([{ ...plain(command), level }])[0]?.result;
+      run(make.put("q/1", "old"));
+      const taken = run({ type: "take", key, owner: "w", ttlMs: 5000 });
+      assert.ok(taken?.type === "taken");
+      run(make.put("q/1", "new"));
+      const deletion = make.delete("q/1", { fence: { lock: key, token: taken.token } });
+      const get = { type: "get", key } as const;
+      assert.equal(run(transaction(deletion, get, get))?.type, type);
+      assert.equal(valueOf(harness), "new");
+    }
+  });
 });
