@@ -1,5 +1,5 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
+import { decodeWith, encodeWith, unlessMalformed } from "../../storage/codec/wire-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { answerField, questionField } from "../../storage/namespace/message-codec.ts";
@@ -25,7 +25,7 @@ export async function queryReplica(
   }
   const payload = encodeForwardedQuery(query, { type: "stale" }, shard);
   const bytes = await readRemote(core, node, shard, payload);
-  return bytes && decodeQueryResult(bytes);
+  return bytes && unlessMalformed(() => decodeQueryResult(bytes));
 }
 
 /** Like `queryReplica`, for a namespace. */
@@ -40,7 +40,7 @@ export async function queryNamespaceReplica(
   }
   const question = { query, isConfirmed: false, revisionMin: 0, waitMs: 0 };
   const bytes = await readRemote(core, node, shard, encodeWith(questionField.write, question));
-  return bytes && decodeWith(answerField.read, bytes);
+  return bytes && unlessMalformed(() => decodeWith(answerField.read, bytes));
 }
 
 /** Sends an encoded read to another node. Resolves to null if it does not answer. */

@@ -1,6 +1,7 @@
 import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
 import { metaShard, type NodeId } from "../../cluster/types.ts";
 import { list, uint } from "../../storage/codec/fields.ts";
+import { unlessMalformed } from "../../storage/codec/wire-codec.ts";
 import type { Forwarder } from "./forwarder.ts";
 import { formOf } from "./peer-calls.ts";
 
@@ -91,8 +92,9 @@ export class RollCalls {
     const outcome = await forwarder.call(peer, { ...rollCall, timeoutMs: 3 * patienceMs });
     if (outcome.type === "answered") {
       this.#unanswered.delete(peer);
-      if (outcome.response.status === "ok") {
-        const held = decodeRoll(outcome.response.payload);
+      const { status, payload } = outcome.response;
+      const held = status === "ok" ? unlessMalformed(() => decodeRoll(payload)) : null;
+      if (held !== null) {
         forwarder.giveUp(ids.filter((id) => !held.has(id)));
       }
     }

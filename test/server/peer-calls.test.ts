@@ -1,7 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NodeId } from "../../cluster/types.ts";
+import { setImmediate } from "node:timers/promises";
+import { NodeId, ShardId } from "../../cluster/types.ts";
 import { bytesForm, PeerCalls } from "../../server/routing/peer-calls.ts";
+import { queryNamespaceReplica, queryReplica } from "../../server/routing/replica-reads.ts";
+import { RollCalls } from "../../server/routing/roll-calls.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 
 function askWith(decode: (bytes: Uint8Array) => unknown): Promise<unknown> {
@@ -19,4 +22,25 @@ test("a malformed answer of a peer counts as none, but a fault of this node is t
   assert.equal(await askWith(String), "answer");
   assert.equal(await askWith(failing(new CodecError("malformed", "cut off"))), null);
   await assert.rejects(askWith(failing(new TypeError("bug"))), TypeError);
+});
+
+const cutOff = { type: "answered", response: { status: "ok", payload: Uint8Array.of(255) } };
+
+test("a malformed answer to a roll call gives up no poll", async (context) => {
+  const giveUp = context.mock.fn();
+  const call = context.mock.fn(async () => cutOff);
+  const forwarder = { waiting: () => new Map([["n2", [1]]]), giveUp, call } as never;
+  new RollCalls({ forwarder, isReachable: () => true, patienceMs: 4, tickMs: 1 }).tick();
+  await setImmediate();
+  assert.deepEqual([call.mock.callCount(), giveUp.mock.callCount()], [1, 0]);
+});
+
+test("a malformed answer of a replica counts as none", async () => {
+  const core = {
+    env: { nodeId: "n1" },
+    peers: new PeerCalls({ call: async () => cutOff as never }),
+  };
+  const where = [core as never, NodeId("n2"), ShardId(1)] as const;
+  assert.equal(await queryReplica(...where, { type: "get", key: Buffer.from("k") }), null);
+  assert.equal(await queryNamespaceReplica(...where, { type: "status" }), null);
 });
