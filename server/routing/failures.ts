@@ -1,7 +1,7 @@
 import { oldCopyAdvice, startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
-import { clusterClosed } from "../base/api/restores.ts";
+import { clusterClosed, isOfClosedCluster } from "../base/api/restores.ts";
 import type { Majorities } from "./majorities.ts";
 import { writeRefused } from "./damage.ts";
 
@@ -110,8 +110,30 @@ function tooManyDeadlines(shard: ShardId): ServiceError {
 /** The resource that a shard lacks for a command. It is the payload of a response `overloaded`. */
 export type Shortage = "disk" | "deadlines" | "intact_disk";
 
-/** Returns the error for a `Shortage`. Any other reason means that too much work is queued. */
+const tooLarge = "too_large ";
+
+/** Returns the reason that tells another node of a refusal, or null if the error is none. */
+export function reasonOf(error: unknown): string | null {
+  if (isOfClosedCluster(error)) {
+    return "closed";
+  }
+  if (!(error instanceof ServiceError)) {
+    return null;
+  }
+  if (error.code === "key_locked") {
+    return lockedReason(error.options.extra?.["home_shard"]);
+  }
+  if (error.code === "body_too_large") {
+    return tooLarge + error.message;
+  }
+  return error.code === "overloaded" || error.code === "client_limit" ? "" : null;
+}
+
+/** Returns the error for a `Shortage` or a `reasonOf`. By default, too much work is queued. */
 export function overloadOf(shard: ShardId, reason: string): ServiceError {
+  if (reason.startsWith(tooLarge)) {
+    return new ServiceError("body_too_large", reason.slice(tooLarge.length));
+  }
   if (reason === "disk") {
     return diskFull(shard);
   }

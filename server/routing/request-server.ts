@@ -4,10 +4,9 @@ import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { decodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { encodeQueryResult } from "../../storage/commands/query-codec.ts";
-import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
-import { isOfClosedCluster } from "../base/api/restores.ts";
+import { ServiceError } from "../base/api/errors.ts";
 import { type Account, type Budget, Holding } from "../base/budget/budget.ts";
-import { lockedReason } from "./failures.ts";
+import { lockedReason, reasonOf } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
 import { propose, type Proposed, type ProposeOptions } from "./propose.ts";
 import type { ClientRights } from "./client-rights.ts";
@@ -108,15 +107,9 @@ export class RequestServer {
     }
     (namespaces === null ? this.#answer(from, request, holding) : this.#askNamespace(from, request))
       .catch((error: unknown) => {
-        if (error instanceof ServiceError && error.code === "key_locked") {
-          const reason = lockedReason(error.options.extra?.["home_shard"]);
-          return this.#respond(from, request, "overloaded", Buffer.from(reason));
-        }
-        if (isOfClosedCluster(error)) {
-          return this.#respond(from, request, "overloaded", Buffer.from("closed"));
-        }
-        const isOverload = error instanceof ServiceError && isLimit(error.code);
-        this.#respond(from, request, isOverload ? "overloaded" : "not_ready", nothing);
+        const reason = reasonOf(error);
+        const status = reason === null ? "not_ready" : "overloaded";
+        this.#respond(from, request, status, Buffer.from(reason ?? ""));
       })
       .finally(() => holding.release());
   }
@@ -144,7 +137,9 @@ export class RequestServer {
         return this.#respond(from, request, "forbidden", nothing);
       }
       const reason =
-        clearance.type === "locked" ? lockedReason(clearance.home) : (clearance.shortage ?? "");
+        clearance.type === "locked"
+          ? lockedReason(clearance.home)
+          : (clearance.shortage ?? reasonOf(clearance.error) ?? "");
       this.#respond(from, request, "overloaded", Buffer.from(reason));
     };
     const clearance = this.#admit(request, holding, opaque);
@@ -317,7 +312,3 @@ const statusOf = {
 } as const satisfies Record<Proposed["type"], ForwardResponse["status"]>;
 
 const backlogged = new ServiceError("overloaded", "too many bytes wait for the connection");
-
-function isLimit(code: ErrorCode): boolean {
-  return code === "overloaded" || code === "client_limit";
-}

@@ -5,6 +5,7 @@ import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { Forwarder, idsOfStart } from "../../server/routing/forwarder.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { ClientRights } from "../../server/routing/client-rights.ts";
+import { overloadOf } from "../../server/routing/failures.ts";
 import { LeaderTable } from "../../server/routing/leader-table.ts";
 import { RequestServer } from "../../server/routing/request-server.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
@@ -251,8 +252,21 @@ test("a forwarded write has an unknown outcome if a snapshot has replaced its lo
   );
 });
 
+test("a forwarded write that can never fit is too large, and the shard is not overloaded", async () => {
+  const lone = await LoneGroups.open(shard, votersOf(n1, n2));
+  await lone.lead(shard);
+  const payload = encodeCommandEnvelope(plain(make.put("k", "v".repeat(200_000))));
+  const request = { id: 7, shard, epoch: 1, timeoutMs: 1000, payload, trace: "", client: "" };
+  requestsOf(lone, 100_000).onRequest(n2, { ...request, kind: "write" });
+  await lone.settle();
+  const [response] = lone.sent.flatMap(({ frame }) => frame.responses);
+  const refusal = overloadOf(shard, Buffer.from(response.payload).toString());
+  assert.deepEqual([response.status, refusal.code], ["overloaded", "body_too_large"]);
+  assert.match(refusal.message, /^the request needs \d+ bytes/);
+});
+
 /** Returns the part of the node that serves requests of other nodes. */
-function requestsOf(lone: LoneGroups): RequestServer {
+function requestsOf(lone: LoneGroups, ownerBytesMax = 1e9): RequestServer {
   return new RequestServer({
     namespaces: { check: () => {}, answer: () => Promise.resolve(null) },
     multiRaft: lone.groups.multiRaft,
@@ -261,7 +275,7 @@ function requestsOf(lone: LoneGroups): RequestServer {
     freeKeys: freeKeysOf(lone),
     rights: new ClientRights(new MemoryAccess().control),
     localWrites: writesOf(lone),
-    budget: new Budget({ heldBytesMax: 1e9, ownerBytesMax: 1e9 }),
+    budget: new Budget({ heldBytesMax: 1e9, ownerBytesMax }),
     leaders: new LeaderTable(systemTimers, clock),
     watches: { answer: () => Promise.resolve(null) },
     clock,
