@@ -1,3 +1,4 @@
+import { isIP } from "node:net";
 import { parseArgs } from "node:util";
 import { messageOf } from "../cluster/errors.ts";
 import { processesMax } from "../storage/directory/process-directories.ts";
@@ -61,6 +62,9 @@ async function main(): Promise<void> {
   if (choices === null) {
     console.log(usage);
     return;
+  }
+  for (const name of choices.names.filter((each) => isIP(each) === 0 && /[^\w.*-]/.test(each))) {
+    console.error(`warning: "${name}" is no host name or IP address, so no client will match it`);
   }
   const folders = await writeCertificates(choices);
   for (const folder of folders) {

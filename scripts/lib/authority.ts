@@ -1,5 +1,5 @@
 import "reflect-metadata";
-import { webcrypto, X509Certificate as ReadCertificate } from "node:crypto";
+import { createPrivateKey, webcrypto, X509Certificate as ReadCertificate } from "node:crypto";
 import { isIP } from "node:net";
 import {
   AuthorityKeyIdentifierExtension,
@@ -49,9 +49,9 @@ export class Authority {
   readonly #parsed: X509Certificate;
   readonly #key: webcrypto.CryptoKey;
 
-  private constructor(certificate: string, key: webcrypto.CryptoKey) {
+  private constructor(certificate: string, own: X509Certificate, key: webcrypto.CryptoKey) {
     this.certificate = certificate;
-    this.#parsed = new X509Certificate(certificate);
+    this.#parsed = own;
     this.#key = key;
   }
 
@@ -70,12 +70,12 @@ export class Authority {
       ],
     });
     const issued = { certificate: pem(created), key: await pemOfKey(keys.privateKey) };
-    return { authority: new Authority(issued.certificate, keys.privateKey), issued };
+    return { authority: new Authority(issued.certificate, created, keys.privateKey), issued };
   }
 
   /**
-   * Opens an authority that `create` has created. Throws if the key does not belong to the
-   * certificate.
+   * Opens an authority that `create` has created. During a rotation, `certificate` has those of
+   * several authorities. Throws if the key belongs to none of them.
    */
   static async open({ certificate, key }: Issued): Promise<Authority> {
     const der = PemConverter.decode(key)[0];
@@ -83,7 +83,15 @@ export class Authority {
       throw new Error("the key of the authority is not in PEM format");
     }
     const imported = await webcrypto.subtle.importKey("pkcs8", der, algorithm, true, ["sign"]);
-    return new Authority(certificate, imported);
+    const own = PemConverter.decodeWithHeaders(certificate).find(
+      ({ type, rawData }) =>
+        type === "CERTIFICATE" &&
+        new ReadCertificate(Buffer.from(rawData)).checkPrivateKey(createPrivateKey(key)),
+    );
+    if (own === undefined) {
+      throw new Error("ca.key belongs to no certificate in ca.crt");
+    }
+    return new Authority(certificate, new X509Certificate(own.rawData), imported);
   }
 
   /** Issues a TLS certificate for a server or a client, with a new key. */

@@ -33,7 +33,7 @@ const ownNames = ["localhost", "127.0.0.1", "::1"];
  */
 export async function writeCertificates(wanted: ClusterCertificates): Promise<readonly string[]> {
   const { out, nodes, names, cluster, days, clients = [], processes } = wanted;
-  await mkdir(out, { recursive: true });
+  await mkdir(out, { recursive: true, mode: 0o755 });
   const authority = await openAuthority(out, cluster);
   const folders: string[] = [];
   const owners = [
@@ -49,8 +49,8 @@ export async function writeCertificates(wanted: ClusterCertificates): Promise<re
   ];
   for (const { folder, ...subject } of owners) {
     const issued = await authority.issue({ ...subject, days });
-    await mkdir(folder, { recursive: true });
-    await writeFile(join(folder, "ca.crt"), authority.certificate);
+    await mkdir(folder, { recursive: true, mode: 0o755 });
+    await writeFile(join(folder, "ca.crt"), authority.certificate, { mode: 0o644 });
     await write({ certificate: join(folder, "tls.crt"), key: join(folder, "tls.key") }, issued);
     folders.push(folder);
   }
@@ -66,23 +66,30 @@ function certifiedCount(folder: string): number {
   }
 }
 
-/** Opens the authority in a folder, or creates one there. */
+/** Opens the authority in a folder. Creates one only if the folder has no part of one. */
 export async function openAuthority(folder: string, cluster: string): Promise<Authority> {
   const paths = { certificate: join(folder, "ca.crt"), key: join(folder, "ca.key") };
-  try {
-    const certificate = await readFile(paths.certificate, "utf8");
-    return await Authority.open({ certificate, key: await readFile(paths.key, "utf8") });
-  } catch (error) {
-    if (codeOf(error) !== "ENOENT") {
-      throw error;
-    }
+  const certificate = await readIfPresent(paths.certificate);
+  const key = await readIfPresent(paths.key);
+  if (certificate !== null && key !== null) {
+    return Authority.open({ certificate, key });
+  }
+  if (certificate !== null || key !== null) {
+    const missing = key === null ? paths.key : paths.certificate;
+    throw new Error(`${missing} is missing: put it back, or name a new folder for a new authority`);
   }
   const { authority, issued } = await Authority.create(`${cluster} authority`);
-  await write(paths, issued);
+  await write(paths, issued, "wx");
   return authority;
 }
 
-async function write(paths: Issued, issued: Issued): Promise<void> {
-  await writeFile(paths.key, issued.key, { mode: 0o600 });
-  await writeFile(paths.certificate, issued.certificate);
+function readIfPresent(path: string): Promise<string | null> {
+  return readFile(path, "utf8").catch((error: unknown) =>
+    codeOf(error) === "ENOENT" ? null : Promise.reject(error),
+  );
+}
+
+async function write(paths: Issued, issued: Issued, flag = "w"): Promise<void> {
+  await writeFile(paths.key, issued.key, { mode: 0o600, flag });
+  await writeFile(paths.certificate, issued.certificate, { mode: 0o644, flag });
 }
