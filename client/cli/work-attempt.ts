@@ -1,7 +1,7 @@
 /** Runs the command of `flotilla work` for one job, and decides what becomes of the job. */
 import { FlotillaError, hasCode } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
-import { type FailOptions, type Job, refusedPauseMs } from "../queues/job.ts";
+import { type FailOptions, Job, refusedPauseMs } from "../queues/job.ts";
 import { fateText, finishJob, isFaultOfValue, type WorkerContext } from "../queues/worker-steps.ts";
 import { setbackPauseMs } from "../setbacks.ts";
 import { after, sleep } from "../time.ts";
@@ -172,7 +172,11 @@ async function finish(worker: CommandContext, job: Job): Promise<Fate> {
     const { code, text } = describeFailure(error);
     throw new Exit(code, `the command has succeeded, but ${nameOf(job)} ${fate}: ${text}`);
   }
-  note(`the claim was lost, so ${nameOf(job)} does not count as done`);
+  note(
+    Job.stateOf(job).mayBeFinished
+      ? `no node has confirmed the end of ${nameOf(job)}, so it may run again`
+      : `the claim was lost, so ${nameOf(job)} does not count as done`,
+  );
   return "open";
 }
 

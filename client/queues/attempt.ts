@@ -68,7 +68,7 @@ async function outcomeOf({ run, timeoutMs }: AttemptContext, job: Job): Promise<
     if (timeoutMs !== undefined) {
       timer = after(timeoutMs, () => {
         const message = `the job has not ended within ${secondsText(timeoutMs)}`;
-        const error = new NotDoneError({ code: "job_timeout", message });
+        const error = Job.errorAbout(job, new NotDoneError({ code: "job_timeout", message }));
         const { isSettled, failure } = Job.stateOf(job);
         if (!isSettled && failure === null) {
           // This comes first, because the function may answer its signal with a release.

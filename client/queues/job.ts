@@ -5,7 +5,7 @@ import { answerWith } from "../calls/miss.ts";
 import { pastLimit } from "../calls/rounds.ts";
 import { runTransaction } from "../calls/transaction.ts";
 import { shareClass } from "../copies.ts";
-import { hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
+import { afterChange, hasCode, NotDoneError, OutcomeUnknownError } from "../errors.ts";
 import { Lock } from "../lock.ts";
 import type { Operation } from "../operations.ts";
 import { Scope } from "../scope.ts";
@@ -46,7 +46,7 @@ interface JobState {
   readonly wasSignalRead: boolean;
   /** Whether the program has finished the job, or has given it back. */
   readonly isSettled: boolean;
-  /** Whether a request that finishes the job has had an unknown outcome. */
+  /** Whether a request has finished the job, or may have done so. */
   readonly mayBeFinished: boolean;
   /** A call of `finish` that has not ended yet. */
   readonly finishing: Promise<void> | null;
@@ -77,7 +77,9 @@ export class Job extends Lock {
   #failure: JobState["failure"] = null;
   #finishing: JobState["finishing"] = null;
   #isSettled = false;
-  #mayBeFinished = false;
+  #isFinished = false;
+  /** Number of requests that would finish the job, and are open or have an unknown outcome. */
+  #unsureFinishes = 0;
   #wasSignalRead = false;
 
   /** Do not call this constructor. `Flotilla.take` returns jobs. */
@@ -108,7 +110,7 @@ export class Job extends Lock {
       signal: super.signal,
       wasSignalRead: this.#wasSignalRead,
       isSettled: this.#isSettled,
-      mayBeFinished: this.#mayBeFinished,
+      mayBeFinished: this.#isFinished || this.#unsureFinishes > 0,
       finishing: this.#finishing,
       failure: this.#failure,
     };
@@ -128,6 +130,7 @@ export class Job extends Lock {
   static markFinished(job: Job): void {
     if (#isCommitted in (job as object)) {
       job.#isCommitted = true;
+      job.#isFinished = true;
       job.#isSettled = true;
       job.end();
     } else {
@@ -136,14 +139,26 @@ export class Job extends Lock {
     }
   }
 
-  /** Records the error of a request that would have finished a job. */
-  static noteFinishError(job: Job, error: unknown): void {
-    if (#isCommitted in (job as object)) {
-      job.#mayBeFinished ||= error instanceof OutcomeUnknownError;
-    } else {
-      // An older copy of the client lacks this function.
-      (job.constructor as Partial<typeof Job>).noteFinishError?.(job, error);
+  /** Waits for a request that would finish a job. Every such request must pass through here. */
+  static async awaitFinish<Result>(job: Job, request: Promise<Result>): Promise<Result> {
+    if (!(#isCommitted in (job as object))) {
+      // The job comes from another copy of the client. An older one lacks this function.
+      return (job.constructor as Partial<typeof Job>).awaitFinish?.(job, request) ?? request;
     }
+    job.#unsureFinishes += 1;
+    try {
+      const result = await request;
+      job.#unsureFinishes -= 1;
+      return result;
+    } catch (error) {
+      job.#unsureFinishes -= error instanceof OutcomeUnknownError ? 0 : 1;
+      throw error;
+    }
+  }
+
+  /** Returns a worker's error about a job. It says "not done" only if the job is not finished. */
+  static errorAbout(job: Job, error: unknown): unknown {
+    return job.#state().mayBeFinished ? afterChange(error) : error;
   }
 
   /**
@@ -169,7 +184,7 @@ export class Job extends Lock {
       const whole = new Scope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
       const send = () => runTransaction(this.#caller, json, { fence: this }, true);
-      await this.#awaitFinish(pastLimit([super.signal], send));
+      await Job.awaitFinish(this, pastLimit([super.signal], send));
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       await this.#delete("write");
@@ -185,18 +200,10 @@ export class Job extends Lock {
   }
 
   async #delete(kind: FinishKind): Promise<void> {
-    await this.#awaitFinish(sendFinish(this.#caller, this, kind));
+    await Job.awaitFinish(this, sendFinish(this.#caller, this, kind));
+    this.#isFinished = true;
     this.#isSettled = true;
     this.end();
-  }
-
-  async #awaitFinish(request: Promise<unknown>): Promise<void> {
-    try {
-      await request;
-    } catch (error) {
-      Job.noteFinishError(this, error);
-      throw error;
-    }
   }
 
   /**

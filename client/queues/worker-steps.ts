@@ -23,7 +23,13 @@ export interface WorkerContext {
  * Deletes a job whose work is done, and keeps trying while its claim lasts. Resolves to false if
  * the claim is lost first. Rejects for an error that no wait can heal, and for any after `stop`.
  */
-export async function finishJob(
+export function finishJob(worker: WorkerContext, job: Job, stop: AbortSignal): Promise<boolean> {
+  return repeatFinish(worker, job, stop).catch((error: unknown) =>
+    Promise.reject(Job.errorAbout(job, error)),
+  );
+}
+
+async function repeatFinish(
   { caller, setbacks }: WorkerContext,
   job: Job,
   stop: AbortSignal,

@@ -144,20 +144,15 @@ export class Transact<Result> {
     }
     const json = { ...transactionJson({ compare, success: [] }), success: writes };
     const call = this.#callOptions(Math.min(commitMsMin, this.#timeoutMs));
-    try {
-      const options = { ...call, ...(fence && { fence }) };
-      const { succeeded } = await runTransaction(this.#caller, json, options, job !== null);
-      if (succeeded && job !== null) {
-        Job.markFinished(job);
-      }
-      return succeeded;
-    } catch (error) {
-      const failure = this.#commitFailureOf(error, hasWrites);
-      if (job !== null) {
-        Job.noteFinishError(job, failure);
-      }
-      throw failure;
+    const options = { ...call, ...(fence && { fence }) };
+    const request = runTransaction(this.#caller, json, options, job !== null).catch(
+      (error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)),
+    );
+    const { succeeded } = await (job === null ? request : Job.awaitFinish(job, request));
+    if (succeeded && job !== null) {
+      Job.markFinished(job);
     }
+    return succeeded;
   }
 
   #commitFailureOf(error: unknown, hasWrites: boolean): unknown {

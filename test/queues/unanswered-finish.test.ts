@@ -50,3 +50,47 @@ test("A job whose deletion has no answer", { concurrency: true }, async (context
   );
   await Promise.all(runs);
 });
+
+test("A worker that ends after such a deletion does not call it undone", async (context) => {
+  const { urls } = await startCluster(context, { nodes: 1, replicationFactor: 1, shards: 1 });
+  await using direct = new Flotilla({ endpoints: urls });
+
+  await context.test("if the job's time runs out during its commit", async (each) => {
+    await direct.enqueue("late/", "job");
+    const timedOut = Promise.withResolvers<unknown>();
+    const url = await startProxy(each, async (incoming, response) => {
+      const answer = await forward(urls[0] ?? "", incoming, response);
+      await (incoming.url?.startsWith("/v1/txn") && timedOut.promise);
+      passOn(response)(answer);
+    });
+    await using client = new Flotilla({ endpoints: url });
+    const working = client.work("late/", { jobTimeout: "1s", onError: () => {} }, (job) => {
+      job.signal.addEventListener("abort", timedOut.resolve);
+      return client.transaction((transaction) => transaction.finish(job));
+    });
+    await assert.rejects(working, { code: "job_timeout", applied: "unknown" });
+  });
+
+  await context.test("if it is stopped, and its last attempt is refused", async (each) => {
+    await direct.enqueue("stopped/", "job");
+    const stop = new AbortController();
+    let deletions = 0;
+    const url = await startProxy(each, async (incoming, response) => {
+      const isDeletion = incoming.method === "DELETE" && incoming.url?.startsWith("/v1/queues");
+      if (!isDeletion) {
+        return passOn(response)(await forward(urls[0] ?? "", incoming, response));
+      }
+      const code = deletions++ === 0 ? "outcome_unknown" : "no_leader";
+      const applied = code === "no_leader" ? "no" : "unknown";
+      response.writeHead(503, { "content-type": "application/problem+json" });
+      response.end(JSON.stringify({ code, applied, retryable: true, detail: code }));
+    });
+    await using client = new Flotilla({ endpoints: url, timeout: "1s" });
+    const options = { ttl: "1m", signal: stop.signal, onError: () => {} };
+    const working = client.work("stopped/", options, async (job) => {
+      await assert.rejects(job.finish(), { applied: "unknown" });
+      stop.abort();
+    });
+    await assert.rejects(working, { code: "no_leader", applied: "unknown" });
+  });
+});

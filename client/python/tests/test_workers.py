@@ -312,6 +312,18 @@ def test_a_job_that_hangs_costs_an_attempt_and_the_next_one_runs(kind, observer,
     assert [job.lost.is_set() for job in jobs] == [True, True, False]
 
 
+def test_a_job_that_hangs_after_its_finish_is_not_called_undone(observer, key):
+    def run(job, _stop):
+        job.finish()
+        is_over.wait(PATIENCE)
+
+    is_over = threading.Event()
+    observer.enqueue(key, "a")
+    with pytest.raises(flotilla.OutcomeUnknownError, match="has not ended"):
+        work("blocking", key, run, job_timeout=1)
+    is_over.set()
+
+
 def test_a_job_that_hangs_costs_an_attempt_even_if_it_is_then_given_back(kind, observer, key):
     def blocking(job):
         job.lost.wait(PATIENCE)

@@ -73,6 +73,8 @@ class Claim:
     retries: bool = False
     loss: str | None = None
     is_finishing: bool = False
+    #: Whether a request that finishes the job was sent, and has not been refused.
+    may_be_finished: bool = False
     is_over: bool = False
     #: Whether the release or the finish has run to its end. An interrupted one must be repeated.
     is_settled: bool = False
@@ -483,7 +485,9 @@ def release(cluster: Cluster, claim: Claim, *, check: bool) -> Plan[None]:
 def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> Plan[None]:
     """Deletes a job, and applies `writes` in the same step, unless the job is no longer ours."""
     claim.check_process()
+    was_unsure = claim.may_be_finished
     claim.is_finishing = True
+    claim.may_be_finished = True
     try:
         if operations := list(writes):
             yield from _commit(cluster, claim, [Delete(claim.name), *operations])
@@ -492,6 +496,9 @@ def finish(cluster: Cluster, claim: Claim, writes: Iterable[Operation] = ()) -> 
             request = Request("DELETE", "/v1/queues", query, urgent=True, members=("deleted",))
             yield from combined(call(cluster, request.once(None)))
         claim.is_over = claim.is_settled = True
+    except NotDoneError:
+        claim.may_be_finished = was_unsure
+        raise
     finally:
         claim.is_finishing = False
 

@@ -8,7 +8,7 @@ from typing import Protocol
 from . import claims, job_code, queues
 from .calls import Cluster
 from .claims import Claim, Policy
-from .errors import FlotillaError, LockLostError, NotDoneError
+from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError
 from .failure_text import failure_text
 from .outages import Outages, logger
 from .releases import Taker
@@ -200,7 +200,8 @@ class Worker:
     def time_out(self, claim: Claim) -> Plan[None]:
         """Decides at once that a running job has failed, and returns the plan that reports it."""
         message = f"the job has not ended within {self.job_timeout:g} s"
-        error = NotDoneError(message, "job_timeout")
+        kind = OutcomeUnknownError if claim.may_be_finished else NotDoneError
+        error = kind(message, "job_timeout")
         claim.loss = claim.loss or message
         claim.has_timed_out = True
         if not self._retries:
