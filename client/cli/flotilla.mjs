@@ -10,11 +10,19 @@ import { fileURLToPath } from "node:url";
 const sources = new URL("./main.ts", import.meta.url);
 const compiled = new URL("../../dist/client/cli/main.js", import.meta.url);
 const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.meta.url));
+const isRelaunched = process.env.FLOTILLA_LAUNCHER_PID !== undefined;
 const words = process.argv.slice(2);
 /** Whether the command is a node or a follower, which SIGHUP must not end. */
 const isDaemon =
   words[0] === "start" ||
   (words.includes("restore") && words.includes("--follow") && !words.includes("--"));
+
+const noDependencies = "flotilla needs its dependencies: run npm ci --ignore-scripts=false";
+
+function refuse(reason) {
+  console.error(reason);
+  process.exitCode = 1;
+}
 
 /** Runs the command in a child process, passes signals to it, and ends as it does. */
 async function relaunch() {
@@ -72,18 +80,23 @@ if (isDaemon) {
 }
 followLauncher();
 if (!existsSync(sources) && !existsSync(compiled)) {
-  console.error("flotilla was installed without its build script: allow it, or install a tarball");
-  process.exitCode = 1;
+  refuse("flotilla was installed without its build script: allow it, or install a tarball");
 } else if (!existsSync(sources)) {
   enableCache();
   await import(compiled.href);
 } else if (process.features.typescript) {
   enableCache();
-  await import(sources.href);
+  await import(sources.href).catch((error) => {
+    if (error?.code !== "ERR_MODULE_NOT_FOUND" || existsSync(ownNode)) {
+      throw error;
+    }
+    refuse(noDependencies);
+  });
+} else if (isRelaunched) {
+  refuse("in a clone, Node.js must strip types: remove the option against it from NODE_OPTIONS");
 } else if (existsSync(ownNode)) {
   // This version of Node.js cannot run the sources. Use the version that the repository installs.
   await relaunch();
 } else {
-  console.error("flotilla needs its dependencies: run npm ci");
-  process.exitCode = 1;
+  refuse(noDependencies);
 }

@@ -1,0 +1,34 @@
+import assert from "node:assert/strict";
+import { cp, mkdir, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { launcher } from "../support/command.ts";
+import { run } from "../support/run.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+/** Creates a clone whose command imports a package that is not installed. */
+async function cloneOf(context: TestContext) {
+  const folder = await temporaryDirectory(context);
+  const command = join(folder, "client/cli/flotilla.mjs");
+  await cp(launcher, command);
+  await writeFile(join(folder, "client/cli/main.ts"), 'import "not-installed";');
+  return { folder, command };
+}
+
+test("a clone without its dependencies says how to install them", async (context) => {
+  const { command } = await cloneOf(context);
+  const { code, stderr } = await run(process.execPath, [command]);
+  assert.equal(code, 1);
+  assert.match(stderr, /^flotilla needs its dependencies: run npm ci/);
+});
+
+test("the command starts itself again at most once", async (context) => {
+  const { folder, command } = await cloneOf(context);
+  const node = `#!/bin/sh\n[ -z "$AGAIN" ] || exit 99\nAGAIN=1 exec "${process.execPath}" "$@"\n`;
+  await mkdir(join(folder, "node_modules/.bin"), { recursive: true });
+  await writeFile(join(folder, "node_modules/.bin/node"), node, { mode: 0o755 });
+  const env = { NODE_OPTIONS: "--no-experimental-strip-types" };
+  const { code, stderr } = await run(process.execPath, [command], { env });
+  assert.equal(code, 1);
+  assert.match(stderr, /must strip types/);
+});
