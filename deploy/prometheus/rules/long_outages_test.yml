@@ -1,7 +1,7 @@
-# Outages of more than a day. The rules run rarely here, so that these tests are quick.
+# Outages of more than a day. The rules run rarely here, as if Prometheus were down for hours.
 rule_files: [recording.yml, alerts.yml]
 group_eval_order: [flotilla-recording, flotilla-alerts]
-evaluation_interval: 30m
+evaluation_interval: 2h
 
 tests:
   - name: A node stays down for more than a day

@@ -7,13 +7,13 @@ groups:
       # name of the job does not matter. The rule reads its own results to remember this.
       - record: flotilla:up
         expr: >-
-          up and on (job, namespace, cluster, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1h]))
+          up and on (job, namespace, cluster, instance) (last_over_time(flotilla_build_info[1d]) or last_over_time(flotilla:up[1d]))
       # The time of the last successful scrape of a voting node. It is kept for a week, also if the
       # cluster has no targets any more. Readers alone are no cluster, so their job may vanish.
       - record: flotilla:last_voter_scrape:timestamp_seconds
         expr: >-
           max by (job, namespace, cluster) (timestamp(flotilla_build_info) unless on (job, namespace, cluster, instance) flotilla_node_role{role="reader"} == 1)
-          or max by (job, namespace, cluster) (last_over_time(flotilla:last_voter_scrape:timestamp_seconds[1h])) > time() - 7 * 86400
+          or max by (job, namespace, cluster) (last_over_time(flotilla:last_voter_scrape:timestamp_seconds[7d])) > time() - 7 * 86400
       # The same for any node. This rule must not read its own results: those of earlier releases
       # have only the label job, and would look like a cluster that has lost its targets.
       - record: flotilla:last_scrape:timestamp_seconds
