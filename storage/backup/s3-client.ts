@@ -202,7 +202,8 @@ export function s3CauseOf(error: unknown): string {
     return `the S3 server refuses the request (status ${status}). The credentials may be wrong or expired`;
   }
   if (status >= 300) {
-    return `${line} (${name}, status ${status})`;
+    const advice = name === "AuthorizationHeaderMalformed" ? ". Check AWS_REGION" : "";
+    return `${line} (${name}, status ${status})${advice}`;
   }
   return code === undefined && name !== "TimeoutError"
     ? line
