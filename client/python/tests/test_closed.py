@@ -2,7 +2,7 @@
 
 import json
 
-from support import begin_at, urls
+from support import begin_at, until, urls
 
 
 def as_closed(piece):
@@ -10,17 +10,25 @@ def as_closed(piece):
     return piece.replace(b" 200 OK\r\n", b" 200 OK\r\nFlotilla-Closed: true\r\n")
 
 
-def test_a_client_connects_again_after_each_answer(connect, proxy, key):
-    client = connect([proxy.url])
+def put_for_stale_reads(connect, key):
+    """Returns when the first node has the key, which can be after the answer to the write."""
+    client = connect([urls()[0]])
     client.put(key, "1")
+    until(lambda: client.get(key, consistency="stale"))
+
+
+def test_a_client_connects_again_after_each_answer(connect, proxy, key):
+    put_for_stale_reads(connect, key)
+    client = connect([proxy.url])
+    client.get(key)
     proxy.change = as_closed
     for _ in range(3):
         assert client.get(key, consistency="stale").text == "1"
     assert proxy.connections == 3
 
 
-def test_stale_reads_turn_to_the_next_address(connect, proxy, observer, key):
-    observer.put(key, "1")
+def test_stale_reads_turn_to_the_next_address(connect, proxy, key):
+    put_for_stale_reads(connect, key)
     client = begin_at(connect([proxy.url, urls()[0]]), 0)
     proxy.change = as_closed
     for _ in range(3):
