@@ -85,7 +85,7 @@ export class Authority {
     const imported = await webcrypto.subtle.importKey("pkcs8", der, algorithm, true, ["sign"]);
     const own = PemConverter.decodeWithHeaders(certificate).find(
       ({ type, rawData }) =>
-        type === "CERTIFICATE" &&
+        /^(TRUSTED |X509 )?CERTIFICATE$/.test(type) &&
         new ReadCertificate(Buffer.from(rawData)).checkPrivateKey(createPrivateKey(key)),
     );
     if (own === undefined) {

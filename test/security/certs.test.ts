@@ -45,6 +45,15 @@ test("the key decides which certificate of ca.crt issues, and must fit one", asy
   await assert.rejects(issue(older), /belongs to no certificate/);
 });
 
+test("an authority may have the label of a trusted certificate", async (context) => {
+  const out = await issued(context);
+  const own = await read(out, "ca.crt");
+  await writeFile(join(out, "ca.crt"), own.replaceAll("CERTIFICATE", "TRUSTED CERTIFICATE"));
+  await issue(out);
+  const certificate = new X509Certificate(await read(out, "n1/tls.crt"));
+  assert.ok(certificate.checkIssued(new X509Certificate(own)));
+});
+
 test("only their owner can change certificates, whatever the umask is", async (context) => {
   const umask = process.umask(0);
   const out = await issued(context).finally(() => process.umask(umask));
