@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import re
 import sys
 import threading
@@ -322,6 +323,26 @@ def test_a_job_that_hangs_after_its_finish_is_not_called_undone(observer, key):
     with pytest.raises(flotilla.OutcomeUnknownError, match="has not ended"):
         work("blocking", key, run, job_timeout=1)
     is_over.set()
+
+
+def test_a_refusal_after_a_lost_answer_does_not_call_a_job_undone(proxy, observer, key):
+    def answer(code, applied):
+        problem = {"code": code, "detail": code, "retryable": False, "applied": applied}
+        body = json.dumps(problem).encode()
+        status = 403 if code == "forbidden" else 503
+        head = b"HTTP/1.1 %d No\r\ncontent-length: %d\r\n\r\n" % (status, len(body))
+        return lambda _piece: head + body
+
+    def run(job):
+        proxy.change = answer("outcome_unknown", "unknown")
+        with pytest.raises(flotilla.OutcomeUnknownError):
+            job.finish()
+        proxy.change = answer("forbidden", "no")
+
+    observer.enqueue(key, "a")
+    client = flotilla.Client([proxy.url], timeout=2)
+    with client, pytest.raises(flotilla.OutcomeUnknownError, match="forbidden"):
+        client.work(key, run, ttl=60)
 
 
 def test_a_job_that_hangs_costs_an_attempt_even_if_it_is_then_given_back(kind, observer, key):

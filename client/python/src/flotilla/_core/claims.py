@@ -524,7 +524,8 @@ def complete(cluster: Cluster, claim: Claim) -> Plan[None]:
         return
     if claim.has_seen_loss:
         reason = claim.loss or "it was not renewed in time"
-        raise LockLostError(f"the job {claim.name!r} stays in the queue: {reason}", "lock_lost")
+        fate = "may stay" if claim.may_be_finished else "stays"
+        raise LockLostError(f"the job {claim.name!r} {fate} in the queue: {reason}", "lock_lost")
     yield from finish(cluster, claim)
 
 

@@ -200,8 +200,7 @@ class Worker:
     def time_out(self, claim: Claim) -> Plan[None]:
         """Decides at once that a running job has failed, and returns the plan that reports it."""
         message = f"the job has not ended within {self.job_timeout:g} s"
-        kind = OutcomeUnknownError if claim.may_be_finished else NotDoneError
-        error = kind(message, "job_timeout")
+        error = _error_about(claim, NotDoneError(message, "job_timeout"))
         claim.loss = claim.loss or message
         claim.has_timed_out = True
         if not self._retries:
@@ -257,7 +256,14 @@ class Worker:
                     text = "the job %r is done, but may run again: no node has confirmed it: %s"
                     logger.warning(text, claim.name, error)
                     return
-                yield from self._outages.wait_out(error)
+                yield from self._outages.wait_out(_error_about(claim, error))
+
+
+def _error_about(claim: Claim, error: FlotillaError) -> FlotillaError:
+    """Returns an error that says "not done" only if no request may have finished the job."""
+    if claim.may_be_finished and isinstance(error, NotDoneError):
+        return OutcomeUnknownError(str(error), error.code, error.problem)
+    return error
 
 
 def _loss(claim: Claim) -> str:
