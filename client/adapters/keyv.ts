@@ -135,7 +135,7 @@ export class KeyvFlotilla {
 
   async #set({ key, value, ttl = 0, expires: given }: Item): Promise<boolean> {
     // Keyv 5 also passes text on, such as a variable of the environment.
-    const expires = given || Date.now() + (Number(ttl) || Infinity);
+    const expires = given ?? Date.now() + (Number(ttl) || Infinity);
     await this.#call(key, ttl < 0 ? "delete" : { data: dataOf(String(key), value), expires });
     return true;
   }

@@ -211,8 +211,9 @@ test("A batch tells a time to live from a time of day by its name, not its size"
   await store.setMany([
     { key: "long", value: "1", ttl: Date.now() - 60_000 },
     { key: "old", value: "2", expires: 60_000 },
+    { key: "oldest", value: "3", expires: 0 },
   ]);
-  assert.deepEqual(await store.getMany(["long", "old"]), ["1", undefined]);
+  assert.deepEqual(await store.getMany(["long", "old", "oldest"]), ["1", undefined, undefined]);
 });
 
 test("A deletion needs no right to read", async () => {
