@@ -124,8 +124,13 @@ export class Node {
       node = new Node(parts);
       await node.#start(startedMs, opening);
     } catch (error) {
-      await opening.stop();
-      await node?.stop();
+      // The operator needs the cause of the failure, whatever becomes of the stop.
+      await opening
+        .stop()
+        .then(() => node?.stop())
+        .catch((failure: unknown) =>
+          log.warn({ error: failure }, "the node could not stop in order"),
+        );
       throw error;
     }
     return node;

@@ -269,7 +269,9 @@ export class Archiver implements ContinuousBackup {
   #mayAdvance(): boolean {
     const { env, meta, router, replicas, leaderOf } = this.#core;
     const { multiRaft } = replicas;
-    if (!this.#isOn || !meta.map?.nodes.some(({ id }) => id === env.nodeId)) {
+    // After a failed start, the node has a stored map, but no routes.
+    const isMember = router.hasTable && meta.map?.nodes.some(({ id }) => id === env.nodeId);
+    if (!this.#isOn || !isMember) {
       return false;
     }
     const voters = router.table.voters.get(metaShard) ?? [];
