@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
+import { firstOpen } from "../../client/cli/settings.ts";
 import { contextsIn, launcher } from "./command.ts";
 import { eventually } from "./eventually.ts";
 import { limits } from "./limits.ts";
@@ -33,7 +34,8 @@ async function prints(running: ReturnType<typeof launch>, text: string): Promise
 class Reader {
   readonly #context: TestContext;
   readonly #cluster: TutorialCluster;
-  readonly #options: { readonly cwd: string; readonly env: NodeJS.ProcessEnv };
+  readonly #hosts: readonly string[];
+  readonly #cwd: string;
   readonly #printed = new PrintedNumbers();
   /** The node that the reader takes in place of n1, once `locate` has named it. */
   #leader = "n1";
@@ -44,20 +46,20 @@ class Reader {
   constructor(context: TestContext, cluster: TutorialCluster, cwd: string) {
     this.#context = context;
     this.#cluster = cluster;
-    const endpoints = { FLOTILLA_ENDPOINTS: cluster.urls.join() };
-    this.#options = { cwd, env: { ...process.env, ...contextsIn(cwd), ...endpoints } };
+    this.#hosts = cluster.urls.map((url) => new URL(url).host);
+    this.#cwd = cwd;
   }
 
   async save(program: string): Promise<void> {
     const paced = program.replace("sleep(1000)", `sleep(${this.#cluster.parcelMs})`);
-    await writeFile(join(this.#options.cwd, "shop.mjs"), this.#here(paced));
+    await writeFile(join(this.#cwd, "shop.mjs"), this.#here(paced));
   }
 
   /** Runs a line of an `sh` block, for which the page shows no output. */
   async run(line: string): Promise<void> {
     const [, words] = /^docker compose (.*)/.exec(line) ?? [];
     if (words === undefined) {
-      await runWell("bash", ["-c", line], this.#options);
+      await runWell("bash", ["-c", line], await this.#options());
       return;
     }
     await this.#cluster.compose(words.replace(/n1$/, this.#leader).split(" "));
@@ -74,16 +76,24 @@ class Reader {
     } else if (example.command.includes("shop.mjs")) {
       this.#shop = await this.#start(command, example);
     } else {
-      const seen = await seenOnTerminal(command, this.#options);
+      const seen = await seenOnTerminal(command, await this.#options());
       const output = example.output.replaceAll(/(?<=Problem: |resume )n1/g, this.#leader);
       this.#printed.check({ command, output }, seen);
       this.#leader = /^(n\d) leads/m.exec(seen)?.[1] ?? this.#leader;
     }
   }
 
+  /** Gives a command what it finds without settings: only the first node that is running. */
+  async #options(): Promise<{ cwd: string; env: NodeJS.ProcessEnv }> {
+    const first = (await firstOpen(this.#hosts)) ?? this.#hosts[0];
+    const env = { ...process.env, ...contextsIn(this.#cwd), FLOTILLA_ENDPOINTS: first };
+    return { cwd: this.#cwd, env };
+  }
+
   /** Starts a command, and waits for the first line that the page shows. */
   async #start(command: string, example: Example): Promise<Running> {
-    const running = launch(this.#context, "bash", ["-c", `exec ${command}`], this.#options);
+    const options = await this.#options();
+    const running = launch(this.#context, "bash", ["-c", `exec ${command}`], options);
     await prints(running, example.output.split("\n", 1).join());
     return Object.assign(running, { example });
   }
@@ -109,9 +119,8 @@ class Reader {
 
   /** Puts in the ports of this cluster, and the programs that npx finds in a clone. */
   #here(text: string): string {
-    const hosts = this.#cluster.urls.map((url) => new URL(url).host);
     return text
-      .replaceAll(/localhost:808([123])/g, (_, node: string) => hosts[Number(node) - 1] ?? "")
+      .replaceAll(/localhost:808([123])/g, (_, node: string) => this.#hosts[Number(node) - 1] ?? "")
       .replace("npx flotilla", `npx node '${launcher}'`)
       .replace("npx node", `'${process.execPath}'`);
   }
