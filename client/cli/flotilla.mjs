@@ -24,11 +24,23 @@ function refuse(reason) {
   process.exitCode = 1;
 }
 
+/** Returns the `stdio` that gives a child the descriptors that paths such as /dev/fd/3 name. */
+function descriptorsToPass() {
+  const texts = [...words, ...Object.values(process.env)].join("\n");
+  const named = [...texts.matchAll(/\/(?:dev|proc\/self)\/fd\/(\d+)/g)]
+    .filter(([path]) => existsSync(path))
+    .map(([, number]) => Number(number));
+  const passed = [0, 1, 2, ...named];
+  return Array.from({ length: Math.max(...passed) + 1 }, (_, descriptor) =>
+    passed.includes(descriptor) ? descriptor : "ignore",
+  );
+}
+
 /** Runs the command in a child process, passes signals to it, and ends as it does. */
 async function relaunch() {
   const { spawn } = await import("node:child_process");
   const env = { ...process.env, FLOTILLA_LAUNCHER_PID: String(process.pid) };
-  const child = spawn(ownNode, process.argv.slice(1), { stdio: "inherit", env });
+  const child = spawn(ownNode, process.argv.slice(1), { stdio: descriptorsToPass(), env });
   const pass = (signal) => child.kill(signal);
   ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"].forEach((signal) => process.on(signal, pass));
   child.on("exit", (code, signal) => {
