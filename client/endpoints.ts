@@ -60,7 +60,9 @@ export class Endpoints {
   /** Whether any address is closed. */
   #hasClosed = false;
   readonly #leaders = new Map<number, string>();
-  readonly #first: Endpoint;
+  #first: Endpoint;
+  /** Addresses at which nodes may answer that do not advertise them. */
+  #guesses: readonly string[] = [];
   /** Ids of the nodes with the role `reader`. */
   #readers: ReadonlySet<string | null> = new Set();
   readonly #zone: string | undefined;
@@ -96,6 +98,17 @@ export class Endpoints {
     }
     this.#first = first;
     this.#current = first;
+  }
+
+  /**
+   * Replaces the given addresses, at which no request may have arrived. Each of `guesses` is used
+   * like an advertised address: only after a node of the same cluster has answered there.
+   */
+  startAt(url: string, guesses: readonly string[]): void {
+    this.#first = endpointAt(url, true);
+    this.#current = this.#first;
+    this.#endpoints = [this.#first];
+    this.#guesses = guesses;
   }
 
   /** Whether any node has answered this client. */
@@ -387,18 +400,23 @@ export class Endpoints {
   async #addNamed(): Promise<void> {
     if (this.#seen !== null) {
       const { view, url } = this.#seen;
-      await Promise.allSettled(view.nodes.map((node) => this.#add(url, view, node)));
+      const { protocol } = new URL(url);
+      const added = view.nodes.flatMap((node) =>
+        [`${protocol}//${node.http_address}`, ...this.#guesses].map((address) =>
+          this.#add(address, url, view, node),
+        ),
+      );
+      await Promise.allSettled(added);
     }
   }
 
-  /** Adds the advertised address of a node if that node answers at the address. */
-  async #add(knownUrl: string, view: ClusterBody, node: NodeBody): Promise<void> {
+  /** Adds an address if that node answers there. `view` has come from `knownUrl`. */
+  async #add(address: string, knownUrl: string, view: ClusterBody, node: NodeBody): Promise<void> {
     const nodeId = node.node_id;
     if (this.#of(nodeId) !== null) {
       return;
     }
-    const { protocol } = new URL(knownUrl);
-    const url = normalUrl(`${protocol}//${node.http_address}`);
+    const url = normalUrl(address);
     const seen = clusterBodyOf(await this.#ask(url, paths.cluster));
     const isSame = seen.cluster_id === view.cluster_id && seen.node_id === nodeId;
     if (isSame && this.#of(nodeId) === null) {

@@ -1,9 +1,8 @@
-import { connect } from "node:net";
 import { Caller } from "../caller.ts";
 import type { FailureDetails } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { NodeTransport } from "../node-transport.ts";
-import { after, limit, now } from "../time.ts";
+import { limit, now } from "../time.ts";
 import { paths } from "../wire.ts";
 import {
   contextMembers,
@@ -13,9 +12,9 @@ import {
 } from "./documents/context-file.ts";
 import { readPem, tokenOf } from "./documents/credentials.ts";
 import { UsageError, type Input } from "./input.ts";
+import { LocalTransport } from "./local-nodes.ts";
 import { note } from "./output.ts";
 
-const probeMs = 300;
 const handshakeMs = 2000;
 /** Time for which calls are repeated without a note. An election takes less. */
 const quietMs = 2000;
@@ -45,26 +44,27 @@ export async function callerFor(input: Input): Promise<Caller> {
     throw new UsageError("--endpoints needs the address of at least one node");
   }
   const settings = await settingsFor(input);
-  const endpoints = urlsOf(settings.endpoints ?? (await localEndpoint()), settings.ca);
+  const endpoints = urlsOf(settings.endpoints ?? usualAddress(), settings.ca);
   checkTls(input, settings, endpoints);
   const files: Context = endpoints.some(isSecure) ? settings : {};
-  const caller = newCaller(
-    new NodeTransport(
-      {
-        ca: readPem(files.ca, "certificate"),
-        cert: readPem(files.cert, "certificate"),
-        key: readPem(files.key, "private key"),
-      },
-      { caSetting: "--ca", certificateSetting: "--cert and --key" },
-    ),
-    // Commands that need a large value read it as a stream.
+  const transport = new (settings.endpoints === undefined ? LocalTransport : NodeTransport)(
     {
-      endpoints,
-      token: tokenOf(settings.token),
-      timeout: input.duration("timeout"),
-      largeBytesMax: 0,
+      ca: readPem(files.ca, "certificate"),
+      cert: readPem(files.cert, "certificate"),
+      key: readPem(files.key, "private key"),
     },
+    { caSetting: "--ca", certificateSetting: "--cert and --key" },
   );
+  const caller = newCaller(transport, {
+    endpoints,
+    token: tokenOf(settings.token),
+    timeout: input.duration("timeout"),
+    // Commands that need a large value read it as a stream.
+    largeBytesMax: 0,
+  });
+  if (transport instanceof LocalTransport) {
+    await transport.findNodes(caller.endpoints);
+  }
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
   return caller;
 }
@@ -190,11 +190,8 @@ async function isSignedBy(ca: string | undefined, urls: readonly string[]): Prom
   }
 }
 
-/**
- * Returns the address of a node on this machine. Tries the default port first, and then the ports
- * of the nodes that `flotilla dev` starts.
- */
-async function localEndpoint(): Promise<string> {
+/** Returns the address of a node on this machine that has no settings but the environment. */
+function usualAddress(): string {
   if (contextPath().startsWith("~")) {
     throw new UsageError(`${contextPath()} begins with ~, which only a shell replaces`);
   }
@@ -202,32 +199,5 @@ async function localEndpoint(): Promise<string> {
   if (!/^\d+$/.test(port) || Number(port) > 65_535) {
     throw new UsageError(`FLOTILLA_HTTP_PORT must be the number of a port, not ${port}`);
   }
-  const usual = `localhost:${port}`;
-  const others = ["localhost:8081", "localhost:8082", "localhost:8083"];
-  return (await firstOpen([usual, ...others])) ?? usual;
-}
-
-/** Returns the first of these addresses that accepts connections, or null. */
-export async function firstOpen(addresses: readonly string[]): Promise<string | null> {
-  for (const address of addresses) {
-    if (await accepts(address)) {
-      return address;
-    }
-  }
-  return null;
-}
-
-function accepts(endpoint: string): Promise<boolean> {
-  const [host = "", port] = endpoint.split(":");
-  return new Promise((resolve) => {
-    const socket = connect(Number(port), host);
-    const end = (isOpen: boolean): void => {
-      timer.cancel();
-      socket.destroy();
-      resolve(isOpen);
-    };
-    const timer = after(probeMs, () => end(false));
-    socket.on("connect", () => end(true));
-    socket.on("error", () => end(false));
-  });
+  return `localhost:${port}`;
 }

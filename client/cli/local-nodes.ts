@@ -1,0 +1,91 @@
+// Finds the cluster of a command that has no addresses. It is the cluster at the first local port
+// that accepts a connection, and the command uses no other.
+import { connect } from "node:net";
+import type { Endpoints } from "../endpoints.ts";
+import { NodeTransport } from "../node-transport.ts";
+import { after } from "../time.ts";
+import {
+  ConnectError,
+  TlsError,
+  type HttpAnswer,
+  type HttpRequest,
+  type UploadBody,
+} from "../transport.ts";
+
+const probeMs = 300;
+
+/** The ports of the nodes that `flotilla dev` and docker-compose.yml start. */
+export const devPorts: readonly number[] = [8081, 8082, 8083];
+
+/** A transport that repeats the search for a local node after each refused connection. */
+export class LocalTransport extends NodeTransport {
+  /** Null from the first connection on, because a request may have reached that cluster. */
+  #search: (() => Promise<void>) | null = null;
+
+  /** Leads `endpoints` to the first open port: that of its own address, or one of `devPorts`. */
+  async findNodes(endpoints: Endpoints): Promise<void> {
+    const usual = endpoints.choose(null, new Set()).url;
+    const { protocol } = new URL(usual);
+    const devUrls = devPorts.map((port) => `${protocol}//localhost:${port}`);
+    this.#search = async () => {
+      const url = await firstOpen([usual, ...devUrls]);
+      if (url !== null && this.#search !== null) {
+        this.#search = null;
+        // Nodes in containers advertise addresses that this machine cannot reach.
+        endpoints.startAt(url, devUrls.includes(url) ? devUrls : []);
+      }
+    };
+    await this.#search();
+  }
+
+  override send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
+    return this.#searchIfRefused(super.send(request, signal));
+  }
+
+  override upload(
+    request: Pick<HttpRequest, "url" | "headers">,
+    body: UploadBody,
+    signal: AbortSignal,
+  ): Promise<HttpAnswer> {
+    return this.#searchIfRefused(super.upload(request, body, signal));
+  }
+
+  async #searchIfRefused(sending: Promise<HttpAnswer>): Promise<HttpAnswer> {
+    try {
+      const answer = await sending;
+      this.#search = null;
+      return answer;
+    } catch (error) {
+      if (error instanceof ConnectError && !(error instanceof TlsError)) {
+        await this.#search?.();
+      } else {
+        this.#search = null;
+      }
+      throw error;
+    }
+  }
+}
+
+/** Returns the first of these URLs whose port accepts connections, or null. */
+async function firstOpen(urls: readonly string[]): Promise<string | null> {
+  for (const url of urls) {
+    if (await accepts(new URL(url))) {
+      return url;
+    }
+  }
+  return null;
+}
+
+function accepts({ protocol, hostname, port }: URL): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect(Number(port || (protocol === "https:" ? 443 : 80)), hostname);
+    const end = (isOpen: boolean): void => {
+      timer.cancel();
+      socket.destroy();
+      resolve(isOpen);
+    };
+    const timer = after(probeMs, () => end(false));
+    socket.on("connect", () => end(true));
+    socket.on("error", () => end(false));
+  });
+}
