@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { cp, mkdir, writeFile } from "node:fs/promises";
+import { cp, mkdir, symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { launcher } from "../support/command.ts";
@@ -31,4 +31,20 @@ test("the command starts itself again at most once", async (context) => {
   const { code, stderr } = await run(process.execPath, [command], { env });
   assert.equal(code, 1);
   assert.match(stderr, /must strip types/);
+});
+
+test("the command that is started again can read /dev/fd/N", async (context) => {
+  const { folder, command } = await cloneOf(context);
+  const main = `import { readFileSync } from "node:fs";
+    const paths = [process.argv[2].replace("--token=@", ""), process.env.FILE];
+    console.log(paths.map((path) => readFileSync(path, "utf8")).join());`;
+  await writeFile(join(folder, "client/cli/main.ts"), main);
+  await mkdir(join(folder, "node_modules/.bin"), { recursive: true });
+  await symlink(process.execPath, join(folder, "node_modules/.bin/node"));
+  const line = `printf one >a; printf two >b
+    FILE=/dev/fd/9 "$0" --no-experimental-strip-types "$1" --token=@/dev/fd/3 3<a 9<b`;
+  const { stdout, stderr } = await run("sh", ["-c", line, process.execPath, command], {
+    cwd: folder,
+  });
+  assert.equal(stdout, "one,two\n", stderr);
 });

@@ -21,6 +21,16 @@ export function environmentIn(folder: string) {
   return { ...contextsIn(folder), FLOTILLA_TIMEOUT: `${limits.settleMs}ms` };
 }
 
+/** Returns variables with which the command takes these four ports for 8080 to 8083. */
+export function localPortsAt([usual, ...dev]: readonly number[]) {
+  const source = import.meta.resolve("../../client/cli/local-nodes.ts");
+  const code = `import { devPorts } from "${source}"; devPorts.splice(0, 3, ${dev.join()});`;
+  return {
+    FLOTILLA_HTTP_PORT: String(usual),
+    NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(code)}`,
+  };
+}
+
 /** Runs the command to its end. */
 export function runFlotilla(words: readonly string[], options?: RunOptions) {
   return run(process.execPath, [launcher, ...words], options);

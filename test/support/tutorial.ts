@@ -3,8 +3,7 @@ import assert from "node:assert/strict";
 import { symlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { TestContext } from "node:test";
-import { firstOpen } from "../../client/cli/settings.ts";
-import { contextsIn, launcher } from "./command.ts";
+import { contextsIn, launcher, localPortsAt } from "./command.ts";
 import { eventually } from "./eventually.ts";
 import { limits } from "./limits.ts";
 import { codeOf, type Example, examplesIn, PrintedNumbers, seenOnTerminal } from "./pages.ts";
@@ -59,7 +58,7 @@ class Reader {
   async run(line: string): Promise<void> {
     const [, words] = /^docker compose (.*)/.exec(line) ?? [];
     if (words === undefined) {
-      await runWell("bash", ["-c", line], await this.#options());
+      await runWell("bash", ["-c", line], this.#options());
       return;
     }
     await this.#cluster.compose(words.replace(/n1$/, this.#leader).split(" "));
@@ -76,23 +75,23 @@ class Reader {
     } else if (example.command.includes("shop.mjs")) {
       this.#shop = await this.#start(command, example);
     } else {
-      const seen = await seenOnTerminal(command, await this.#options());
+      const seen = await seenOnTerminal(command, this.#options());
       const output = example.output.replaceAll(/(?<=Problem: |resume )n1/g, this.#leader);
       this.#printed.check({ command, output }, seen);
       this.#leader = /^(n\d) leads/m.exec(seen)?.[1] ?? this.#leader;
     }
   }
 
-  /** Gives a command what it finds without settings: only the first node that is running. */
-  async #options(): Promise<{ cwd: string; env: NodeJS.ProcessEnv }> {
-    const first = (await firstOpen(this.#hosts)) ?? this.#hosts[0];
-    const env = { ...process.env, ...contextsIn(this.#cwd), FLOTILLA_ENDPOINTS: first };
+  /** Lets a command search for the nodes as it does without settings. Nothing listens at port 1. */
+  #options(): { cwd: string; env: NodeJS.ProcessEnv } {
+    const ports = this.#cluster.urls.map((url) => Number(new URL(url).port));
+    const env = { ...process.env, ...contextsIn(this.#cwd), ...localPortsAt([1, ...ports]) };
     return { cwd: this.#cwd, env };
   }
 
   /** Starts a command, and waits for the first line that the page shows. */
   async #start(command: string, example: Example): Promise<Running> {
-    const options = await this.#options();
+    const options = this.#options();
     const running = launch(this.#context, "bash", ["-c", `exec ${command}`], options);
     await prints(running, example.output.split("\n", 1).join());
     return Object.assign(running, { example });

@@ -1,0 +1,92 @@
+// The command without addresses, and scripted nodes at the ports of a development cluster.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { connect, createServer as createRelay } from "node:net";
+import { pipeline } from "node:stream";
+import { test, type TestContext } from "node:test";
+import { freePorts, startCluster } from "../support/cluster.ts";
+import { environmentIn, launchFlotilla, localPortsAt } from "../support/command.ts";
+import { eventually } from "../support/eventually.ts";
+import { limits } from "../support/limits.ts";
+import { temporaryDirectory } from "../support/temporary.ts";
+
+/** Starts a node that advertises an unreachable address. It breaks off every write. */
+async function startNode(context: TestContext, port: number, clusterId: string, nodeId: string) {
+  const nodes = ["n1", "n2", "n3"].map((id) => ({ node_id: id, http_address: "127.0.0.1:1" }));
+  const view = { cluster_id: clusterId, node_id: nodeId, nodes, shards: [] };
+  const entry = { key: "a", value: `${clusterId}/${nodeId}`, encoding: "utf8", revision: "1" };
+  const server = createServer(({ method, url = "", socket }, response) => {
+    node.paths.push(url.replace(/\?.*/, ""));
+    if (method !== "GET") {
+      socket.destroy();
+      node.stop();
+    } else if (url === "/v1/cluster") {
+      response.end(JSON.stringify(view));
+    } else if (url.startsWith("/v1/watch")) {
+      response.writeHead(200, { "content-type": "text/event-stream" });
+      response.write(`id: 1\nevent: put\ndata: ${JSON.stringify(entry)}\n\n`);
+    } else {
+      response.end("{}");
+    }
+  });
+  const node = { paths: [] as string[], stop: () => server.close().closeAllConnections() };
+  context.after(node.stop);
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  return node;
+}
+
+/** Returns four ports in place of 8080 to 8083, and a way to start the command that uses them. */
+async function machineOf(context: TestContext) {
+  const first = await freePorts(4);
+  const ports = [0, 1, 2, 3].map((at) => first + at);
+  const env = { ...environmentIn(await temporaryDirectory(context)), ...localPortsAt(ports) };
+  const start = (...words: string[]) => launchFlotilla(context, words, { env });
+  return { ports, start };
+}
+
+test("a watch turns to another local node, but never to another cluster", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const foreign = await startNode(context, ports[2], "other", "n2");
+  const watch = start("watch", "a");
+  await watch.says("own/n1", limits.settleMs);
+  const late = await startNode(context, ports[0], "other", "n1");
+  first.stop();
+  await eventually("another look", limits.settleMs, async () => foreign.paths.length > 2 || null);
+  await startNode(context, ports[3], "own", "n3");
+  await watch.says("own/n3", limits.settleMs);
+  assert.deepEqual([...new Set(foreign.paths)], ["/v1/cluster"]);
+  assert.deepEqual(late.paths, []);
+});
+
+test("a command that has a node at the usual port asks no other port", async (context) => {
+  const { ports, start } = await machineOf(context);
+  await startNode(context, ports[0], "own", "n1");
+  const other = await startNode(context, ports[1], "own", "n2");
+  await start("watch", "a").says("own/n1", limits.settleMs);
+  assert.deepEqual(other.paths, []);
+});
+
+test("a write whose answer is lost is not repeated in another cluster", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const own = await startNode(context, ports[0], "own", "n1");
+  const other = await startNode(context, ports[1], "other", "n1");
+  const put = start("put", "a", "1", "--timeout", "3s");
+  assert.notEqual((await put.ended)[0], 0);
+  assert.match(put.said, /may have|unknown/);
+  assert.deepEqual([own.paths, other.paths], [["/v1/kv/a"], []]);
+});
+
+test("a wait that begins before any port is open finds the cluster", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const wait = start("status", "--wait", "healthy");
+  const { urls } = await startCluster(context);
+  await wait.says("Waiting: unreachable", limits.settleMs);
+  const relay = createRelay((socket) => {
+    pipeline(socket, connect(Number(new URL(urls[0]).port), "127.0.0.1"), socket, () => {});
+  });
+  context.after(() => relay.close());
+  relay.listen(ports[2], "127.0.0.1");
+  assert.deepEqual(await wait.ended, [0, null], wait.said);
+});
