@@ -158,6 +158,11 @@ export class Endpoints {
     return this.#endpoints.some((each) => each.url === url && each.isClosed);
   }
 
+  /** Returns the id of the cluster at a learned address, or null. */
+  learnedClusterAt(url: string): string | null {
+    return this.#endpoints.find((each) => each.url === url && !each.isGiven)?.clusterId || null;
+  }
+
   /** Records whether the answer to the request for a URL has come from a closed cluster. */
   heard(requestUrl: string, isClosed: boolean): void {
     if (!isClosed && !this.#hasClosed) {

@@ -1,6 +1,7 @@
-// Finds the cluster of a command that has no addresses. It is the cluster at the first local port
-// that accepts a connection, and the command uses no other.
+// Finds the cluster of a command that has no addresses. The first local port that accepts a
+// connection counts as the given address, and so decides which cluster is meant.
 import { connect } from "node:net";
+import { problemOf } from "../calls/miss.ts";
 import type { Endpoints } from "../endpoints.ts";
 import { NodeTransport } from "../node-transport.ts";
 import { after } from "../time.ts";
@@ -11,48 +12,60 @@ import {
   type HttpRequest,
   type UploadBody,
 } from "../transport.ts";
+import { headerNames } from "../wire.ts";
 
 const probeMs = 300;
 
 /** The ports of the nodes that `flotilla dev` and docker-compose.yml start. */
 export const devPorts: readonly number[] = [8081, 8082, 8083];
 
-/** A transport that repeats the search for a local node after each refused connection. */
+type Target = Pick<HttpRequest, "url" | "headers">;
+
+/**
+ * A transport that repeats the search for a local node after each refused connection. Local ports
+ * change hands often, so it also names the cluster in each request to a learned address.
+ */
 export class LocalTransport extends NodeTransport {
-  /** Null from the first connection on, because a request may have reached that cluster. */
+  #endpoints: Endpoints | null = null;
+  /** Null once a port was found open, or a request may have reached a cluster. */
   #search: (() => Promise<void>) | null = null;
 
   /** Leads `endpoints` to the first open port: that of its own address, or one of `devPorts`. */
-  async findNodes(endpoints: Endpoints): Promise<void> {
+  async findNodes(endpoints: Endpoints, hasToken: boolean): Promise<void> {
     const usual = endpoints.choose(null, new Set()).url;
     const { protocol } = new URL(usual);
     const devUrls = devPorts.map((port) => `${protocol}//localhost:${port}`);
+    // Without TLS, a guess would show the token to any program at that port.
+    const guesses = hasToken && protocol === "http:" ? [] : devUrls;
+    this.#endpoints = endpoints;
     this.#search = async () => {
       const url = await firstOpen([usual, ...devUrls]);
       if (url !== null && this.#search !== null) {
         this.#search = null;
         // Nodes in containers advertise addresses that this machine cannot reach.
-        endpoints.startAt(url, devUrls.includes(url) ? devUrls : []);
+        endpoints.startAt(url, devUrls.includes(url) ? guesses : []);
       }
     };
     await this.#search();
   }
 
   override send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
-    return this.#searchIfRefused(super.send(request, signal));
+    return this.#attempt(request, (headers) => super.send({ ...request, headers }, signal));
   }
 
-  override upload(
-    request: Pick<HttpRequest, "url" | "headers">,
-    body: UploadBody,
-    signal: AbortSignal,
+  override upload(target: Target, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
+    return this.#attempt(target, (headers) => super.upload({ ...target, headers }, body, signal));
+  }
+
+  async #attempt(
+    { url, headers }: Target,
+    send: (headers: Target["headers"]) => Promise<HttpAnswer>,
   ): Promise<HttpAnswer> {
-    return this.#searchIfRefused(super.upload(request, body, signal));
-  }
-
-  async #searchIfRefused(sending: Promise<HttpAnswer>): Promise<HttpAnswer> {
+    const clusterId = this.#endpoints?.learnedClusterAt(new URL(url).origin) ?? null;
     try {
-      const answer = await sending;
+      const answer = await (clusterId === null || headerNames.clusterId in headers
+        ? send(headers)
+        : send({ ...headers, [headerNames.clusterId]: clusterId }).then(unlessForeign));
       this.#search = null;
       return answer;
     } catch (error) {
@@ -64,6 +77,26 @@ export class LocalTransport extends NodeTransport {
       throw error;
     }
   }
+}
+
+/** Makes a node of another cluster count like a closed port, so that the call tries the next. */
+async function unlessForeign(answer: HttpAnswer): Promise<HttpAnswer> {
+  if (answer.status !== 409) {
+    return answer;
+  }
+  const body = await answer.bytes();
+  if (problemOf(body)?.["code"] === "wrong_cluster") {
+    throw new ConnectError("another cluster has taken this port");
+  }
+  return {
+    status: answer.status,
+    header: (name) => answer.header(name),
+    bytes: async () => body,
+    async *chunks() {
+      yield body;
+    },
+    cancel() {},
+  };
 }
 
 /** Returns the first of these URLs whose port accepts connections, or null. */

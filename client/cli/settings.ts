@@ -63,7 +63,7 @@ export async function callerFor(input: Input): Promise<Caller> {
     largeBytesMax: 0,
   });
   if (transport instanceof LocalTransport) {
-    await transport.findNodes(caller.endpoints);
+    await transport.findNodes(caller.endpoints, Boolean(settings.token));
   }
   caller.onRetry = process.stderr.isTTY ? retryNotes() : null;
   return caller;
