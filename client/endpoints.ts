@@ -257,7 +257,9 @@ export class Endpoints {
    * Resolves when a node has named the others, or when none has answered. Never rejects.
    */
   async discover(): Promise<void> {
-    if (this.#seen === null || this.#isOutdated || now() - this.#seen.atMs > discoverMs) {
+    // A node that is starting does not know the others yet.
+    const seen = this.#seen?.view.nodes.length === 0 ? null : this.#seen;
+    if (seen === null || this.#isOutdated || now() - seen.atMs > discoverMs) {
       this.#learn();
     }
     if (this.#seen === null) {
