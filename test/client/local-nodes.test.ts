@@ -16,9 +16,13 @@ async function startNode(context: TestContext, port: number, clusterId: string, 
   const nodes = ["n1", "n2", "n3"].map((id) => ({ node_id: id, http_address: "127.0.0.1:1" }));
   const view = { cluster_id: clusterId, node_id: nodeId, nodes, shards: [] };
   const entry = { key: "a", value: `${clusterId}/${nodeId}`, encoding: "utf8", revision: "1" };
-  const server = createServer(({ method, url = "", socket }, response) => {
-    node.paths.push(url.replace(/\?.*/, ""));
-    if (method !== "GET") {
+  const server = createServer(({ method, url = "", headers, socket }, response) => {
+    const path = url.replace(/\?.*/, "");
+    node.paths.push(path);
+    if ((headers["flotilla-cluster-id"] ?? clusterId) !== clusterId) {
+      node.refused.push(path);
+      response.writeHead(409).end(JSON.stringify({ code: "wrong_cluster", retryable: false }));
+    } else if (method !== "GET") {
       socket.destroy();
       node.stop();
     } else if (url === "/v1/cluster") {
@@ -30,10 +34,17 @@ async function startNode(context: TestContext, port: number, clusterId: string, 
       response.end("{}");
     }
   });
-  const node = { paths: [] as string[], stop: () => server.close().closeAllConnections() };
+  const stop = () => server.close().closeAllConnections();
+  const node = { view, paths: [] as string[], refused: [] as string[], stop };
   context.after(node.stop);
   await once(server.listen(port, "127.0.0.1"), "listening");
   return node;
+}
+
+/** Waits for the request for the ring, which a client makes after it has tried all addresses. */
+function untilLearned({ paths }: { paths: string[] }) {
+  const hasLearned = async () => paths.includes("/v1/cluster/tokens") || null;
+  return eventually("the request for the ring", limits.settleMs, hasLearned);
 }
 
 /** Returns four ports in place of 8080 to 8083, and a way to start the command that uses them. */
@@ -45,7 +56,7 @@ async function machineOf(context: TestContext) {
   return { ports, start };
 }
 
-test("a watch turns to another local node, but never to another cluster", async (context) => {
+test("a watch turns to another local node, and passes over other clusters", async (context) => {
   const { ports, start } = await machineOf(context);
   const first = await startNode(context, ports[1], "own", "n1");
   const foreign = await startNode(context, ports[2], "other", "n2");
@@ -60,11 +71,52 @@ test("a watch turns to another local node, but never to another cluster", async 
   assert.deepEqual(late.paths, []);
 });
 
+test("a watch leaves a port that another cluster has taken", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const second = await startNode(context, ports[2], "own", "n2");
+  const watch = start("watch", "a");
+  await watch.says("own/n1", limits.settleMs);
+  first.stop();
+  await watch.says("own/n2", limits.settleMs);
+  second.stop();
+  const foreign = await startNode(context, ports[2], "other", "n2");
+  const isRefused = async () => foreign.refused.includes("/v1/watch") || null;
+  await eventually("a refusal", limits.settleMs, isRefused);
+  await startNode(context, ports[3], "own", "n3");
+  await watch.says("own/n3", limits.settleMs);
+  assert.doesNotMatch(watch.said, /other\/n2/);
+});
+
+test("a watch learns of the other nodes although its own was starting", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const second = await startNode(context, ports[2], "own", "n2");
+  const nodes = first.view.nodes.splice(0);
+  const watch = start("watch", "a");
+  await watch.says("own/n1", limits.settleMs);
+  first.view.nodes.push(...nodes);
+  // A complete list is renewed after 30 seconds.
+  await eventually("a request to n2", 20_000, async () => second.paths.length > 0 || null);
+  first.stop();
+  await watch.says("own/n2", limits.settleMs);
+});
+
+test("without TLS, a token goes to no guessed port", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const other = await startNode(context, ports[2], "own", "n2");
+  start("watch", "a", "--token", "secret");
+  await untilLearned(first);
+  assert.deepEqual(other.paths, []);
+});
+
 test("a command that has a node at the usual port asks no other port", async (context) => {
   const { ports, start } = await machineOf(context);
-  await startNode(context, ports[0], "own", "n1");
+  const first = await startNode(context, ports[0], "own", "n1");
   const other = await startNode(context, ports[1], "own", "n2");
-  await start("watch", "a").says("own/n1", limits.settleMs);
+  start("watch", "a");
+  await untilLearned(first);
   assert.deepEqual(other.paths, []);
 });
 
