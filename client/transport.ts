@@ -26,6 +26,22 @@ export interface HttpAnswer {
   cancel(): void;
 }
 
+/** Returns an answer whose whole body has arrived. */
+export function answerWithBody(
+  head: Pick<HttpAnswer, "status" | "header">,
+  body: Uint8Array,
+): HttpAnswer {
+  return {
+    status: head.status,
+    header: (name) => head.header(name),
+    bytes: async () => body,
+    async *chunks() {
+      yield body;
+    },
+    cancel: () => {},
+  };
+}
+
 /** The body of an upload. A transport sends either `blob` or `chunks`. */
 export interface UploadBody {
   readonly sizeBytes: number | null;

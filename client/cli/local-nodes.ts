@@ -6,6 +6,7 @@ import type { Endpoints } from "../endpoints.ts";
 import { NodeTransport } from "../node-transport.ts";
 import { after } from "../time.ts";
 import {
+  answerWithBody,
   ConnectError,
   TlsError,
   type HttpAnswer,
@@ -88,15 +89,7 @@ async function unlessForeign(answer: HttpAnswer): Promise<HttpAnswer> {
   if (problemOf(body)?.["code"] === "wrong_cluster") {
     throw new ConnectError("another cluster has taken this port");
   }
-  return {
-    status: answer.status,
-    header: (name) => answer.header(name),
-    bytes: async () => body,
-    async *chunks() {
-      yield body;
-    },
-    cancel() {},
-  };
+  return answerWithBody(answer, body);
 }
 
 /** Returns the first of these URLs whose port accepts connections, or null. */

@@ -3,7 +3,12 @@
  * body becomes a Blob, which the browser can keep on its disk, and `XMLHttpRequest` sends it.
  */
 import { unlessAborted } from "../time.ts";
-import type { HttpAnswer, HttpRequest, UploadBody } from "../transport.ts";
+import {
+  answerWithBody,
+  type HttpAnswer,
+  type HttpRequest,
+  type UploadBody,
+} from "../transport.ts";
 
 /** The members of `XMLHttpRequest` in use. The client compiles without the types of browsers. */
 interface Xhr extends EventTarget {
@@ -42,17 +47,8 @@ export async function uploadWithXhr(
     signal.addEventListener("abort", () => xhr.abort());
     xhr.send(blob);
   });
-  const { status } = xhr;
-  const bytes = new Uint8Array(xhr.response);
-  return {
-    status,
-    header: (name) => xhr.getResponseHeader(name),
-    bytes: async () => bytes,
-    async *chunks() {
-      yield bytes;
-    },
-    cancel: () => {},
-  };
+  const head = { status: xhr.status, header: (name: string) => xhr.getResponseHeader(name) };
+  return answerWithBody(head, new Uint8Array(xhr.response));
 }
 
 async function blobOf(chunks: AsyncIterable<Uint8Array>): Promise<Blob> {
