@@ -2,13 +2,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { connect, createServer as createRelay } from "node:net";
-import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { environmentIn, launchFlotilla, localPortsAt } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
+import { forward, passOn } from "../support/proxy.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
 /** Starts a node that advertises an unreachable address. It breaks off every write. */
@@ -135,10 +134,10 @@ test("a wait that begins before any port is open finds the cluster", async (cont
   const wait = start("status", "--wait", "healthy");
   const { urls } = await startCluster(context);
   await wait.says("Waiting: unreachable", limits.settleMs);
-  const relay = createRelay((socket) => {
-    pipeline(socket, connect(Number(new URL(urls[0]).port), "127.0.0.1"), socket, () => {});
+  const relay = createServer((incoming, response) => {
+    void forward(urls[0], incoming, response).then(passOn(response));
   });
-  context.after(() => relay.close());
+  context.after(() => relay.close().closeAllConnections());
   relay.listen(ports[2], "127.0.0.1");
   assert.deepEqual(await wait.ended, [0, null], wait.said);
 });
