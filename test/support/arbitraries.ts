@@ -420,7 +420,7 @@ export const anyCommand: fc.Arbitrary<Command> = fc.oneof(
   }),
   put.map((command) => ({ ...command, keepsDelay: true as const })),
   fc
-    .tuple(put, fc.maxSafeNat())
+    .tuple(put, counted)
     .map(([command, expiresAtMs]) => ({ ...command, keepsDelay: true as const, expiresAtMs })),
   fc.tuple(put, jobState).map(([command, job]) => ({ ...command, job })),
   fc.record({
