@@ -500,10 +500,11 @@ export class Caller {
     const time = limit(limitMs, [this.closing]);
     try {
       const headers = { ...currentNamesOnly, ...(await this.identity([time.signal])) };
-      const answer = await this.transport.send(
-        { method: "GET", url: `${url}${path}`, headers, body: null },
-        time.signal,
-      );
+      const request = { method: "GET", url: `${url}${path}`, headers, body: null };
+      // The description names its cluster, and shows whether an address has passed to another one.
+      const answer = await (path === paths.cluster
+        ? this.transport.sendToAny(request, time.signal)
+        : this.transport.send(request, time.signal));
       return { status: answer.status, body: await answer.bytes() };
     } catch (error) {
       throw time.hasPassed() ? new Error(`${url} has not answered in time`) : error;

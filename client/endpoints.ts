@@ -52,7 +52,8 @@ export type AskNode = (url: string, path: string) => Promise<Document>;
  * network. An advertised address is used only after the right node has answered there.
  *
  * The given addresses decide which cluster is meant, because their names may move to another one.
- * When they do, the client forgets the addresses that it has learned.
+ * When they do, the client forgets the addresses that it has learned. An address that the program
+ * has not named may pass to a stranger, so it serves only the cluster that is meant.
  */
 export class Endpoints {
   readonly #ask: AskNode;
@@ -61,6 +62,8 @@ export class Endpoints {
   #hasClosed = false;
   readonly #leaders = new Map<number, string>();
   #first: Endpoint;
+  /** Whether a search has found the first address, instead of the program naming it. */
+  #isFound = false;
   /** Addresses at which nodes may answer that do not advertise them. */
   #guesses: readonly string[] = [];
   /** Ids of the nodes with the role `reader`. */
@@ -101,14 +104,17 @@ export class Endpoints {
   }
 
   /**
-   * Replaces the given addresses, at which no request may have arrived. Each of `guesses` is used
-   * like an advertised address: only after a node of the same cluster has answered there.
+   * Replaces the given addresses, at which no request may have arrived, by one that a search has
+   * found. It leads to another cluster only when no node of the present one answers. Each of
+   * `guesses` is used like an advertised address: only after a node of the same cluster has
+   * answered there.
    */
   startAt(url: string, guesses: readonly string[]): void {
     this.#first = endpointAt(url, true);
     this.#current = this.#first;
     this.#endpoints = [this.#first];
     this.#guesses = guesses;
+    this.#isFound = true;
   }
 
   /** Whether any node has answered this client. */
@@ -158,9 +164,26 @@ export class Endpoints {
     return this.#endpoints.some((each) => each.url === url && each.isClosed);
   }
 
-  /** Returns the id of the cluster at a learned address, or null. */
-  learnedClusterAt(url: string): string | null {
-    return this.#endpoints.find((each) => each.url === url && !each.isGiven)?.clusterId || null;
+  /** Returns the id of the only cluster that may serve a URL, or null if any cluster may. */
+  clusterFor(requestUrl: string): string | null {
+    const endpoint = this.#at(requestUrl);
+    if (endpoint?.isGiven === true) {
+      return (this.#isFound && this.#seen?.view.cluster_id) || null;
+    }
+    return endpoint?.clusterId || null;
+  }
+
+  /** Records that another cluster than that of `clusterFor` has refused a request. */
+  metStranger(): void {
+    this.#learn();
+  }
+
+  #at(requestUrl: string): Endpoint | undefined {
+    const matching = this.#endpoints.filter(
+      ({ url }) => requestUrl[url.length] === "/" && requestUrl.startsWith(url),
+    );
+    // The path of one address may begin with that of another.
+    return matching.sort((a, b) => b.url.length - a.url.length)[0];
   }
 
   /** Records whether the answer to the request for a URL has come from a closed cluster. */
@@ -168,9 +191,7 @@ export class Endpoints {
     if (!isClosed && !this.#hasClosed) {
       return;
     }
-    const matching = this.#endpoints.filter(({ url }) => requestUrl.startsWith(`${url}/`));
-    // The path of one address may begin with that of another.
-    const [endpoint] = matching.sort((a, b) => b.url.length - a.url.length);
+    const endpoint = this.#at(requestUrl);
     if (endpoint === undefined) {
       return;
     }
@@ -335,6 +356,9 @@ export class Endpoints {
   async learn(): Promise<void> {
     const asked = this.#endpoints.map(async (endpoint) => {
       const view = clusterBodyOf(await this.#ask(endpoint.url, paths.cluster));
+      if (!endpoint.isGiven && endpoint.clusterId && endpoint.clusterId !== view.cluster_id) {
+        throw new Error(`another cluster has taken ${endpoint.url}`);
+      }
       // On a shared port, the next connection may reach another node.
       endpoint.nodeId = view.is_shared_port === true ? null : view.node_id;
       endpoint.clusterId = view.cluster_id;
@@ -371,13 +395,17 @@ export class Endpoints {
     this.#ring = new Ring(ringOf(await this.#ask(url, paths.tokens)));
   }
 
-  /** Prefers a cluster that serves clients, then a given address, and then the present cluster. */
+  /** Prefers a cluster that serves clients, then a named address, and then the present cluster. */
   #rankOf({ view, endpoint }: Sighting): number {
-    const isActive = view.switchover === undefined && view.restoring_backup_id === undefined;
+    const isActive =
+      view.cluster_id !== "" &&
+      view.switchover === undefined &&
+      view.restoring_backup_id === undefined;
     const isPresent = view.cluster_id === this.#seen?.view.cluster_id;
     // A learned address may have passed to a cluster that the program has never named.
     const isMeant = endpoint.isGiven || isPresent;
-    return 4 * Number(isActive && isMeant) + 2 * Number(endpoint.isGiven) + Number(isPresent);
+    const isNamed = endpoint.isGiven && !this.#isFound;
+    return 4 * Number(isActive && isMeant) + 2 * Number(isNamed) + Number(isPresent);
   }
 
   /** Forgets what was learned about other clusters than this one. */

@@ -1,20 +1,29 @@
 import type { Endpoints } from "../endpoints.ts";
 import type { Hash, HttpAnswer, HttpRequest, Transport, UploadBody } from "../transport.ts";
 import { answerNames, headerNames } from "../wire.ts";
+import { sendToMeantCluster } from "./meant-cluster.ts";
 
-/** Passes all requests on, and records for each address whether its cluster is closed. */
+/**
+ * Passes requests on to the cluster that is meant, and records for each address whether its cluster
+ * is closed.
+ */
 export class NoticingTransport implements Transport {
   /** Whether reads accept the last state of a closed cluster. */
   allowsClosed = false;
   readonly #inner: Transport;
-  readonly #endpoints: Pick<Endpoints, "heard">;
+  readonly #endpoints: Endpoints;
 
-  constructor(inner: Transport, endpoints: Pick<Endpoints, "heard">) {
+  constructor(inner: Transport, endpoints: Endpoints) {
     this.#inner = inner;
     this.#endpoints = endpoints;
   }
 
-  async send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
+  send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
+    return sendToMeantCluster(this.#endpoints, request, (named) => this.sendToAny(named, signal));
+  }
+
+  /** Like `send`, for a question about a node itself, whatever its cluster is. */
+  async sendToAny(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
     const sent = this.allowsClosed
       ? { ...request, headers: { ...request.headers, [headerNames.allowClosed]: "true" } }
       : request;
@@ -26,7 +35,10 @@ export class NoticingTransport implements Transport {
     body: UploadBody,
     signal: AbortSignal,
   ): Promise<HttpAnswer> {
-    return this.#noticed(request.url, await this.#inner.upload(request, body, signal));
+    const answer = await sendToMeantCluster(this.#endpoints, request, (named) =>
+      this.#inner.upload(named, body, signal),
+    );
+    return this.#noticed(request.url, answer);
   }
 
   sha256(): Hash {

@@ -1,19 +1,16 @@
 // Finds the cluster of a command that has no addresses. The first local port that accepts a
-// connection counts as the given address, and so decides which cluster is meant.
+// connection decides which cluster is meant.
 import { connect } from "node:net";
-import { problemOf } from "../calls/miss.ts";
 import type { Endpoints } from "../endpoints.ts";
 import { NodeTransport } from "../node-transport.ts";
 import { after } from "../time.ts";
 import {
-  answerWithBody,
   ConnectError,
   TlsError,
   type HttpAnswer,
   type HttpRequest,
   type UploadBody,
 } from "../transport.ts";
-import { headerNames } from "../wire.ts";
 
 const probeMs = 300;
 
@@ -22,12 +19,8 @@ export const devPorts: readonly number[] = [8081, 8082, 8083];
 
 type Target = Pick<HttpRequest, "url" | "headers">;
 
-/**
- * A transport that repeats the search for a local node after each refused connection. Local ports
- * change hands often, so it also names the cluster in each request to a learned address.
- */
+/** A transport that repeats the search for a local node after each refused connection. */
 export class LocalTransport extends NodeTransport {
-  #endpoints: Endpoints | null = null;
   /** Null once a port was found open, or a request may have reached a cluster. */
   #search: (() => Promise<void>) | null = null;
 
@@ -38,7 +31,6 @@ export class LocalTransport extends NodeTransport {
     const devUrls = devPorts.map((port) => `${protocol}//localhost:${port}`);
     // Without TLS, a guess would show the token to any program at that port.
     const guesses = hasToken && protocol === "http:" ? [] : devUrls;
-    this.#endpoints = endpoints;
     this.#search = async () => {
       const url = await firstOpen([usual, ...devUrls]);
       if (url !== null && this.#search !== null) {
@@ -51,22 +43,16 @@ export class LocalTransport extends NodeTransport {
   }
 
   override send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
-    return this.#attempt(request, (headers) => super.send({ ...request, headers }, signal));
+    return this.#searchIfRefused(super.send(request, signal));
   }
 
   override upload(target: Target, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
-    return this.#attempt(target, (headers) => super.upload({ ...target, headers }, body, signal));
+    return this.#searchIfRefused(super.upload(target, body, signal));
   }
 
-  async #attempt(
-    { url, headers }: Target,
-    send: (headers: Target["headers"]) => Promise<HttpAnswer>,
-  ): Promise<HttpAnswer> {
-    const clusterId = this.#endpoints?.learnedClusterAt(new URL(url).origin) ?? null;
+  async #searchIfRefused(sending: Promise<HttpAnswer>): Promise<HttpAnswer> {
     try {
-      const answer = await (clusterId === null || headerNames.clusterId in headers
-        ? send(headers)
-        : send({ ...headers, [headerNames.clusterId]: clusterId }).then(unlessForeign));
+      const answer = await sending;
       this.#search = null;
       return answer;
     } catch (error) {
@@ -78,18 +64,6 @@ export class LocalTransport extends NodeTransport {
       throw error;
     }
   }
-}
-
-/** Makes a node of another cluster count like a closed port, so that the call tries the next. */
-async function unlessForeign(answer: HttpAnswer): Promise<HttpAnswer> {
-  if (answer.status !== 409) {
-    return answer;
-  }
-  const body = await answer.bytes();
-  if (problemOf(body)?.["code"] === "wrong_cluster") {
-    throw new ConnectError("another cluster has taken this port");
-  }
-  return answerWithBody(answer, body);
 }
 
 /** Returns the first of these URLs whose port accepts connections, or null. */
