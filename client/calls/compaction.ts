@@ -41,6 +41,8 @@ export async function compact(caller: Caller, options: CompactOptions): Promise<
       message: `the cluster has no node ${stranger}`,
     });
   }
+  // A node may answer at another address than it advertises. `find` reports those that do not.
+  await caller.endpoints.learn().catch(() => {});
   const results: Compaction[] = [];
   for (const nodeId of ids) {
     const advertised = `${new URL(url).protocol}//${members.get(nodeId)}`;

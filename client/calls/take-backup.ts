@@ -1,21 +1,24 @@
 import { messageOf } from "../../cluster/errors.ts";
 import type { Caller } from "../caller.ts";
-import { stoppable } from "./ending.ts";
+import { pause, stoppable } from "./ending.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError } from "../errors.ts";
 import { signalsOf } from "../large/attempts.ts";
-import { after } from "../time.ts";
+import { after, now } from "../time.ts";
+import { ConnectError, TlsError } from "../transport.ts";
 import { paths } from "../wire.ts";
 
 /** Time without bytes after which a node counts as dead. A working node gives up earlier. */
 const silenceMs = 60_000;
+const pauseMs = 200;
 
 /** Errors of one node, which another node may not have. */
 const nodeCodes = new Set(["unreachable", "starting", "shutting_down", "overloaded"]);
 
 /**
- * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node once.
- * Rejects with a `NotDoneError`, or with the reason of `signal`.
+ * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node. If none
+ * has started yet, it waits for the client's timeout. Rejects with a `NotDoneError`, or with the
+ * reason of `signal`.
  */
 export function takeBackup(caller: Caller, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
   return stoppable(signalsOf(caller, { signal }), (ending) => fromAnyNode(caller, ending));
@@ -23,6 +26,7 @@ export function takeBackup(caller: Caller, signal?: AbortSignal): AsyncGenerator
 
 async function* fromAnyNode(caller: Caller, ending: AbortSignal): AsyncGenerator<Uint8Array> {
   const tried = new Set<Endpoint>();
+  const endMs = now() + caller.timeoutMs;
   let best: NotDoneError | null = null;
   for (let hasBegun = false; ;) {
     const endpoint = caller.endpoints.choose(null, tried);
@@ -41,10 +45,19 @@ async function* fromAnyNode(caller: Caller, ending: AbortSignal): AsyncGenerator
       }
       best = moreInformative<NotDoneError>(best, failure);
       if (tried.size >= caller.endpoints.urls.length) {
-        throw best;
+        if (!hasNotStarted(best) || now() + pauseMs >= endMs) {
+          throw best;
+        }
+        tried.clear();
+        await pause(pauseMs, [ending]);
+        ending.throwIfAborted();
       }
     }
   }
+}
+
+function hasNotStarted({ code, cause }: NotDoneError): boolean {
+  return code === "starting" || (cause instanceof ConnectError && !(cause instanceof TlsError));
 }
 
 async function* chunksOf(

@@ -1,50 +1,15 @@
 // The command without addresses, and scripted nodes at the ports of a development cluster.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { createServer } from "node:http";
 import { test, type TestContext } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { environmentIn, launchFlotilla, localPortsAt } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import { forward, passOn } from "../support/proxy.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
-
-/** Starts a node that advertises an unreachable address. It breaks off every write. */
-async function startNode(context: TestContext, port: number, clusterId: string, nodeId: string) {
-  const nodes = ["n1", "n2", "n3"].map((id) => ({ node_id: id, http_address: "127.0.0.1:1" }));
-  const view = { cluster_id: clusterId, node_id: nodeId, nodes, shards: [] };
-  const entry = { key: "a", value: `${clusterId}/${nodeId}`, encoding: "utf8", revision: "1" };
-  const server = createServer(({ method, url = "", headers, socket }, response) => {
-    const path = url.replace(/\?.*/, "");
-    node.paths.push(path);
-    if ((headers["flotilla-cluster-id"] ?? clusterId) !== clusterId) {
-      node.refused.push(path);
-      response.writeHead(409).end(JSON.stringify({ code: "wrong_cluster", retryable: false }));
-    } else if (method !== "GET") {
-      socket.destroy();
-      node.stop();
-    } else if (url === "/v1/cluster") {
-      response.end(JSON.stringify(view));
-    } else if (url.startsWith("/v1/watch")) {
-      response.writeHead(200, { "content-type": "text/event-stream" });
-      response.write(`id: 1\nevent: put\ndata: ${JSON.stringify(entry)}\n\n`);
-    } else {
-      response.end("{}");
-    }
-  });
-  const stop = () => server.close().closeAllConnections();
-  const node = { view, paths: [] as string[], refused: [] as string[], stop };
-  context.after(node.stop);
-  await once(server.listen(port, "127.0.0.1"), "listening");
-  return node;
-}
-
-/** Waits for the request for the ring, which a client makes after it has tried all addresses. */
-function untilLearned({ paths }: { paths: string[] }) {
-  const hasLearned = async () => paths.includes("/v1/cluster/tokens") || null;
-  return eventually("the request for the ring", limits.settleMs, hasLearned);
-}
+import { startNode, untilLearned } from "./scripted-members.ts";
 
 /** Returns four ports in place of 8080 to 8083, and a way to start the command that uses them. */
 async function machineOf(context: TestContext) {
@@ -85,6 +50,35 @@ test("a watch leaves a port that another cluster has taken", async (context) => 
   await startNode(context, ports[3], "own", "n3");
   await watch.says("own/n3", limits.settleMs);
   assert.doesNotMatch(watch.said, /other\/n2/);
+});
+
+test("a watch stays with its cluster when another one takes the first port", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const second = await startNode(context, ports[2], "own", "n2");
+  const watch = start("watch", "a");
+  await untilLearned(first);
+  first.stop();
+  await watch.says("own/n2", limits.settleMs);
+  const foreign = await startNode(context, ports[1], "other", "n1");
+  await startNode(context, ports[3], "own", "n3");
+  second.dropWatches();
+  await watch.says("own/n3", limits.settleMs);
+  assert.ok(foreign.paths.includes("/v1/cluster"));
+  assert.doesNotMatch(watch.said, /other\/n1/);
+});
+
+test("a watch follows a cluster that is founded again at the same ports", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  const second = await startNode(context, ports[2], "own", "n2");
+  const watch = start("watch", "a");
+  await untilLearned(first);
+  first.stop();
+  second.stop();
+  await startNode(context, ports[1], "fresh", "n1");
+  await startNode(context, ports[2], "fresh", "n2");
+  await watch.says("fresh/n", limits.settleMs);
 });
 
 test("a watch learns of the other nodes although its own was starting", async (context) => {
@@ -140,4 +134,25 @@ test("a wait that begins before any port is open finds the cluster", async (cont
   context.after(() => relay.close().closeAllConnections());
   relay.listen(ports[2], "127.0.0.1");
   assert.deepEqual(await wait.ended, [0, null], wait.said);
+});
+
+test("compact reaches the nodes that advertise other addresses", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const nodes = await Promise.all(
+    [1, 2, 3].map((at) => startNode(context, ports[at], "own", `n${at}`)),
+  );
+  await start("compact").ended;
+  assert.deepEqual(
+    nodes.map(({ paths }) => paths.includes("/v1/compaction")),
+    [true, true, true],
+  );
+});
+
+test("a backup waits for a node that starts later", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const backup = start("backup", await temporaryDirectory(context));
+  await setTimeout(2000);
+  const node = await startNode(context, ports[2], "own", "n2");
+  await backup.ended;
+  assert.ok(node.paths.includes("/v1/backups"), backup.said);
 });
