@@ -2,7 +2,7 @@
 // Starts the command. In a clone of the repository it runs from the sources, in a package from the
 // compiled files. This file is plain JavaScript, because it must also run on older versions of
 // Node.js.
-import { existsSync, lstatSync, mkdirSync } from "node:fs";
+import { existsSync, lstatSync, mkdirSync, readdirSync, readlinkSync } from "node:fs";
 import * as nodeModule from "node:module";
 import { tmpdir } from "node:os";
 import { fileURLToPath } from "node:url";
@@ -12,6 +12,7 @@ const compiled = new URL("../../dist/client/cli/main.js", import.meta.url);
 const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.meta.url));
 const isRelaunched = process.env.FLOTILLA_LAUNCHER_PID !== undefined;
 const words = process.argv.slice(2);
+const given = givenDescriptors();
 /** Whether the command is a node or a follower, which SIGHUP must not end. */
 const isDaemon =
   words[0] === "start" ||
@@ -24,13 +25,39 @@ function refuse(reason) {
   process.exitCode = 1;
 }
 
-/** Returns the `stdio` that gives a child the descriptors that paths such as /dev/fd/3 name. */
-function descriptorsToPass() {
+/**
+ * Returns the descriptors that the caller has opened, or null if the system does not show them.
+ * Until the first stream exists, Node.js itself has only event queues and both ends of some pipes.
+ */
+function givenDescriptors() {
+  const folder = "/proc/self/fd";
+  try {
+    const open = readdirSync(folder).flatMap((name) => {
+      // The descriptor of the listing is closed by now.
+      const stats = lstatSync(`${folder}/${name}`, { throwIfNoEntry: false });
+      const target = stats && readlinkSync(`${folder}/${name}`);
+      return stats ? [{ number: Number(name), mode: stats.mode, target }] : [];
+    });
+    const isOwn = ({ mode, target }) =>
+      target.startsWith("anon_inode:") ||
+      (target.startsWith("pipe:") && open.some((it) => it.target === target && it.mode !== mode));
+    return open.filter((each) => each.number <= 2 || !isOwn(each)).map(({ number }) => number);
+  } catch {
+    return null;
+  }
+}
+
+/** Returns the descriptors that arguments and variables name, by paths such as /dev/fd/3. */
+function namedDescriptors() {
   const texts = [...words, ...Object.values(process.env)].join("\n");
-  const named = [...texts.matchAll(/\/(?:dev|proc\/self)\/fd\/(\d+)/g)]
+  return [...texts.matchAll(/\/dev\/fd\/(\d+)/g)]
     .filter(([path]) => existsSync(path))
     .map(([, number]) => Number(number));
-  const passed = [0, 1, 2, ...named];
+}
+
+/** Returns the `stdio` that gives a child the descriptors of the caller. */
+function descriptorsToPass() {
+  const passed = [0, 1, 2, ...(given ?? namedDescriptors())];
   return Array.from({ length: Math.max(...passed) + 1 }, (_, descriptor) =>
     passed.includes(descriptor) ? descriptor : "ignore",
   );
@@ -91,6 +118,8 @@ if (isDaemon) {
   process.on("SIGHUP", () => {});
 }
 followLauncher();
+// For descriptors.ts. Packages hold this file by itself, so it cannot import that one.
+globalThis[Symbol.for("flotilla.descriptors")] = given;
 if (!existsSync(sources) && !existsSync(compiled)) {
   refuse("flotilla was installed without its build script: allow it, or install a tarball");
 } else if (!existsSync(sources)) {

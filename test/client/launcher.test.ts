@@ -42,7 +42,8 @@ test("the command that is started again can read /dev/fd/N", async (context) => 
   await mkdir(join(folder, "node_modules/.bin"), { recursive: true });
   await symlink(process.execPath, join(folder, "node_modules/.bin/node"));
   const line = `printf one >a; printf two >b
-    FILE=/dev/fd/9 "$0" --no-experimental-strip-types "$1" --token=@/dev/fd/3 3<a 9<b`;
+    ln -s /dev/fd/9 link
+    FILE=link "$0" --no-experimental-strip-types "$1" --token=@/dev/fd/3 3<a 9<b`;
   const { stdout, stderr } = await run("sh", ["-c", line, process.execPath, command], {
     cwd: folder,
   });

@@ -1,0 +1,45 @@
+// Paths such as /dev/fd/4. Node.js opens descriptors of its own at the numbers that are free.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { startCluster } from "../support/cluster.ts";
+import { environmentIn, launcher } from "../support/command.ts";
+import { run } from "../support/run.ts";
+
+const options = { skip: process.platform !== "linux" && "needs /proc" };
+
+test(
+  "the command uses only the descriptors that its caller has opened",
+  options,
+  async (context) => {
+    const { urls, directory } = await startCluster(context, { nodes: 1 });
+    const env = { ...process.env, ...environmentIn(directory), FLOTILLA_ENDPOINTS: urls.join() };
+    const shell = (line: string, flags = "") => {
+      const script = `flotilla() { "$0" ${flags} '${launcher}' "$@"; }; ${line}`;
+      return run("bash", ["-c", script, process.execPath], {
+        env,
+        cwd: directory,
+        timeoutMs: 60_000,
+      });
+    };
+    const given = await shell("flotilla put k @/dev/fd/5 5< <(printf precious)");
+    assert.equal(given.code, 0, given.stderr);
+    const lines = [
+      "flotilla put k @/dev/fd/5",
+      "ln -s /proc/self/fd/5 link; flotilla put k @link",
+      "flotilla import /dev/fd/5",
+      "flotilla txn /dev/fd/5",
+      "flotilla get k --token @/dev/fd/5",
+      "flotilla doctor /dev/fd/6",
+    ];
+    const answers = await Promise.all([
+      ...lines.map((line) => shell(line)),
+      // The launcher starts the command again, as it does on Node.js 20.
+      shell(lines[0], "--no-experimental-strip-types"),
+    ]);
+    for (const { code, stderr } of answers) {
+      assert.equal(code, 1, stderr);
+      assert.match(stderr, /descriptor [56] was not opened/);
+    }
+    assert.equal(await (await fetch(`${urls[0]}/v1/kv/k`)).text(), "precious");
+  },
+);
