@@ -3,7 +3,7 @@ import { createReadStream, existsSync, fstatSync, readFileSync } from "node:fs";
 import type { Readable } from "node:stream";
 import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../time.ts";
-import { userPath } from "./descriptors.ts";
+import { checkedPath } from "./descriptors.ts";
 
 const sizeUnits = ["B", "KiB", "MiB", "GiB", "TiB"];
 
@@ -141,7 +141,7 @@ export async function* readChunks(
   signal?: AbortSignal,
 ): AsyncGenerator<Buffer> {
   try {
-    const stream = isStandardInput(file) ? standardInput() : createReadStream(userPath(file));
+    const stream = isStandardInput(file) ? standardInput() : createReadStream(checkedPath(file));
     signal?.addEventListener("abort", () => stream.destroy());
     yield* stream;
   } catch (cause) {

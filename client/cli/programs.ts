@@ -3,6 +3,7 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { resetPipes } from "../../cluster/daemon/exit.ts";
 import { commonOptions } from "./commands.ts";
+import { checkPassedPaths } from "./descriptors.ts";
 import { Exit, exitCodes } from "./failure.ts";
 
 /** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
@@ -61,6 +62,7 @@ export async function become(program: string, args: readonly string[]): Promise<
       `warning: this command needs Node.js 22.18 or newer, and this is ${process.version}`,
     );
   }
+  checkPassedPaths(args);
   const file = isClone ? program : program.replace(/\.\w+$/, ".js");
   const path = fileURLToPath(new URL(`../../${file}`, import.meta.url));
   const command = ["--max-semi-space-size=16", "--use-largepages=silent", path, ...args];

@@ -29,7 +29,11 @@ test(
       "flotilla import /dev/fd/5",
       "flotilla txn /dev/fd/5",
       "flotilla get k --token @/dev/fd/5",
+      "flotilla backup b --key-file /dev/fd/5",
+      "FLOTILLA_BACKUP_KEY_FILE=/dev/fd/5 flotilla backup b",
       "flotilla doctor /dev/fd/6",
+      "flotilla start --print-config --audit-log=/dev/fd/6",
+      "FLOTILLA_AUDIT_LOG=/dev/fd/6 flotilla start --print-config",
     ];
     const answers = await Promise.all([
       ...lines.map((line) => shell(line)),
@@ -39,6 +43,16 @@ test(
     for (const { code, stderr } of answers) {
       assert.equal(code, 1, stderr);
       assert.match(stderr, /descriptor [56] was not opened/);
+    }
+    const closed = await shell("flotilla start --print-config --audit-log /dev/fd/6 6>audit");
+    assert.match(closed.stderr, /does not pass \/dev\/fd\/6 on/);
+    const works = [
+      "flotilla start --print-config --audit-log /dev/fd/100 100>audit",
+      // Both ends of one pipe.
+      "exec 5< <(:) 6>/dev/fd/5; cat <&5 6>&- >/dev/null & flotilla doctor /dev/fd/6; exit",
+    ];
+    for (const { code, stderr } of await Promise.all(works.map((line) => shell(line)))) {
+      assert.equal(code, 0, stderr);
     }
     assert.equal(await (await fetch(`${urls[0]}/v1/kv/k`)).text(), "precious");
   },

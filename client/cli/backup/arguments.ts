@@ -3,6 +3,7 @@ import { listFolder, shellWord, type ShowTarget } from "../../../storage/backup/
 import { mistakeIn, openTarget } from "../../../storage/backup/open-target.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
+import { checkedPath } from "../descriptors.ts";
 import { UsageError, type Input } from "../input.ts";
 import { note } from "../output.ts";
 
@@ -39,12 +40,12 @@ export async function keyOf(input: Input): Promise<BackupKey | null> {
     throw new UsageError("--key-file needs the path of a file");
   }
   if (path !== undefined) {
-    return readKeyFile(path);
+    return readKeyFile(checkedPath(path));
   }
   const otherwise = defaultKeyFile();
   return otherwise === null
     ? null
-    : readKeyFile(otherwise).catch((cause: Error) => {
+    : readKeyFile(checkedPath(otherwise)).catch((cause: Error) => {
         throw new Error(`${keyVariable}: ${cause.message}`, { cause });
       });
 }

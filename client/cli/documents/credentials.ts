@@ -1,7 +1,7 @@
 /** Reads the files with tokens, passwords, certificates and private keys. */
 import { readFileSync, statSync } from "node:fs";
 import { currentToken } from "../../token-file.ts";
-import { userPath } from "../descriptors.ts";
+import { checkedPath } from "../descriptors.ts";
 import { reasonOf, UsageError } from "../input.ts";
 import { note } from "../output.ts";
 import { decodeText, FileError } from "../text-file.ts";
@@ -94,7 +94,7 @@ function pemFault(pem: string, kind: string): string {
 export function readText(path: string): string {
   let bytes: Buffer;
   try {
-    bytes = readFileSync(userPath(path));
+    bytes = readFileSync(checkedPath(path));
   } catch (cause) {
     throw new Error(`${path} cannot be read: ${reasonOf(cause)}`, { cause });
   }

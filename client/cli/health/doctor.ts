@@ -4,7 +4,7 @@ import type { Caller } from "../../caller.ts";
 import { textOf } from "../../values.ts";
 import { paths } from "../../wire.ts";
 import { examinationText, examine, sentencesOf } from "./examine.ts";
-import { userPath } from "../descriptors.ts";
+import { checkedPath } from "../descriptors.ts";
 import type { Input } from "../input.ts";
 import { formatOf, print, report } from "../output.ts";
 import type { Connection } from "../settings.ts";
@@ -18,7 +18,7 @@ const answerMs = 3000;
  * key. Findings do not change the exit code, so scripts can collect the file during an incident.
  */
 export async function doctor(input: Input, { caller }: Connection): Promise<void> {
-  const file = userPath(input.args[0] ?? "flotilla-report.json");
+  const file = checkedPath(input.args[0] ?? "flotilla-report.json");
   const found = await examine(caller);
   const { findings } = found;
   const [cluster, load, health, slow, metrics] = await Promise.all([

@@ -1,7 +1,7 @@
 import { createReadStream, fstatSync, openSync } from "node:fs";
 import { shellWord } from "../../../storage/backup/hints.ts";
 import { unlessAborted } from "../../time.ts";
-import { userPath } from "../descriptors.ts";
+import { checkedPath } from "../descriptors.ts";
 import { Exit, exitCodes } from "../failure.ts";
 import { inputName, isStandardInput, reasonOf } from "../input.ts";
 
@@ -18,7 +18,7 @@ export class Source {
   constructor(path: string | undefined) {
     this.name = inputName(path);
     try {
-      this.#descriptor = isStandardInput(path) ? 0 : openSync(userPath(path), "r");
+      this.#descriptor = isStandardInput(path) ? 0 : openSync(checkedPath(path), "r");
     } catch (error) {
       throw new Exit(exitCodes.error, `${this.name} cannot be read: ${reasonOf(error)}`);
     }
