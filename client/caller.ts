@@ -1,13 +1,13 @@
 import { headerText } from "./calls/header-text.ts";
 import { NoticingTransport } from "./calls/closed-clusters.ts";
-import { failureOf, problemOf, reasonOf, unanswered, type Miss } from "./calls/miss.ts";
+import { failureOf, notJoined, problemOf, reasonOf, unanswered, type Miss } from "./calls/miss.ts";
 import { Rounds } from "./calls/rounds.ts";
 import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/flight.ts";
 import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "./encoding.ts";
 import { pause } from "./calls/ending.ts";
-import { Endpoints, type Endpoint } from "./endpoints.ts";
+import { type AskNode, Endpoints, type Endpoint } from "./endpoints.ts";
 import {
   isFinal,
   moreInformative,
@@ -108,6 +108,8 @@ export interface ApiRequest {
    * never want it. So the request has one attempt, whose failure says nothing about the node.
    */
   readonly isAhead?: boolean;
+  /** Returns whether a successful answer counts as the error `starting`. */
+  readonly isTooEarly?: (body: Uint8Array) => boolean;
   /** Runs after each attempt whose outcome is unknown. Resolves to the request for the next one. */
   readonly afterLoss?: () => Promise<ApiRequest>;
 }
@@ -191,7 +193,10 @@ export class Caller {
     this.#token = token;
     this.combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    this.endpoints = new Endpoints(urls, (url, path) => this.askDocument(url, path), options.zone);
+    // `endpoints` must hear any cluster, to notice that an address has passed to another one.
+    const ask: AskNode = async (url, path) =>
+      this.#documentOf(url, path, await this.#ask(url, path, askMs, "sendToAny"));
+    this.endpoints = new Endpoints(urls, ask, options.zone);
     this.transport = new NoticingTransport(transport, this.endpoints);
     this.#combiner = new Combiner(this.transport, this.closing);
   }
@@ -425,6 +430,9 @@ export class Caller {
       }
       this.note(endpoint, request, answer);
       this.#wasAccepted ||= answer.status !== 401;
+      if (answer.status < 300 && request.isTooEarly?.(answer.body) === true) {
+        return this.#refused(endpoint, notJoined(url));
+      }
       if (answer.status < 300) {
         return { url, body: answer.body, header: (name) => answer.header(name) };
       }
@@ -495,16 +503,18 @@ export class Caller {
     return { ...cluster, [headerNames.authorization]: `Bearer ${headerText("the token", token)}` };
   }
 
-  async #ask(url: string, path: string, limitMs = askMs): Promise<Omit<NodeAnswer, "url">> {
+  async #ask(
+    url: string,
+    path: string,
+    limitMs = askMs,
+    send: "send" | "sendToAny" = "send",
+  ): Promise<Omit<NodeAnswer, "url">> {
     await this.transport.prepare(url, this.closing);
     const time = limit(limitMs, [this.closing]);
     try {
       const headers = { ...currentNamesOnly, ...(await this.identity([time.signal])) };
       const request = { method: "GET", url: `${url}${path}`, headers, body: null };
-      // The description names its cluster, and shows whether an address has passed to another one.
-      const answer = await (path === paths.cluster
-        ? this.transport.sendToAny(request, time.signal)
-        : this.transport.send(request, time.signal));
+      const answer = await this.transport[send](request, time.signal);
       return { status: answer.status, body: await answer.bytes() };
     } catch (error) {
       throw time.hasPassed() ? new Error(`${url} has not answered in time`) : error;
@@ -515,7 +525,10 @@ export class Caller {
 
   /** Asks one node once for a JSON document. Rejects if it does not send one within `limitMs`. */
   async askDocument(url: string, path: string, limitMs = askMs): Promise<Document> {
-    const { status, body } = await this.#ask(url, path, limitMs);
+    return this.#documentOf(url, path, await this.#ask(url, path, limitMs));
+  }
+
+  #documentOf(url: string, path: string, { status, body }: Omit<NodeAnswer, "url">): Document {
     if (status !== 200) {
       const detail = problemOf(body)?.["detail"] ?? `${path} returned status ${status}`;
       throw new Error(`${url}: ${text(detail)}`);

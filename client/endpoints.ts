@@ -1,6 +1,7 @@
 import { type ClusterBody, clusterBodyOf, type NodeBody } from "../cluster/health/cluster-body.ts";
 import type { Ring } from "../cluster/sharding/ring.ts";
 import { now } from "./time.ts";
+import { ConnectError } from "./transport.ts";
 import { paths, ringOf, type Document } from "./wire.ts";
 
 /** Time for which a node is avoided after it did not answer. */
@@ -64,6 +65,8 @@ export class Endpoints {
   #first: Endpoint;
   /** Whether a search has found the first address, instead of the program naming it. */
   #isFound = false;
+  /** Id of the cluster that the client works with. Null until it is known. */
+  #clusterId: string | null = null;
   /** Addresses at which nodes may answer that do not advertise them. */
   #guesses: readonly string[] = [];
   /** Ids of the nodes with the role `reader`. */
@@ -105,9 +108,9 @@ export class Endpoints {
 
   /**
    * Replaces the given addresses, at which no request may have arrived, by one that a search has
-   * found. It leads to another cluster only when no node of the present one answers. Each of
-   * `guesses` is used like an advertised address: only after a node of the same cluster has
-   * answered there.
+   * found. It leads only to the present cluster or its successor, until all nodes of the present
+   * one are gone. Each of `guesses` is used like an advertised address: only after a node of the
+   * same cluster has answered there.
    */
   startAt(url: string, guesses: readonly string[]): void {
     this.#first = endpointAt(url, true);
@@ -168,7 +171,7 @@ export class Endpoints {
   clusterFor(requestUrl: string): string | null {
     const endpoint = this.#at(requestUrl);
     if (endpoint?.isGiven === true) {
-      return (this.#isFound && this.#seen?.view.cluster_id) || null;
+      return (this.#isFound && this.#clusterId) || null;
     }
     return endpoint?.clusterId || null;
   }
@@ -249,10 +252,12 @@ export class Endpoints {
   }
 
   /** Makes a node the first choice for requests without a key, because it is known to work. */
-  prefer(url: string, nodeId: string): void {
+  prefer(url: string, view: ClusterBody): void {
     const known = this.#endpoints.find((each) => each.url === url);
     this.#current = known ?? endpointAt(url, false);
-    this.#current.nodeId = nodeId;
+    this.#current.nodeId = view.node_id;
+    this.#current.clusterId ??= view.cluster_id;
+    this.#clusterId ||= view.cluster_id;
     this.#current.avoidUntilMs = 0;
     if (known === undefined) {
       this.#endpoints.push(this.#current);
@@ -357,7 +362,11 @@ export class Endpoints {
     const asked = this.#endpoints.map(async (endpoint) => {
       const view = clusterBodyOf(await this.#ask(endpoint.url, paths.cluster));
       if (!endpoint.isGiven && endpoint.clusterId && endpoint.clusterId !== view.cluster_id) {
-        throw new Error(`another cluster has taken ${endpoint.url}`);
+        // The node may have moved, so `#add` must look for it again.
+        endpoint.nodeId = null;
+        throw view.cluster_id === ""
+          ? new Error(`${endpoint.url} does not know its cluster yet`)
+          : new ConnectError(`another cluster has taken ${endpoint.url}`);
       }
       // On a shared port, the next connection may reach another node.
       endpoint.nodeId = view.is_shared_port === true ? null : view.node_id;
@@ -372,12 +381,19 @@ export class Endpoints {
       throw error;
     });
     // Another cluster counts only after all addresses have answered or failed.
-    if (this.#seen === null || this.#seen.view.cluster_id === earliest.view.cluster_id) {
+    if (this.#clusterId === null || this.#clusterId === earliest.view.cluster_id) {
       this.#adopt(earliest);
     }
     const answers = await Promise.allSettled(asked);
     const sightings = answers.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
-    const best = sightings.reduce((a, b) => (this.#rankOf(b) > this.#rankOf(a) ? b : a), earliest);
+    const rankOf = (sighting: Sighting): number => this.#rankOf(sighting, sightings);
+    const best = sightings.reduce((a, b) => (rankOf(b) > rankOf(a) ? b : a), earliest);
+    const isSilent = answers.some(
+      (each) => each.status === "rejected" && !(each.reason instanceof ConnectError),
+    );
+    if (this.#isFound && isSilent && !sightings.some((each) => this.#isPresent(each))) {
+      throw new Error("the present cluster may only be slow");
+    }
     if (best.view.cluster_id !== this.#seen?.view.cluster_id) {
       this.#leave(best);
       this.#adopt(best);
@@ -396,16 +412,23 @@ export class Endpoints {
   }
 
   /** Prefers a cluster that serves clients, then a named address, and then the present cluster. */
-  #rankOf({ view, endpoint }: Sighting): number {
+  #rankOf(sighting: Sighting, all: readonly Sighting[]): number {
+    const { view, endpoint } = sighting;
     const isActive =
       view.cluster_id !== "" &&
       view.switchover === undefined &&
       view.restoring_backup_id === undefined;
-    const isPresent = view.cluster_id === this.#seen?.view.cluster_id;
-    // A learned address may have passed to a cluster that the program has never named.
-    const isMeant = endpoint.isGiven || isPresent;
+    const isPresent = this.#isPresent(sighting);
     const isNamed = endpoint.isGiven && !this.#isFound;
+    const isSuccessor = all.some(
+      (each) => this.#isPresent(each) && each.view.switchover?.standby_id === view.cluster_id,
+    );
+    const isMeant = isNamed || isPresent || isSuccessor;
     return 4 * Number(isActive && isMeant) + 2 * Number(isNamed) + Number(isPresent);
+  }
+
+  #isPresent({ view }: Sighting): boolean {
+    return view.cluster_id === this.#clusterId;
   }
 
   /** Forgets what was learned about other clusters than this one. */
@@ -418,6 +441,7 @@ export class Endpoints {
   }
 
   #adopt({ view, endpoint }: Sighting): void {
+    this.#clusterId = view.cluster_id;
     this.#seen = { view, url: endpoint.url, atMs: now() };
     const readers = view.nodes.filter((node) => node.role === "reader");
     this.#readers = new Set(readers.map((node) => node.node_id));

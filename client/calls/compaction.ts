@@ -8,7 +8,7 @@ import { pause } from "./ending.ts";
 import { endpointAt } from "../endpoints.ts";
 import { FlotillaError, NotDoneError } from "../errors.ts";
 import { signalsOf } from "../large/attempts.ts";
-import { limit, milliseconds, now } from "../time.ts";
+import { limit, milliseconds, now, unlessAborted } from "../time.ts";
 import { type Document, parseDocument, paths } from "../wire.ts";
 
 /** Options of `compact`. `timeout` limits the wait for each answer, not the whole compaction. */
@@ -42,7 +42,8 @@ export async function compact(caller: Caller, options: CompactOptions): Promise<
     });
   }
   // A node may answer at another address than it advertises. `find` reports those that do not.
-  await caller.endpoints.learn().catch(() => {});
+  const learning = caller.endpoints.learn().catch(() => {});
+  await unlessAborted(learning, signalsOf(caller, options));
   const results: Compaction[] = [];
   for (const nodeId of ids) {
     const advertised = `${new URL(url).protocol}//${members.get(nodeId)}`;

@@ -48,6 +48,13 @@ export function unanswered(url: string, thrown: unknown): Miss {
   };
 }
 
+/** Describes the answer of a node that does not know its cluster yet. */
+export function notJoined(url: string): Miss {
+  const message = `${url} has not joined a cluster yet`;
+  const failure = { code: "starting", status: 503, message };
+  return { applied: "no", isRetryable: true, retryAfterMs: 0, failure };
+}
+
 /** Reads an error answer. Proxies send errors without the document of the API. */
 export function failureOf(answer: Pick<HttpAnswer, "status" | "header">, bytes: Uint8Array): Miss {
   const { status } = answer;

@@ -1,32 +1,33 @@
 import { messageOf } from "../../cluster/errors.ts";
 import type { Caller } from "../caller.ts";
-import { pause, stoppable } from "./ending.ts";
+import { askCluster } from "./cluster-view.ts";
+import { stoppable } from "./ending.ts";
 import type { Endpoint } from "../endpoints.ts";
 import { moreInformative, NotDoneError } from "../errors.ts";
 import { signalsOf } from "../large/attempts.ts";
-import { after, now } from "../time.ts";
-import { ConnectError, TlsError } from "../transport.ts";
+import { after } from "../time.ts";
 import { paths } from "../wire.ts";
 
 /** Time without bytes after which a node counts as dead. A working node gives up earlier. */
 const silenceMs = 60_000;
-const pauseMs = 200;
 
 /** Errors of one node, which another node may not have. */
 const nodeCodes = new Set(["unreachable", "starting", "shutting_down", "overloaded"]);
 
 /**
- * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node. If none
- * has started yet, it waits for the client's timeout. Rejects with a `NotDoneError`, or with the
- * reason of `signal`.
+ * Yields the bytes of a backup as they arrive. Until the first bytes, it tries each node once.
+ * Rejects with a `NotDoneError`, or with the reason of `signal`.
  */
 export function takeBackup(caller: Caller, signal?: AbortSignal): AsyncGenerator<Uint8Array> {
   return stoppable(signalsOf(caller, { signal }), (ending) => fromAnyNode(caller, ending));
 }
 
 async function* fromAnyNode(caller: Caller, ending: AbortSignal): AsyncGenerator<Uint8Array> {
+  // This call waits for a node that works, and makes it the first choice. If it fails, the request
+  // for the backup tells why.
+  await askCluster(caller, { signal: ending }).catch(() => {});
+  ending.throwIfAborted();
   const tried = new Set<Endpoint>();
-  const endMs = now() + caller.timeoutMs;
   let best: NotDoneError | null = null;
   for (let hasBegun = false; ;) {
     const endpoint = caller.endpoints.choose(null, tried);
@@ -45,19 +46,10 @@ async function* fromAnyNode(caller: Caller, ending: AbortSignal): AsyncGenerator
       }
       best = moreInformative<NotDoneError>(best, failure);
       if (tried.size >= caller.endpoints.urls.length) {
-        if (!hasNotStarted(best) || now() + pauseMs >= endMs) {
-          throw best;
-        }
-        tried.clear();
-        await pause(pauseMs, [ending]);
-        ending.throwIfAborted();
+        throw best;
       }
     }
   }
-}
-
-function hasNotStarted({ code, cause }: NotDoneError): boolean {
-  return code === "starting" || (cause instanceof ConnectError && !(cause instanceof TlsError));
 }
 
 async function* chunksOf(

@@ -156,3 +156,24 @@ test("a backup waits for a node that starts later", async (context) => {
   await backup.ended;
   assert.ok(node.paths.includes("/v1/backups"), backup.said);
 });
+
+test("compact does not succeed at a node that does not know its cluster yet", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const node = await startNode(context, ports[1], "", "n1");
+  node.view.nodes.length = 0;
+  const compact = start("compact", "--timeout", "2s");
+  assert.deepEqual(await compact.ended, [5, null], compact.said);
+  assert.match(compact.said, /has not joined a cluster yet/);
+});
+
+test("a wait does not turn to another cluster at the first port", async (context) => {
+  const { ports, start } = await machineOf(context);
+  const first = await startNode(context, ports[1], "own", "n1");
+  await startNode(context, ports[2], "own", "n2");
+  start("status", "--wait", "healthy");
+  await untilLearned(first);
+  first.stop();
+  const foreign = await startNode(context, ports[1], "other", "n1");
+  const isRefused = async () => foreign.refused.includes("/v1/cluster") || null;
+  await eventually("a refusal of the survey", limits.settleMs, isRefused);
+});

@@ -20,8 +20,8 @@ export async function readCluster(
   options: CallOptions = {},
 ): Promise<{ readonly state: ClusterState; readonly views: readonly View[] }> {
   const early = new Map<string, Promise<Loads>>();
-  const loadsFrom = ({ url, nodeId }: View): Promise<Loads> => {
-    caller.endpoints.prefer(url, nodeId);
+  const loadsFrom = ({ url, document }: View): Promise<Loads> => {
+    caller.endpoints.prefer(url, document);
     const loads = early.get(url) ?? readLoads(caller, options);
     // The rejection is handled below, after the survey.
     loads.catch(() => {});
@@ -31,10 +31,10 @@ export async function readCluster(
   // A node waits for the loads of silent peers, so this request runs during the survey.
   const answers = await survey(caller, options, (view) => void loadsFrom(view));
   const state = combine(answers);
-  answers.views.forEach(({ url, nodeId }) => caller.endpoints.prefer(url, nodeId));
+  answers.views.forEach(({ url, document }) => caller.endpoints.prefer(url, document));
   const views = bestFirst(answers.views);
   const [best = answers.views[0]] = views;
-  caller.endpoints.prefer(best.url, best.nodeId);
+  caller.endpoints.prefer(best.url, best.document);
   const asked = answers.views.find(({ url }) => early.has(url));
   const loads = new Map(await (asked && early.get(asked.url)));
   if (loads.size === 0 || state.nodes.some(({ id, isUp }) => isUp && !loads.has(id))) {

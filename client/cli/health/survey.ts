@@ -2,7 +2,7 @@ import { messageOf } from "../../../cluster/errors.ts";
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import type { NodeAnswers, View } from "../../../cluster/health/views.ts";
 import type { Caller, CallOptions } from "../../caller.ts";
-import { askCluster } from "../../calls/cluster-view.ts";
+import { askAnyNode } from "../../calls/cluster-view.ts";
 import { paths } from "../../wire.ts";
 
 /**
@@ -26,7 +26,7 @@ export async function survey(
   await Promise.all(given.map((url) => round.ask(url, null)));
   if (round.views.size === 0) {
     // A call retries, waits longer, and knows which of its failures explains most.
-    const document = await askCluster(caller, options);
+    const document = await askAnyNode(caller, options);
     await round.add(document.url, document);
   }
   if (performance.now() - startedMs >= answerMs / 2) {
