@@ -61,10 +61,11 @@ test("a watch stays with its cluster when another one takes the first port", asy
   first.stop();
   await watch.says("own/n2", limits.settleMs);
   const foreign = await startNode(context, ports[1], "other", "n1");
-  await startNode(context, ports[3], "own", "n3");
   second.dropWatches();
+  const hasLooked = async () => foreign.paths.includes("/v1/cluster") || null;
+  await eventually("a look at the first port", limits.settleMs, hasLooked);
+  await startNode(context, ports[3], "own", "n3");
   await watch.says("own/n3", limits.settleMs);
-  assert.ok(foreign.paths.includes("/v1/cluster"));
   assert.doesNotMatch(watch.said, /other\/n1/);
 });
 
