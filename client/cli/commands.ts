@@ -30,15 +30,27 @@ export interface LocalCommandDescription extends Omit<CommandDescription, "load"
   readonly loadLocal: () => Promise<(input: Input) => Promise<void>>;
 }
 
+/** A program that replaces the process of the command. */
+export interface Program {
+  readonly summary: string;
+  /** Its main file in a clone. */
+  readonly path: string;
+  /** Whether it takes the settings of a node from `FLOTILLA_*` variables. */
+  readonly readsSettings?: boolean;
+}
+
 /** Other programs of this package, which `flotilla` can start. They have their own options. */
-export const programs: Readonly<
-  Record<string, { readonly summary: string; readonly path: string }>
-> = {
+export const programs: Readonly<Record<string, Program>> = {
   start: {
     summary: "run a node; `flotilla start --help` lists all settings",
     path: "server/main.mjs",
+    readsSettings: true,
   },
-  dev: { summary: "run a cluster of three nodes on this machine", path: "scripts/start.mjs" },
+  dev: {
+    summary: "run a cluster of three nodes on this machine",
+    path: "scripts/start.mjs",
+    readsSettings: true,
+  },
   temporary: {
     summary: "run a node for tests, and delete it afterwards",
     path: "scripts/temporary.ts",

@@ -2,6 +2,7 @@
 // path without its redirection would lead to one of those.
 import { readdirSync, readFileSync, readlinkSync, realpathSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
+import { clientVariables } from "../../cluster/daemon/unknown-names.ts";
 
 /** The limit of Linux. */
 const linksMax = 40;
@@ -18,11 +19,13 @@ export function checkedPath(path: string): string {
 }
 
 /**
- * Throws if an argument or a variable of Flotilla leads to a descriptor that the program which
+ * Throws if an argument or a node's variable in `env` leads to a descriptor that the program which
  * replaces this one would not get. Node.js closes most small numbers at that point.
  */
-export function checkPassedPaths(args: readonly string[]): void {
-  const variables = Object.entries(process.env).filter(([name]) => name.startsWith("FLOTILLA_"));
+export function checkPassedPaths(args: readonly string[], env: NodeJS.ProcessEnv): void {
+  const variables = Object.entries(env).filter(
+    ([name]) => name.startsWith("FLOTILLA_") && !clientVariables.includes(name),
+  );
   const paths = [
     ...args.map((arg) => arg.replace(/^--[^=]+=/, "")),
     ...variables.map(([, value]) => value ?? ""),

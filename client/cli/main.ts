@@ -178,7 +178,7 @@ async function main(): Promise<void> {
   const started = programs[words[0] ?? ""];
   if (started !== undefined) {
     const { become } = await import("./programs.ts");
-    await become(started.path, words.slice(1));
+    await become(started, words.slice(1));
   }
   checkEncoding(words);
   await program.parseAsync();

@@ -2,7 +2,7 @@ import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { resetPipes } from "../../cluster/daemon/exit.ts";
-import { commonOptions } from "./commands.ts";
+import { commonOptions, type Program } from "./commands.ts";
 import { checkPassedPaths } from "./descriptors.ts";
 import { Exit, exitCodes } from "./failure.ts";
 
@@ -48,9 +48,9 @@ export function startsNode(words: readonly string[]): boolean {
 
 /**
  * Replaces this process by another program of this package. The server is a separate program, so
- * that the client does not load the server's modules. `program` is its main file in a clone.
+ * that the client does not load the server's modules.
  */
-export async function become(program: string, args: readonly string[]): Promise<void> {
+export async function become(program: Program, args: readonly string[]): Promise<void> {
   if (Number.parseInt(process.versions.node, 10) < nodeVersionMin) {
     const text =
       `this command needs Node.js ${nodeVersionMin}.18 or newer, and this is ${process.version}. ` +
@@ -62,8 +62,8 @@ export async function become(program: string, args: readonly string[]): Promise<
       `warning: this command needs Node.js 22.18 or newer, and this is ${process.version}`,
     );
   }
-  checkPassedPaths(args);
-  const file = isClone ? program : program.replace(/\.\w+$/, ".js");
+  checkPassedPaths(args, program.readsSettings ? process.env : {});
+  const file = isClone ? program.path : program.path.replace(/\.\w+$/, ".js");
   const path = fileURLToPath(new URL(`../../${file}`, import.meta.url));
   const command = ["--max-semi-space-size=16", "--use-largepages=silent", path, ...args];
   if (process.platform !== "win32" && typeof process.execve === "function") {

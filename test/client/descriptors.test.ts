@@ -48,6 +48,10 @@ test(
     assert.match(closed.stderr, /does not pass \/dev\/fd\/6 on/);
     const works = [
       "flotilla start --print-config --audit-log /dev/fd/100 100>audit",
+      // These programs do not read these variables.
+      "FLOTILLA_CA=/dev/fd/63 flotilla start --print-config",
+      "FLOTILLA_AUDIT_LOG=/dev/fd/63 flotilla certs --help",
+      "FLOTILLA_AUDIT_LOG=/dev/fd/63 flotilla temporary --help",
       // Both ends of one pipe.
       "exec 5< <(:) 6>/dev/fd/5; cat <&5 6>&- >/dev/null & flotilla doctor /dev/fd/6; exit",
     ];
