@@ -124,11 +124,13 @@ def trial(key):
         rival.result()
 
 
-def test_exceptions_of_signal_handlers_leave_no_hang_and_no_lock(trial, key):
+def test_exceptions_of_signal_handlers_leave_no_hang_and_no_lock(trial, key, monkeypatch):
     def handler(*_):
         if is_armed:
             raise error
 
+    # pytest fails if its hook for dropped exceptions is interrupted. A built-in one cannot be.
+    monkeypatch.setattr(sys, "unraisablehook", id)
     is_armed = False
     before = signal.signal(signal.SIGALRM, handler)
     with flotilla.Client(timeout=PATIENCE / 2) as client:
