@@ -15,7 +15,7 @@ export type FeatureLevel = number;
 export const firstFeatureLevel: FeatureLevel = 1;
 
 /** Highest level that this program understands. */
-export const newestFeatureLevel: FeatureLevel = 7;
+export const newestFeatureLevel: FeatureLevel = 8;
 
 /** All features, each with the level that turns it on. */
 export const featureLevels = {

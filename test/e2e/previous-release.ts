@@ -10,8 +10,8 @@ export interface Release {
   readonly featureLevel: number;
 }
 
-/** The previous release, 0.5.0. */
-export const previousRelease: Release = { commit: "56d4cbed", featureLevel: 6 };
+/** The previous release, 0.6.0. */
+export const previousRelease: Release = { commit: "b9f8ac64", featureLevel: 7 };
 
 /** Release 0.4.0, which cannot run with lost keys. */
 export const releaseWithoutSalvage: Release = { commit: "4b5ac6a5", featureLevel: 5 };

@@ -7,7 +7,7 @@ import { root } from "../tiers.ts";
 import { limits } from "../support/limits.ts";
 
 /** The commit of release 0.5.0. */
-export const previousCommit = "56d4cbed";
+export const previousCommit = "b9f8ac64";
 
 /** The tags of the images in the repository `flotilla`. No image has the tag `missing`. */
 export const tags = {
