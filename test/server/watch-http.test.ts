@@ -302,6 +302,6 @@ describe("watching over HTTP", () => {
     await watched(2);
     await server.close();
     await reader.ended();
-    assert.equal((await poll).status, 304);
+    assert.equal((await poll).status, 503);
   });
 });

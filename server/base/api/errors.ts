@@ -158,6 +158,11 @@ export function notStarted(): ServiceError {
   return new ServiceError("starting", "this node does not know the cluster map yet");
 }
 
+/** Returns the error of a request that a stopping node ends. */
+export function shuttingDown(): ServiceError {
+  return new ServiceError("shutting_down", "this node is shutting down: ask another node");
+}
+
 /** Returns the answer to a read of a missing key. Reads often find no key, so it must be fast. */
 export function missingKey(shard: ShardId): Failure {
   return { code: "not_found", message: "there is no such key", options: { shard } };

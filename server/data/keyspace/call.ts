@@ -1,5 +1,5 @@
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
-import { ServiceError } from "../../base/api/errors.ts";
+import { ServiceError, shuttingDown } from "../../base/api/errors.ts";
 import { anyone, nodeItself, type Principal } from "../../base/api/principal.ts";
 import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts";
 import { StageTimes } from "../../base/api/stage-times.ts";
@@ -406,6 +406,16 @@ export class Call {
   /** Aborted when the node stops. */
   get closing(): AbortSignal {
     return this.#options.closing;
+  }
+
+  /**
+   * Must be called when a wait has ended without its result. Throws `shutting_down` if the node
+   * stops, because the usual answer would say that the whole time has passed.
+   */
+  waitedInVain(): void {
+    if (this.closing.aborted) {
+      throw shuttingDown();
+    }
   }
 
   /** Whether the answer is not complete yet and the client is still connected. */

@@ -16,7 +16,7 @@ export interface WaitRequest {
 
 /**
  * Waits until the key has the awaited record, or until `signal` is aborted. Returns the
- * result of the last read. Throws if this node gets no changes of the key.
+ * result of the last read. Throws if this node stops, or gets no changes of the key.
  *
  * A watch reports when the key changes. It begins with the current state, so it cannot miss a
  * change after the first read. The key is read again only if the watch reports a revision that
@@ -30,7 +30,11 @@ export async function waitForKey(
   const read = (context: RequestContext): Promise<Served<QueryResultOf<"get">>> =>
     gatekeeper.query([key], { type: "get", key }, consistency, context);
   let latest = await read(call.context());
-  if (isAwaited(latest.value.record) || signal.aborted) {
+  if (isAwaited(latest.value.record)) {
+    return latest;
+  }
+  if (signal.aborted) {
+    call.waitedInVain();
     return latest;
   }
   call.becomeWatcher();
@@ -61,6 +65,7 @@ export async function waitForKey(
       }
     }
   }
+  call.waitedInVain();
   // The last read may be as old as the wait. A bound on the age holds for the time of the answer.
   return "maxStalenessMs" in consistency ? read(call.step()) : latest;
 }

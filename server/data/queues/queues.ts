@@ -123,6 +123,9 @@ export class QueueService {
       waiting,
       (gone, present) => this.#takes.take({ ...waiting, gone }, present),
     );
+    if (request.waitMs > 0 && taken.length === 0) {
+      call.waitedInVain();
+    }
     const { map } = this.#checks;
     for (const { key, token, record } of taken) {
       const revision = token > record.modRevision ? token : record.modRevision;

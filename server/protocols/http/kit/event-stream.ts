@@ -1,6 +1,7 @@
 import type { ServerResponse } from "node:http";
 import type { FastifyReply } from "fastify";
 import { problemOf } from "../forms/problem.ts";
+import { shuttingDown } from "../../../base/api/errors.ts";
 import type { HeldPart } from "../../../base/api/service.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
 import { asServiceError } from "./problems.ts";
@@ -38,6 +39,7 @@ export class EventStream {
   #resume = (): void => {};
   #isFull = false;
   #isIdle = true;
+  #hasFailed = false;
 
   /** Sends the status and the headers. `more` has additional headers. */
   constructor(reply: FastifyReply, exchange: Exchange, more: HeaderList = []) {
@@ -124,11 +126,16 @@ export class EventStream {
    * the client resumes after the last event that had one.
    */
   fail(error: unknown, requestId: string): void {
+    this.#hasFailed = true;
     const problem = JSON.stringify(problemOf(asServiceError(error), requestId));
     this.#response.write(`event: error\ndata: ${problem}\n\n`);
   }
 
+  /** Ends the stream. A node that stops says so first, or the stream would seem complete. */
   end(): void {
+    if (this.#exchange.closing.aborted && !this.#hasFailed) {
+      this.fail(shuttingDown(), this.#exchange.id);
+    }
     this.#response.end();
   }
 }

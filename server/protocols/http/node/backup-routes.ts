@@ -3,7 +3,7 @@ import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "../../../../cluster/documents/schema.ts";
 import { encodeFailure } from "../../../../storage/backup/records.ts";
 import { backupUnreadMs } from "../../../base/api/backups.ts";
-import { ServiceError } from "../../../base/api/errors.ts";
+import { ServiceError, shuttingDown } from "../../../base/api/errors.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";
 import { refuseQuery } from "../forms/query.ts";
 import { asServiceError } from "../kit/problems.ts";
@@ -107,10 +107,6 @@ function write(response: ServerResponse, block: Uint8Array, signal: AbortSignal)
     signal.addEventListener("abort", done);
     response.write(block, done);
   });
-}
-
-function shuttingDown(): ServiceError {
-  return new ServiceError("shutting_down", "this node is shutting down: ask another node");
 }
 
 function clientLeft(): ServiceError {
