@@ -164,6 +164,10 @@ export const featureLevels = {
   promotion_records: 7,
   /** An Idempotency-Key protects locks, TTL groups, moves of jobs, states and the meta shard. */
   keyed_routes: 7,
+  /** A prepared part keeps its rules when the level rises, and when a recovery ends its claims. */
+  prepared_rules: 8,
+  /** A job without attempts moves to its dead letter, even if its holder has postponed it. */
+  postponed_dead_letters: 8,
 } as const satisfies Readonly<Record<string, FeatureLevel>>;
 
 /** Name of a feature in `featureLevels`. */

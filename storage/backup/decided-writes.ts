@@ -1,12 +1,13 @@
-import { hasFeature } from "../../cluster/feature-level.ts";
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { TransactionOperation } from "../commands/commands.ts";
 import type { Commit } from "../commands/step-commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
-import { type BranchOperation, isSpared, withHolders } from "../machine/claims.ts";
+import { planDecided } from "../machine/branch-plan.ts";
+import { type BranchOperation, withHolders } from "../machine/claims.ts";
 import type { FrozenShard } from "../machine/frozen-shard.ts";
-import { decodeStoredRecord } from "../machine/key-table.ts";
-import { decodeStoredLock } from "../machine/lock-row.ts";
+import { decodeStoredRecord, type StoredRecord } from "../machine/key-table.ts";
+import { type ClaimTerms, decodeStoredLock } from "../machine/lock-row.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { isLateCopy, partOf } from "../transactions/rows.ts";
 
@@ -41,7 +42,8 @@ export class DecidedWrites {
         continue;
       }
       const { revision, succeeded } = commit;
-      const branch = await withClaims(shard, partOf(part)[succeeded ? "success" : "failure"]);
+      const operations = partOf(part)[succeeded ? "success" : "failure"];
+      const branch = await withClaims(shard, operations, part.level ?? shard.level);
       for (const operation of branch.filter(({ type }) => type !== "get")) {
         const { key } = operation;
         const decided = keys.get(latin1Of(key)) ?? { key, revision, operations: [] };
@@ -67,20 +69,27 @@ export class DecidedWrites {
   }
 }
 
-/** Like `withHolders`, with the claims of a frozen shard. */
+/**
+ * Like `withHolders`, with the deletions that `txn_finish` will spare. Reads only the keys that
+ * their holders delete. The operations on each key keep their order.
+ */
 async function withClaims(
-  { state, level }: FrozenShard,
-  branch: readonly TransactionOperation[],
+  shard: FrozenShard,
+  operations: readonly TransactionOperation[],
+  level: FeatureLevel,
 ): Promise<readonly BranchOperation[]> {
-  const rows = new Map<string, { lock: Uint8Array | null; row: Uint8Array | null }>();
-  for (const { key } of withHolders(branch, () => true).filter(({ spares }) => spares)) {
-    const lock = await state.get(stateTable.locks, key);
-    rows.set(latin1Of(key), { lock, row: lock && (await state.get(stateTable.keys, key)) });
+  const branch = withHolders(operations, () => true);
+  const jobs = new Map<string, { record: StoredRecord | null; terms: ClaimTerms | undefined }>();
+  for (const { key } of branch.filter(({ spares }) => spares)) {
+    const lock = await shard.state.get(stateTable.locks, key);
+    const row = await shard.state.get(stateTable.keys, key);
+    const terms = lock === null ? undefined : decodeStoredLock(lock).terms;
+    jobs.set(latin1Of(key), { record: row && decodeStoredRecord(row), terms });
   }
-  return withHolders(branch, (key, isPostponed) => {
-    const { lock, row } = rows.get(latin1Of(key)) ?? {};
-    const terms = lock ? decodeStoredLock(lock).terms : undefined;
-    const record = row ? decodeStoredRecord(row) : null;
-    return isSpared(terms, record, hasFeature(level, "job_starts") && isPostponed);
-  });
+  const isOfJob = ({ key }: TransactionOperation): boolean => jobs.has(latin1Of(key));
+  const termsOf = (key: Uint8Array) => jobs.get(latin1Of(key))?.terms;
+  const find = (key: Uint8Array) => ({ record: jobs.get(latin1Of(key))?.record ?? null });
+  const state = { level: shard.level, find, termsOf, lastTermsOf: termsOf };
+  const plan = planDecided(branch.filter(isOfJob), level, state);
+  return [...plan.branch, ...branch.filter((each) => !isOfJob(each))];
 }

@@ -10,7 +10,7 @@ import {
   hasOwnDeadline,
   type StoredRecord,
 } from "../machine/key-table.ts";
-import { recordAfterAll } from "../machine/transactions.ts";
+import { recordAfterAll } from "../machine/branch-plan.ts";
 import { decodeStoredGroup } from "../machine/ttl-groups.ts";
 import { remainingAt } from "../state/expiry-clock.ts";
 import type { IntactRows } from "../state/intact-rows.ts";

@@ -1,3 +1,4 @@
+import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { Fence, KeyRecord, TransactionOperation } from "../commands/commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import type { ClaimTerms } from "./lock-row.ts";
@@ -25,15 +26,25 @@ export function postpones(write: TransactionOperation): boolean | undefined {
   return write.job !== undefined && (write.job.delayMs > 0 || write.job.attempts === 0);
 }
 
-/** Returns whether a job stays when its holder deletes it, because it is to run again. */
+/**
+ * Returns whether a job stays when its holder deletes it, because it is to run again.
+ *
+ * @param level the level whose rules apply
+ */
 export function isSpared(
+  level: FeatureLevel,
   terms: ClaimTerms | undefined,
   record: KeyRecord | null,
   isPostponed: boolean | undefined = terms?.isPostponed,
 ): boolean {
-  return (
-    isRewritten(terms, record) || (terms !== undefined && record !== null && isPostponed === true)
-  );
+  if (terms === undefined || record === null) {
+    return false;
+  }
+  // Such a job never runs again. If it stayed, its move to the dead letter would copy it.
+  if (record.job?.deadLetter && hasFeature(level, "postponed_dead_letters")) {
+    return false;
+  }
+  return isRewritten(terms, record) || (isPostponed === true && hasFeature(level, "job_starts"));
 }
 
 /** An operation of a branch. `spares` marks a holder's deletion of a job that stays. */

@@ -1,3 +1,4 @@
+import { hasFeature } from "../../cluster/feature-level.ts";
 import type { LogIndex } from "../../cluster/types.ts";
 import type { Command, CommandEnvelope, CommandResult } from "../commands/commands.ts";
 import type { LeaderView } from "../commands/description.ts";
@@ -36,6 +37,9 @@ export class CommandRunner {
   run(envelope: CommandEnvelope, index: LogIndex): AppliedOutcome {
     const { features, retryWindows, arcs, ledger } = this.#tables;
     const { level, request } = envelope;
+    if (level > features.level && hasFeature(level, "prepared_rules")) {
+      ledger.leaveLevel(features.level);
+    }
     features.raiseTo(level);
     if (request !== null) {
       const known = retryWindows.begin(request, index);

@@ -26,6 +26,7 @@ import type { LockTable } from "./lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { updated, type ValueRefusal } from "./value-changes.ts";
 import type { MaybeLarge } from "../commands/manifest.ts";
+import type { ShardFeatures } from "../state/shard-features.ts";
 import type { LargeTables } from "../large/large-tables.ts";
 import { isDelayed, type QueueJobState, unlessNew, withStart } from "../commands/job-state.ts";
 import { isByHolder, isRewritten, isSpared, postpones } from "./claims.ts";
@@ -49,6 +50,7 @@ export interface Joining {
 
 /** The parts of a shard's state machine that key commands use. */
 export interface KeyCommandsOptions extends RefusingTables {
+  readonly features: ShardFeatures;
   /** Returns a new revision for a change by the current command. */
   readonly nextRevision: () => Revision;
   /** Returns the shard's current revision. */
@@ -58,7 +60,7 @@ export interface KeyCommandsOptions extends RefusingTables {
 /** Applies commands to user keys. A command that changes nothing does not use up a revision. */
 export class KeyCommands {
   readonly #keys: KeyTable;
-  readonly #tables: RefusingTables;
+  readonly #tables: KeyCommandsOptions;
   readonly #nextRevision: () => Revision;
   readonly #revision: () => Revision;
 
@@ -92,8 +94,8 @@ export class KeyCommands {
     if (refusal !== null) {
       return refusal;
     }
-    const { locks } = this.#tables;
-    if (isByHolder(command) && isSpared(locks.termsOf(command.key), found.record)) {
+    const { locks, features } = this.#tables;
+    if (isByHolder(command) && isSpared(features.level, locks.termsOf(command.key), found.record)) {
       locks.endClaim(command.key, command.fence, true);
       return { ...spared, revision: this.#revision() };
     }

@@ -130,7 +130,7 @@ export class KeyQueries {
       case "txn_judge":
         return {
           type: "txn_judge",
-          verdict: this.#options.transactions.judge(query.part, this.#store.revision),
+          verdict: this.#options.transactions.judge(query.part, this.#store.revision).verdict,
           marks: this.#marksOf(query.part),
           isLocked: this.writersOf(query).length > 0,
           ...this.#asOf(),

@@ -140,6 +140,16 @@ export class LockTable {
     return this.#find(key).lock?.terms;
   }
 
+  /** Like `termsOf`, but also for a claim that a recovery has ended. */
+  lastTermsOf(key: Uint8Array): ClaimTerms | undefined {
+    const { row, lock } = this.#find(key);
+    if (lock !== null || this.#changed.has(latin1Of(key))) {
+      return lock?.terms;
+    }
+    const body = this.#options.store.body(row);
+    return body === null ? undefined : decodeStoredLock(body).terms;
+  }
+
   /**
    * Notes that the holder of a claim has written its key. A rewritten key stays rewritten.
    *
@@ -154,14 +164,10 @@ export class LockTable {
     const found = this.#find(key);
     const terms = found.lock?.terms;
     if (found.lock && terms && terms.revision === (before ?? terms.revision)) {
-      const isPostponed = this.mayPostpone && (postpones ?? terms.isPostponed);
+      const mayPostpone = this.#options.features.has("job_starts");
+      const isPostponed = mayPostpone && (postpones ?? terms.isPostponed);
       this.#put(found, { ...found.lock, terms: { ...terms, revision, isPostponed } });
     }
-  }
-
-  /** Whether the holder of a claim can put its job again for a later run. */
-  get mayPostpone(): boolean {
-    return this.#options.features.has("job_starts");
   }
 
   /**

@@ -1,5 +1,6 @@
-import { assert, unreachable } from "../../cluster/assert.ts";
-import { Revision, type ShardId } from "../../cluster/types.ts";
+import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
+import { unreachable } from "../../cluster/assert.ts";
+import type { Revision, ShardId } from "../../cluster/types.ts";
 import {
   type Compare,
   type CompareTarget,
@@ -7,29 +8,17 @@ import {
   type ResultOf,
   type TransactionCommand,
   type TransactionOperation,
-  type TransactionOperationResult,
 } from "../commands/commands.ts";
-import type { Commit, Holds, Trial, PartVerdict } from "../commands/step-commands.ts";
+import type { Commit, Holds, Trial } from "../commands/step-commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
-import {
-  changeOf,
-  type KeyCommandsOptions,
-  refusalOf,
-  spared,
-  updateAnswer,
-  updateOf,
-  type WriteConditions,
-  type Joining,
-} from "./key-commands.ts";
-import {
-  type FoundKey,
-  type KeyChange,
-  type KeyTable,
-  recordAfter,
-  type StoredRecord,
-} from "./key-table.ts";
-import { type Content, integerOf, updated } from "./value-changes.ts";
+import { withRevision } from "../transactions/answers.ts";
+import { partOf, type PreparedPart } from "../transactions/rows.ts";
+import type { JudgedPart } from "../transactions/steps.ts";
+import { type BranchPlan, planBranch, planDecided, refused, write } from "./branch-plan.ts";
 import { type BranchOperation, isByHolder, isSpared, postpones, withHolders } from "./claims.ts";
+import { type KeyCommandsOptions, refusalOf, type WriteConditions } from "./key-commands.ts";
+import type { FoundKey, StoredRecord } from "./key-table.ts";
+import { integerOf } from "./value-changes.ts";
 
 /** The parts of a shard's state machine that transactions use. */
 export interface TransactionsOptions extends KeyCommandsOptions {
@@ -39,88 +28,117 @@ export interface TransactionsOptions extends KeyCommandsOptions {
   readonly home: () => ShardId | null;
 }
 
+type Plan = BranchPlan<FoundKey>;
+
+const noPlan: Plan = { refusal: null, results: [], bytes: 0, branch: [], writes: [] };
+
 /**
- * Applies transactions. Everything that can refuse a transaction is checked before its first
- * change, so a refused transaction has changed nothing.
+ * Applies transactions. A branch runs once, in memory, which gives its plan: a refusal, or the
+ * answer and the writes. Applying the plan only stores these writes, and decides nothing.
  */
 export class Transactions {
   readonly #options: TransactionsOptions;
+  readonly #find: (key: Uint8Array) => FoundKey;
 
   constructor(options: TransactionsOptions) {
     this.#options = options;
+    this.#find = (key) => options.keys.find(key);
   }
 
   run(command: TransactionCommand): ResultOf<"transaction"> {
-    const { nextRevision, revision, home } = this.#options;
+    const { nextRevision, features, home } = this.#options;
     const last = this.#compare(command.compares).at(-1);
     if (last === null || last === "large") {
       return { type: last === null ? "not_a_number" : "large_value" };
     }
     const succeeded = last ?? true;
-    const operations = succeeded ? command.success : command.failure;
-    const { refusal } = this.#check(operations);
-    if (refusal !== null) {
-      return refusal.result;
+    const plan = this.#plan(succeeded ? command.success : command.failure, features.level);
+    if (plan.refusal !== null) {
+      return plan.refusal.result;
     }
-    // The first change takes the revision, so a transaction without changes uses up none.
-    const changes: { revision?: Revision } = {};
-    const results = this.#apply(operations, () => (changes.revision ??= nextRevision()), home());
-    return { type: "transaction", succeeded, revision: changes.revision ?? revision(), results };
+    // A transaction without changes uses up no revision.
+    const revision = plan.writes.length > 0 ? nextRevision() : null;
+    this.#apply(plan, revision ?? this.#options.revision(), home(), features.level);
+    const answered = revision ?? this.#options.revision();
+    const results = plan.results.map((result) => withRevision(result, answered));
+    return { type: "transaction", succeeded, revision: answered, results };
   }
 
-  /** Returns what a part would do, without changing anything. */
-  judge(part: TransactionCommand, revision: Revision): PartVerdict {
-    const holds = this.#compare(part.compares);
-    const success = holds.every((each) => each === true) ? this.#try(part.success) : noTrial;
-    return { revision, holds, success, failure: this.#try(part.failure) };
-  }
-
-  /** Applies a branch of a part. Its verdict had no refusal, and has stayed true. */
-  commit(
+  /** Finds out what a part would do by the rules of a level, without changing anything. */
+  judge(
     part: TransactionCommand,
-    { succeeded, revision }: Commit,
-    home: ShardId,
-  ): readonly TransactionOperationResult[] {
-    return this.#apply(succeeded ? part.success : part.failure, () => revision, home);
-  }
-
-  #try(operations: readonly TransactionOperation[]): Trial {
-    if (operations.length === 0) {
-      return noTrial;
-    }
-    const { refusal, bytes } = this.#check(operations);
-    const draft = { keys: new Draft(this.#options.keys), groups: { join: noRevision } };
-    const results = refusal
-      ? []
-      : this.#withHolders(operations).map((each) => operate(each, draft, noRevision));
-    return { refusal, results, bytes };
-  }
-
-  #apply(
-    operations: readonly TransactionOperation[],
-    revision: () => Revision,
-    home: ShardId | null,
-  ): readonly TransactionOperationResult[] {
-    const { keys, locks } = this.#options;
-    const branch = this.#withHolders(operations);
-    const apply = (each: BranchOperation): TransactionOperationResult => {
-      if (each.type !== "get" && each.type !== "delete" && isByHolder(each)) {
-        const before = keys.find(each.key, false).record?.modRevision;
-        locks.wrote(each.key, before, revision(), postpones(each));
-      }
-      return operate(each, this.#options, revision);
+    revision: Revision,
+    level: FeatureLevel = this.#options.features.level,
+  ): JudgedPart {
+    const holds = this.#compare(part.compares);
+    const success = holds.every((each) => each === true) ? this.#plan(part.success, level) : noPlan;
+    const failure = this.#plan(part.failure, level);
+    return {
+      verdict: { revision, holds, success: trialOf(success), failure: trialOf(failure) },
+      commit: (commit, home) => {
+        const plan = commit.succeeded ? success : failure;
+        this.#apply(plan, commit.revision, home, level);
+        return plan.results.map((result) => withRevision(result, commit.revision));
+      },
     };
-    const run = () => branch.map(apply);
-    const results = home === null ? run() : keys.inTransaction(home, run);
-    this.#endClaims(branch);
-    return results;
   }
 
-  #withHolders(operations: readonly TransactionOperation[]): readonly BranchOperation[] {
-    const { keys, locks } = this.#options;
-    return withHolders(operations, (key, isPostponed) =>
-      isSpared(locks.termsOf(key), keys.find(key, false).record, locks.mayPostpone && isPostponed),
+  /** Applies a branch of a prepared part, whose verdict had no refusal. */
+  finish(prepared: PreparedPart, { succeeded, revision }: Commit): void {
+    const { features, locks } = this.#options;
+    const part = partOf(prepared);
+    const level = prepared.level ?? features.level;
+    const plan = planDecided(succeeded ? part.success : part.failure, level, {
+      level: features.level,
+      find: this.#find,
+      termsOf: (key) => locks.termsOf(key),
+      lastTermsOf: (key) => locks.lastTermsOf(key),
+    });
+    this.#apply(plan, revision, prepared.attempt.home, level);
+  }
+
+  #plan(operations: readonly TransactionOperation[], level: FeatureLevel): Plan {
+    if (operations.length === 0) {
+      return noPlan;
+    }
+    const { keys, locks, transactionAnswerBytesMax: bytesMax } = this.#options;
+    const branch = withHolders(operations, (key, isPostponed) =>
+      isSpared(level, locks.termsOf(key), keys.find(key, false).record, isPostponed),
     );
+    const refusal = this.#preconditionRefusal(branch);
+    if (refusal !== null) {
+      return refused(refusal, 0);
+    }
+    if (hasFeature(level, "job_starts") || !branch.some(({ spares }) => spares)) {
+      return planBranch(branch, this.#find, bytesMax);
+    }
+    // Below level 7, replicas of release 0.5.0 add up the sizes as if a spared key were deleted.
+    const older = planBranch(operations, this.#find, bytesMax);
+    return older.refusal
+      ? older
+      : { ...planBranch(branch, this.#find, Infinity), bytes: older.bytes };
+  }
+
+  #apply(plan: Plan, revision: Revision, home: ShardId | null, level: FeatureLevel): void {
+    const { keys, locks } = this.#options;
+    const mayPostpone = hasFeature(level, "job_starts");
+    const run = (): void => {
+      for (const planned of plan.writes) {
+        const { operation } = planned;
+        const found = planned.found ?? keys.find(operation.key);
+        if (operation.type !== "delete" && isByHolder(operation)) {
+          const before = found.record?.modRevision;
+          locks.wrote(operation.key, before, revision, mayPostpone && postpones(operation));
+        }
+        write(planned, found, revision, this.#options);
+      }
+    };
+    if (home === null) {
+      run();
+    } else {
+      keys.inTransaction(home, run);
+    }
+    this.#endClaims(plan.branch);
   }
 
   /** Returns whether each comparison holds, up to the first that does not; see `#holds`. */
@@ -135,26 +153,11 @@ export class Transactions {
     return holds;
   }
 
-  #check(operations: readonly TransactionOperation[]): Omit<Trial, "results"> {
-    const { locks, transactionAnswerBytesMax: bytesMax } = this.#options;
-    const refusal = this.#preconditionRefusal(operations);
-    if (refusal !== null) {
-      return { refusal, bytes: 0 };
-    }
-    const branch = this.#withHolders(operations);
-    if (locks.mayPostpone || !branch.some(({ spares }) => spares)) {
-      return this.#checkValues(branch, bytesMax);
-    }
-    // Below level 7, replicas of release 0.5.0 add up the sizes as if a spared key were deleted.
-    const older = this.#checkValues(operations, bytesMax);
-    return { ...older, refusal: older.refusal ?? this.#checkValues(branch, Infinity).refusal };
-  }
-
-  #preconditionRefusal(operations: readonly TransactionOperation[]): Trial["refusal"] {
+  #preconditionRefusal(branch: readonly BranchOperation[]): Trial["refusal"] {
     const { keys } = this.#options;
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();
-    for (const [at, operation] of withHolders(operations, () => false).entries()) {
+    for (const [at, operation] of branch.entries()) {
       if (operation.type !== "get" && mayBeRefused(operation)) {
         const fence =
           operation.fence && `${operation.fence.token} ${latin1Of(operation.fence.lock)}`;
@@ -168,40 +171,6 @@ export class Transactions {
       }
     }
     return null;
-  }
-
-  /**
-   * Checks that every increment finds a number, and that all values are within their limits. Takes
-   * into account how the operations will change the values.
-   */
-  #checkValues(operations: readonly BranchOperation[], bytesMax: number): Omit<Trial, "results"> {
-    const { keys } = this.#options;
-    const written = new Map<string, Content | null>();
-    let bytes = 0;
-    for (const [at, operation] of operations.entries()) {
-      const { key } = operation;
-      const name = latin1Of(key);
-      const valueOf = (): Content | null =>
-        written.get(name) ?? (written.has(name) ? null : keys.find(key).record);
-      if (operation.type === "increment" || operation.type === "append") {
-        const value = updated(valueOf(), operation);
-        if (!(value instanceof Uint8Array)) {
-          return { refusal: { at, result: value }, bytes };
-        }
-        written.set(name, { value });
-        bytes += value.length;
-      } else if (operation.spares !== true) {
-        bytes +=
-          operation.type === "get" || operation.wantPrevious ? (valueOf()?.value.length ?? 0) : 0;
-        if (operation.type !== "get") {
-          written.set(name, operation.type === "put" ? operation : null);
-        }
-      }
-      if (bytes > bytesMax) {
-        return { refusal: { at, result: { type: "value_too_large", bytesMax } }, bytes };
-      }
-    }
-    return { refusal: null, bytes };
   }
 
   /**
@@ -239,102 +208,8 @@ export class Transactions {
   }
 }
 
-/** The tables that operations change. */
-interface Written<Found> extends Joining {
-  readonly keys: {
-    find(key: Uint8Array): Found;
-    put(found: Found, change: KeyChange): StoredRecord;
-    delete(found: Found, kind: "delete", revision: Revision): void;
-  };
-}
-
-/** Changes of keys that stay in memory, so that a branch can be tried. */
-class Draft {
-  readonly #keys: Pick<KeyTable, "find">;
-  readonly #records = new Map<string, StoredRecord | null>();
-
-  constructor(keys: Pick<KeyTable, "find">) {
-    this.#keys = keys;
-  }
-
-  find(key: Uint8Array): FoundKey {
-    const found = this.#keys.find(key);
-    const record = this.#records.get(latin1Of(key));
-    return record === undefined ? found : { ...found, record };
-  }
-
-  put(found: FoundKey, change: KeyChange): StoredRecord {
-    const record = recordAfter(found.record, change);
-    this.#records.set(latin1Of(found.key), record);
-    return record;
-  }
-
-  delete(found: FoundKey): void {
-    this.#records.set(latin1Of(found.key), null);
-  }
-}
-
-const noRevision = (): Revision => Revision(0);
-const noTrial: Trial = { refusal: null, results: [], bytes: 0 };
-
-/** Returns the record of a key after operations on it, whose verdict had no refusal. */
-export function recordAfterAll(
-  stored: StoredRecord | null,
-  operations: readonly BranchOperation[],
-  revision: Revision,
-  groups: Joining["groups"],
-): StoredRecord | null {
-  const found = { record: stored };
-  const keys = {
-    find: () => found,
-    put: (_: typeof found, change: KeyChange) => (found.record = recordAfter(found.record, change)),
-    delete: () => (found.record = null),
-  };
-  operations.forEach((each) => operate(each, { keys, groups }, () => revision));
-  return found.record;
-}
-
-function operate<Found extends Pick<FoundKey, "record">>(
-  operation: BranchOperation,
-  tables: Written<Found>,
-  revision: () => Revision,
-): TransactionOperationResult {
-  const { keys } = tables;
-  const found = keys.find(operation.key);
-  const { record } = found;
-  switch (operation.type) {
-    case "get":
-      return { type: "get", record };
-    case "put": {
-      const { version } = keys.put(found, changeOf(found, operation, revision(), tables));
-      const previous = operation.wantPrevious ? record : null;
-      return { type: "put", created: record === null, version, previous };
-    }
-    case "delete": {
-      if (operation.spares === true) {
-        return spared;
-      }
-      if (record !== null) {
-        keys.delete(found, "delete", revision());
-      }
-      const previous = operation.wantPrevious ? record : null;
-      return { type: "delete", deleted: record !== null, previous };
-    }
-    case "increment":
-    case "append": {
-      const value = updated(record, operation);
-      assert(value instanceof Uint8Array, "an update was checked before");
-      const { version } = keys.put(found, updateOf(found, operation, value, revision(), tables));
-      return {
-        type: "update",
-        created: record === null,
-        version,
-        value: updateAnswer(operation, value),
-      };
-    }
-    default:
-      return unreachable(operation);
-  }
+function trialOf({ refusal, results, bytes }: Plan): Trial {
+  return { refusal, results, bytes };
 }
 
 function mayBeRefused({

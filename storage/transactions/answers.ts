@@ -88,7 +88,7 @@ export function newestOf(verdicts: readonly PartVerdict[]): Revision {
 }
 
 /** Puts the revision into a record that an earlier operation of the transaction has written. */
-function withRevision(
+export function withRevision(
   result: TransactionOperationResult,
   revision: Revision,
 ): TransactionOperationResult {
@@ -103,7 +103,9 @@ function withRevision(
   if (result.type === "get") {
     return { ...result, record: filled(result.record) };
   }
-  return result.type === "update" ? result : { ...result, previous: filled(result.previous) };
+  return result.type === "update" || result.previous === null
+    ? result
+    : { ...result, previous: filled(result.previous) };
 }
 
 /** Returns a function that counts 0, 1, 2 for each part. */

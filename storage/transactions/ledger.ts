@@ -1,4 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import type { StateLimits } from "../state/state-limits.ts";
@@ -89,6 +90,17 @@ export class Ledger {
     this.locks.add(aged);
     this.#partBytes += part.bytes.length;
     this.#isChanged = true;
+  }
+
+  /** Records the level that the shard leaves in the parts that were prepared at it. */
+  leaveLevel(level: FeatureLevel): void {
+    for (const [id, part] of this.#parts) {
+      const marked = { level, ...part };
+      this.#parts.set(id, marked);
+      this.locks.remove(part);
+      this.locks.add(marked);
+      this.#isChanged = true;
+    }
   }
 
   /** Unlocks the names of a part. Returns the expirations that need wait no longer. */

@@ -1,9 +1,11 @@
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision, type ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { TransactionCommand } from "../commands/commands.ts";
 import { shardIdField } from "../commands/job-codec.ts";
 import { transactionFields } from "../commands/key-descriptions.ts";
+import { readFeatureLevel } from "../commands/record-codec.ts";
 import { type Attempt, attemptField, type Commit, commitField } from "../commands/step-commands.ts";
 import { deadlineFields, type ExpireCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
@@ -19,6 +21,8 @@ export interface PreparedPart {
   readonly locks: readonly KeyLock[];
   /** The encoded part; see `partOf`. It keeps no log entry in memory. */
   readonly bytes: Uint8Array;
+  /** The level at which it was prepared, if its shard has risen since. Needs `prepared_rules`. */
+  readonly level?: FeatureLevel;
 }
 
 /** A decision to commit that some shards may not have carried out. */
@@ -49,17 +53,34 @@ const name = new field.Field<string>(
   (reader) => Buffer.from(reader.bytes()).toString("latin1"),
 );
 
-/** The binary form of a row of the table `preparedParts`. */
-export const partField: field.Field<PreparedPart> = versioned(
+const plainPart = versioned(
   "a prepared part",
   1,
-  struct<PreparedPart>({
+  struct<Omit<PreparedPart, "level">>({
     attempt: attemptField,
     patienceMs: uint,
     revision,
     locks: list(struct<KeyLock>({ name, changes: bool })),
     bytes,
   }),
+);
+
+/** Announces a level in front of the version. */
+const levelMark = 2;
+
+/** The binary form of a row of the table `preparedParts`. */
+export const partField: field.Field<PreparedPart> = new field.Field<PreparedPart>(
+  (writer, part) => {
+    if (part.level !== undefined) {
+      writer.u8(levelMark);
+      writer.varuint(part.level);
+    }
+    plainPart.write(writer, part);
+  },
+  (reader) => {
+    const level = reader.skips(levelMark) && { level: readFeatureLevel(reader) };
+    return { ...plainPart.read(reader), ...level };
+  },
 );
 
 /** The binary form of a decision. */

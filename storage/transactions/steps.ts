@@ -1,3 +1,4 @@
+import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision, type ShardId } from "../../cluster/types.ts";
 import { usesOf } from "../commands/command-table.ts";
 import type {
@@ -20,7 +21,14 @@ import type { StateStore } from "../state/state-store.ts";
 import { branchOf, newestOf } from "./answers.ts";
 import { type KeyLock, locksFor } from "./key-locks.ts";
 import type { Ledger } from "./ledger.ts";
-import { bytesOfPart, isLateCopy, type Overdue, partOf } from "./rows.ts";
+import { bytesOfPart, isLateCopy, type Overdue, type PreparedPart } from "./rows.ts";
+
+/** The verdict of a part, and the means to make it true. */
+export interface JudgedPart {
+  readonly verdict: PartVerdict;
+  /** Applies a branch without a refusal. No key may have changed since the verdict. */
+  commit(commit: Commit, home: ShardId): readonly TransactionOperationResult[];
+}
 
 /** The parts of a shard's state machine that the steps of transactions use. */
 export interface TransactionStepsOptions {
@@ -28,13 +36,9 @@ export interface TransactionStepsOptions {
   readonly ledger: Ledger;
   readonly view: LeaderView;
   readonly transactions: {
-    /** Returns what a part would do, without changing anything. */
-    judge(part: TransactionCommand, revision: Revision): PartVerdict;
-    commit(
-      part: TransactionCommand,
-      commit: Commit,
-      home: ShardId,
-    ): readonly TransactionOperationResult[];
+    /** Finds out what a part would do, without changing anything. */
+    judge(part: TransactionCommand, revision: Revision, level?: FeatureLevel): JudgedPart;
+    finish(prepared: PreparedPart, commit: Commit): void;
   };
   readonly nextRevision: () => Revision;
   readonly transactionAnswerBytesMax: number;
@@ -55,7 +59,8 @@ export class TransactionSteps {
   prepare(command: PrepareCommand): ResultOf<"txn_prepare"> {
     const { ledger, view, transactions, nextRevision } = this.#options;
     const { attempt, part, patienceMs } = command;
-    let revision = ledger.parts.get(attempt.id)?.revision;
+    const prepared = ledger.parts.get(attempt.id);
+    let revision = prepared?.revision;
     if (revision === undefined) {
       if (!ledger.hasRoomForPart) {
         return { type: "too_many_transactions" };
@@ -64,7 +69,8 @@ export class TransactionSteps {
       const locks = locksFor(usesOf(command, view));
       ledger.addPart({ attempt, patienceMs, revision, locks, bytes: bytesOfPart(part) });
     }
-    return { type: "prepared", verdict: transactions.judge(part, revision) };
+    const { verdict } = transactions.judge(part, revision, prepared?.level);
+    return { type: "prepared", verdict };
   }
 
   decide({ attempt, part, layout, others }: DecideCommand): ResultOf<"txn_decide"> {
@@ -76,13 +82,13 @@ export class TransactionSteps {
       return { type: "too_many_transactions" };
     }
     const own = transactions.judge(part, store.revision);
-    const verdicts = [own, ...others.map(({ verdict }) => verdict)];
+    const verdicts = [own.verdict, ...others.map(({ verdict }) => verdict)];
     const succeeded = branchOf(layout, verdicts, transactionAnswerBytesMax);
     if (typeof succeeded !== "boolean") {
       return succeeded;
     }
     const commit = { succeeded, revision: this.#revisionAbove(newestOf(verdicts)) };
-    const results = transactions.commit(part, commit, attempt.home);
+    const results = own.commit(commit, attempt.home);
     ledger.addDecision({ id: attempt.id, commit, shards: others.map(({ shard }) => shard) });
     this.#unlock(attempt.id);
     return { type: "decided", ...commit, results };
@@ -96,7 +102,7 @@ export class TransactionSteps {
     }
     this.#revisionAbove(commit?.revision ?? prepared.revision);
     if (commit !== null && !isLateCopy(prepared, commit)) {
-      transactions.commit(partOf(prepared), commit, prepared.attempt.home);
+      transactions.finish(prepared, commit);
     }
     this.#unlock(id);
   }
