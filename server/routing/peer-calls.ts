@@ -77,7 +77,11 @@ export class PeerCalls {
     handle: (request: Request, from: NodeId) => Answer | Promise<Answer>,
   ): void {
     this.#handlers.set(call.kind, (from, payload) => {
-      const answer = handle(call.request.decode(payload), from);
+      const request = unlessMalformed(() => ({ decoded: call.request.decode(payload) }));
+      if (request === null) {
+        return null;
+      }
+      const answer = handle(request.decoded, from);
       return answer instanceof Promise
         ? answer.then(call.answer.encode).catch(() => null)
         : call.answer.encode(answer);
@@ -86,6 +90,6 @@ export class PeerCalls {
 
   /** Returns the reply to a request, or undefined if no feature serves its kind. */
   reply(from: NodeId, { kind, payload }: ForwardRequest): Reply | undefined {
-    return unlessMalformed(() => this.#handlers.get(kind)?.(from, payload));
+    return this.#handlers.get(kind)?.(from, payload);
   }
 }

@@ -25,15 +25,15 @@ export class CodecError extends Error {
   }
 }
 
-/** Returns the result of `decode`, or null if the data has the wrong format. */
+/**
+ * Returns the result of `decode`, or null if it throws anything. A decoder may hit an assertion
+ * with bytes from another node, which must not end this one. So `decode` must do nothing else.
+ */
 export function unlessMalformed<T>(decode: () => T): T | null {
   try {
     return decode();
-  } catch (error) {
-    if (error instanceof CodecError) {
-      return null;
-    }
-    throw error;
+  } catch {
+    return null;
   }
 }
 

@@ -18,10 +18,10 @@ const failing = (error: Error) => () => {
   throw error;
 };
 
-test("a malformed answer of a peer counts as none, but a fault of this node is thrown", async () => {
+test("a malformed answer of a peer counts as none, whatever its decoder throws", async () => {
   assert.equal(await askWith(String), "answer");
   assert.equal(await askWith(failing(new CodecError("malformed", "cut off"))), null);
-  await assert.rejects(askWith(failing(new TypeError("bug"))), TypeError);
+  assert.equal(await askWith(failing(new TypeError("bug"))), null);
 });
 
 const cutOff = { type: "answered", response: { status: "ok", payload: Uint8Array.of(255) } };
