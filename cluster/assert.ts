@@ -1,6 +1,6 @@
 /**
  * Thrown when the program breaks one of its own invariants. Do not catch it: the process must stop,
- * because its state can no longer be trusted.
+ * because its state can no longer be trusted. Within a log entry, only that replica halts.
  */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";

@@ -33,7 +33,10 @@ export const features: Readonly<Record<string, Feature>> = {
     gate: ["e2e/joining"],
   },
   readers: { pattern: /readers|reader-/, gate: ["e2e/readers"] },
-  recovery: { pattern: /recovery|last-copy|total-loss/, gate: ["e2e/recovery"] },
+  recovery: {
+    pattern: /recovery|last-copy|total-loss|halt/,
+    gate: ["e2e/recovery", "e2e/halted-shard"],
+  },
   watches: { pattern: /watch|follow\b/, gate: ["e2e/watch"] },
   locks: { pattern: /lock|ttl|time-to-live|expiry|holding|fences/, gate: ["e2e/locks"] },
   queues: { pattern: /queue/, gate: ["queues/workers-and-nodes-die"] },

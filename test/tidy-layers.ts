@@ -9,6 +9,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/types.ts": ["cluster/assert.ts"],
   "cluster/assert.ts": [],
   "cluster/errors.ts": [],
+  "cluster/halt.ts": [],
   "cluster/plural.ts": [],
   "cluster/in-flight.ts": [],
   "cluster/feature-level.ts": [],
@@ -19,12 +20,14 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "cluster/raft/": ["cluster/types.ts", "cluster/assert.ts"],
   "cluster/sharding/": ["cluster/types.ts", "cluster/assert.ts", "cluster/feature-level.ts"],
   "cluster/health/": [
+    "cluster/halt.ts",
     "cluster/types.ts",
     "cluster/feature-level.ts",
     "cluster/sharding/",
     "cluster/documents/",
   ],
   "cluster/multiraft/": [
+    "cluster/halt.ts",
     "cluster/errors.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
@@ -33,6 +36,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
     "cluster/raft/",
   ],
   "cluster/transport/": [
+    "cluster/halt.ts",
     "cluster/errors.ts",
     "cluster/types.ts",
     "cluster/assert.ts",
@@ -72,6 +76,7 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
   "client/cli/": [
     "client/",
     "cluster/errors.ts",
+    "cluster/halt.ts",
     "cluster/plural.ts",
     "cluster/types.ts",
     "cluster/jumps.ts",

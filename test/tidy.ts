@@ -41,6 +41,7 @@ const purePlaces = [
   "cluster/types.ts",
   "cluster/assert.ts",
   "cluster/in-flight.ts",
+  "cluster/halt.ts",
   "cluster/feature-level.ts",
   "cluster/raft/",
   "cluster/sharding/",

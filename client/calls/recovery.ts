@@ -7,7 +7,7 @@ import * as wire from "../wire.ts";
 /** Time for which a node usually works on a request before it gives up. */
 const workMs = 10_000;
 
-/** A shard whose majority is not among the nodes that answer. */
+/** A shard that has halted, or whose majority is not among the nodes that answer. */
 export interface LostShard {
   readonly shard: number;
   /** The replica from which the shard would start again, or null if none is left. */
@@ -24,6 +24,15 @@ export interface LostShard {
   readonly mayLose: string;
   /** Whether it would open without all keys of a restore, and must be named in `halfLoaded`. */
   readonly isHalfLoaded?: boolean;
+  /** Present if the shard has halted. The recovery gives up this entry and all later ones. */
+  readonly halt?: {
+    readonly entryIndex: string;
+    /** Kind of the command that throws an exception. */
+    readonly commandKind: string;
+    readonly exception: string;
+    /** Whether clients may have had answers for these entries. `mayLose` says why. */
+    readonly losesAcknowledged: boolean;
+  };
 }
 
 /** The effects that a recovery would have now. */

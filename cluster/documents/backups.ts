@@ -114,6 +114,17 @@ export const recoveryPlanSchema = Type.Object({
       ),
       lost_voters: nodeIds("Voters that do not answer or have lost their data."),
       may_lose: Type.String(),
+      halt: Type.Optional(
+        Type.Object(
+          {
+            entry_index: Type.Counter("Index of the log entry that throws an exception."),
+            command_kind: Type.String("Kind of the command that throws it."),
+            exception: Type.String("Its class and message, without keys and values."),
+            loses_acknowledged: Type.Boolean("Clients may have had answers for the lost entries."),
+          },
+          "Present if the shard has halted. The recovery gives up this entry and all later ones.",
+        ),
+      ),
       is_half_loaded: Type.Optional(
         Type.Boolean(
           "It would open without all keys of a restore, and must be named in `half_loaded`.",

@@ -19,6 +19,7 @@ import {
   type Words,
 } from "./advice.ts";
 import { backupRules } from "./backup-findings.ts";
+import { haltRules } from "./halt-findings.ts";
 import { type Rule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
 import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
@@ -116,6 +117,7 @@ export const rules = {
         `Run ${wait}. If this lasts, check the network between the nodes.`,
       ]),
   },
+  ...haltRules,
   minority_view: {
     level: "problem",
     meaning: "The node that answers reaches no majority, so it may be cut off",

@@ -18,6 +18,8 @@ export interface Situation extends Evidence {
   readonly waiting: readonly ShardState[];
   /** Shards that have a majority, but no leader. */
   readonly electing: readonly ShardState[];
+  /** Shards that have a leader, but have halted. */
+  readonly halted: readonly ShardState[];
   /** The shards that can be used. */
   readonly working: readonly ShardState[];
   /** Working shards with fewer working voters than `wanted`. */
@@ -36,8 +38,12 @@ export interface Situation extends Evidence {
 export function situationOf(evidence: Evidence): Situation {
   const { state, jobs } = evidence;
   const { nodes, shards } = state;
+  const halts = [...evidence.facts.values()].flatMap(({ haltedReplicas = [] }) => haltedReplicas);
   const conditionOf = (shard: ShardState) => {
     const { leader, voters, emptyVoters } = shard;
+    if (halts.some((halt) => halt.haltsShard && halt.shard === shard.id)) {
+      return "halted";
+    }
     if (leader !== null && 2 * voters.filter((id) => !isDown(id, nodes)).length > voters.length) {
       return "working";
     }
@@ -64,6 +70,7 @@ export function situationOf(evidence: Evidence): Situation {
     gone: having("gone"),
     waiting: having("waiting"),
     electing: having("electing"),
+    halted: having("halted"),
     working,
     short: working.filter((shard) => copiesOf(shard, nodes) < wanted(shard)),
     wanted,

@@ -1,4 +1,5 @@
 import { type Feature, featureLevels, newestFeatureLevel } from "../feature-level.ts";
+import type { Halt } from "../halt.ts";
 import type { ClusterBody, StandbyBody } from "./cluster-body.ts";
 
 /** The state of a node, as all nodes together report it. */
@@ -124,6 +125,8 @@ export interface NodeFacts {
   readonly digestMismatches: number;
   /** Its replicas whose rows do not match their digests. Earlier releases omit it. */
   readonly wrongReplicas?: readonly { readonly shard: number; readonly difference: string }[];
+  /** Its replicas that have halted. Earlier releases omit it. */
+  readonly haltedReplicas?: readonly HaltedReplica[];
   /** Lines that its audit log has lost since its start. Release 0.3.0 does not count them. */
   readonly lostAuditLines?: number;
   /** Duration of a sync while its disk is slow, and otherwise 0. Earlier releases omit it. */
@@ -142,6 +145,13 @@ export interface NodeFacts {
   readonly isAccessLapsed?: boolean;
   /** An example from the shards that it leads. Absent if there is none. */
   readonly exposedKey?: ExposedKey | undefined;
+}
+
+/** A replica whose log entry has thrown an exception. */
+export interface HaltedReplica extends Halt {
+  readonly shard: number;
+  /** Whether it leads, and no other voter can go on instead. */
+  readonly haltsShard: boolean;
 }
 
 /** A native key that the grant of a role for a namespace opens, too. */

@@ -1,4 +1,5 @@
 import { eraOf } from "../raft/force.ts";
+import { isLearner } from "../raft/membership.ts";
 import type { Message } from "../raft/message.ts";
 import { LogIndex, type NodeId, type ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
@@ -6,6 +7,7 @@ import type { Peers } from "./peers.ts";
 import type { Replica } from "./replica.ts";
 import {
   followingVoters,
+  haltedAfterOf,
   hasWrongRows,
   isAcceptedDifference,
   isReport,
@@ -23,6 +25,9 @@ export interface DigestCheckHost {
   replicas(): IterableIterator<Replica>;
   tell(to: NodeId, digest: ShardDigest): void;
   wake(replica: Replica): void;
+  isReachable(peer: NodeId): boolean;
+  /** Tells all nodes whether the shard of a leader has halted. */
+  announce(replica: Replica): void;
   /** Deletes the replica's data. The replica starts again without a log, in quarantine. */
   quarantine(replica: Replica): void;
 }
@@ -35,7 +40,8 @@ const reliefTimeouts = 3;
  * serving clients at once, hands over its leadership, and starts again in quarantine. The
  * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
  * another voter can take over, but it keeps its data until the node repairs its files. So does a
- * replica whose rows do not match its digest, until it is a learner; see state/wrong-rows.ts.
+ * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see
+ * state/wrong-rows.ts.
  */
 export class DigestCheck {
   readonly #host: DigestCheckHost;
@@ -60,7 +66,9 @@ export class DigestCheck {
     this.#leave(elapsedTicks);
     for (const replica of this.#host.replicas()) {
       const isWrong = hasWrongRows(replica);
-      if (isWrong && replica.raft.configuration.learners.includes(replica.raft.id)) {
+      if (replica.halt !== null) {
+        this.#relieveHalted(replica);
+      } else if (isWrong && isLearner(replica.raft.configuration, replica.raft.id)) {
         this.#replace(replica);
       } else if (
         replica.isDamaged
@@ -86,6 +94,40 @@ export class DigestCheck {
       }
       replica.wrongMembers.age();
       this.#ask(replica);
+    }
+  }
+
+  /** Must be called when a replica has halted, so that no member hands over to it. */
+  halted(replica: Replica): void {
+    this.#tell(replica, { tell: reportOf(replica), to: null });
+    this.#host.wake(replica);
+  }
+
+  /**
+   * Replaces a halted replica, but only if another one has applied its entry. A halted leader hands
+   * over to a voter that may have. If there is none, it announces that the shard has halted.
+   */
+  #relieveHalted(replica: Replica): void {
+    const { raft, wrongMembers } = replica;
+    if (replica.isOvertaken && (isLearner(raft.configuration, raft.id) || replica.isTooFarBehind)) {
+      this.#replace(replica);
+    }
+    if (!raft.isLeader) {
+      replica.haltsShard = false;
+      return;
+    }
+    const { configuration, progress } = raft.status();
+    const mayGoOn = (id: NodeId): boolean =>
+      this.#host.isReachable(id) &&
+      wrongMembers.haltedAfter(id) === null &&
+      progress.get(id)?.isQuarantined === false;
+    const haltsShard = !configuration.voters.some((id) => id !== raft.id && mayGoOn(id));
+    if (haltsShard !== replica.haltsShard) {
+      replica.haltsShard = haltsShard;
+      this.#host.announce(replica);
+    }
+    if (!haltsShard) {
+      this.#handOver(replica, mayGoOn);
     }
   }
 
@@ -125,8 +167,11 @@ export class DigestCheck {
     }
     const { raft, machine, comparison } = replica;
     if (isReport(claim)) {
-      replica.wrongMembers.add(from);
+      replica.wrongMembers.add(from, haltedAfterOf(claim));
       return;
+    }
+    if (!replica.isSuperseded) {
+      replica.heardApplied(claim.index);
     }
     if (!replica.takesPart) {
       return;
@@ -171,8 +216,9 @@ export class DigestCheck {
 
   /** Deletes the digests that a peer has sent, because the peer may have been restarted. */
   forget(peer: NodeId): void {
-    for (const { comparison } of this.#host.replicas()) {
+    for (const { comparison, wrongMembers } of this.#host.replicas()) {
       comparison.forget(peer);
+      wrongMembers.forgetHalt(peer);
     }
   }
 
@@ -186,7 +232,7 @@ export class DigestCheck {
       }
       return;
     }
-    if (hasWrongRows(replica)) {
+    if (hasWrongRows(replica) || replica.halt !== null) {
       this.#tell(replica, { tell: reportOf(replica), to: null });
       return;
     }
@@ -251,14 +297,16 @@ export class DigestCheck {
     }
   }
 
-  #handOver(replica: Replica): void {
+  #handOver(
+    replica: Replica,
+    isFit = (id: NodeId): boolean => !replica.wrongMembers.has(id),
+  ): void {
     const { raft } = replica;
     // While a leader is idle, it does not know which members can be reached. After it is woken it
     // sends heartbeats, and the answers show which members can be reached.
     raft.wake();
     this.#host.wake(replica);
-    const mayLead = (id: NodeId): boolean =>
-      this.#host.peers.mayLead(id) && !replica.wrongMembers.has(id);
+    const mayLead = (id: NodeId): boolean => this.#host.peers.mayLead(id) && isFit(id);
     const successor = bestSuccessor(raft.status(), mayLead);
     if (successor !== null && raft.transferLeader(successor)) {
       this.#host.options.events.onHandOver?.(replica.shard, "odd");

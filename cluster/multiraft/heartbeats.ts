@@ -72,7 +72,8 @@ export class Heartbeats {
   }
 
   /** Must be called after each change of a replica. Reports a new leader or a new term. */
-  look({ shard, raft, reads }: Replica): void {
+  look(replica: Replica): void {
+    const { shard, raft, reads } = replica;
     const { leader, term } = raft;
     const known = this.#leaders.get(shard);
     if (known !== undefined && known.leader === leader && known.term === term) {
@@ -84,9 +85,14 @@ export class Heartbeats {
       return;
     }
     if (raft.isLeader) {
-      this.#toAll([{ shard, term }]);
+      this.announce(replica);
     }
     this.#host.options.events.onLeaderChange(shard, leader, term);
+  }
+
+  /** Tells all peers at once that a replica leads, and whether its shard has halted. */
+  announce(replica: Replica): void {
+    this.#toAll([leadershipOf(replica)]);
   }
 
   /** Must be called when a replica leaves this node. */
@@ -101,8 +107,14 @@ export class Heartbeats {
   }
 
   #leads(): readonly Leadership[] {
-    return [...this.#host.replicas()]
-      .filter(({ raft }) => raft.isLeader)
-      .map(({ shard, raft }) => ({ shard, term: raft.term }));
+    return [...this.#host.replicas()].filter(({ raft }) => raft.isLeader).map(leadershipOf);
   }
+}
+
+function leadershipOf({ shard, raft: { term }, shardHalt }: Replica): Leadership {
+  if (shardHalt === null) {
+    return { shard, term };
+  }
+  const { index, command, error } = shardHalt;
+  return { shard, term, halt: { index, command, error } };
 }

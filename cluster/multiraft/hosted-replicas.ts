@@ -17,6 +17,8 @@ export interface HostedReplicasHost extends Pick<GroupsHost, "options" | "state"
   closed(replica: Replica): void;
   /** See `ReplicaOptions.onComparable`. */
   comparable(replica: Replica): void;
+  /** Called when a replica has halted. */
+  halted(replica: Replica): void;
 }
 
 /**
@@ -112,23 +114,26 @@ export class HostedReplicas {
     assert(!this.#replicas.has(recovered.shard), "a node has at most one replica of a shard");
     assert(!this.#creating.has(recovered.shard), "no batch creates a replica that is open");
     const { raft, nodeId, random, limits, openStateMachine, encodePayload } = options;
-    const machine = openStateMachine(recovered.shard);
     const replica = new Replica({
       shard: recovered.shard,
       raft: { ...raft, id: nodeId, random },
       limits: recovered.shard === metaShard ? { ...limits, heldBytesMax: 0 } : limits,
-      machine,
+      openMachine: () => openStateMachine(recovered.shard),
       recovered,
       terms: options.terms,
       encodePayload,
       retainedBytes: () => limits.retainedBytes / Math.max(1, this.#replicas.size),
       onComparable: (comparable) => this.#host.comparable(comparable),
       isWatched: options.isWatched,
+      onHalted: (halted, halt) => {
+        options.events.onHalted?.(halted.shard, halt);
+        this.#host.halted(halted);
+      },
       onFailed: (error) => this.#host.turn.fail(error),
       onInstalled: () => options.events.onSnapshot(recovered.shard, "install", null, null),
     });
     replica.isHeld = this.#host.state.isHeld;
-    this.#host.turn.raiseFloor(machine.revision);
+    this.#host.turn.raiseFloor(replica.machine.revision);
     this.#replicas.set(recovered.shard, replica);
     this.#host.opened(replica);
   }

@@ -113,7 +113,8 @@ export class Housekeeping {
   }
 
   #proposeDue(replica: Replica): void {
-    if (!replica.raft.isLeader || this.#host.options.refusesWrites?.(replica.shard) === true) {
+    const mayPropose = replica.raft.isLeader && replica.halt === null;
+    if (!mayPropose || this.#host.options.refusesWrites?.(replica.shard) === true) {
       return;
     }
     const due = unlessDamaged(() => replica.machine.dueCommands(dueCommandsMax, replica.raft.term));

@@ -33,6 +33,10 @@ export class MemberChanges {
       this.#letGoWhenDone(replica, desired);
       return;
     }
+    if (replica.halt !== null) {
+      // A new member needs a snapshot that has its membership, and this state never will.
+      return;
+    }
     const change = nextConfiguration(replica.raft.status(), desired);
     if (change !== null && this.#haveMap(replica)) {
       this.#changeMembers(replica, change);

@@ -165,7 +165,8 @@ export class MultiRaft {
     if (replica === undefined || this.#state.isStopped) {
       return this.#state.isStopped ? "stopped" : "no_replica";
     }
-    if (!replica.raft.isLeader || replica.isOutOfService || this.#state.isHeld) {
+    const isOff = replica.isOutOfService || replica.halt !== null || this.#state.isHeld;
+    if (!replica.raft.isLeader || isOff) {
       return "not_leader";
     }
     if (!replica.propose(command, done, logged, weight)) {
@@ -184,6 +185,7 @@ export class MultiRaft {
     if (
       replica === undefined ||
       replica.isOutOfService ||
+      replica.halt !== null ||
       this.#state.isHeld ||
       this.#state.isStopped
     ) {

@@ -3,6 +3,7 @@ import type { Configuration, NodeId, Revision, ShardId } from "../types.ts";
 import { LogIndex, Term } from "../types.ts";
 import type { LeadershipPlan, LeaderLoad } from "./leadership.ts";
 import type { LongLog } from "./long-log/long-log.ts";
+import type { HaltedEntry } from "./state/halted-entry.ts";
 import type { StateDifference } from "./state-comparison.ts";
 import type { OpenStateMachine } from "./state-machine.ts";
 import type { LogStore, RecoveredShard } from "./store.ts";
@@ -179,6 +180,8 @@ export interface MultiRaftEvents {
   onPeerFrame(peer: NodeId, roundTripMs: number | null, turn?: number): void;
   /** Called when a leader lacks entries that the replica on this node knows as committed. */
   onContradicted?: (shard: ShardId, leader: NodeId) => void;
+  /** Called when an entry has thrown, and the replica on this node has halted. */
+  onHalted?: (shard: ShardId, halt: HaltedEntry) => void;
   /** Called after a group was handled. Its indexes may have changed. */
   onProgress?: (shard: ShardId) => void;
   /** Called when a batch was written. */
@@ -227,7 +230,7 @@ export interface SnapshotTransfer {
  * - `chosen`: an operator has chosen another leader.
  * - `leaving`: the node is stopping, its disk hangs or is nearly full, or its replica leaves the
  *   group.
- * - `odd`: the leader's state differs from that of the majority.
+ * - `odd`: the leader's state differs from that of the majority, or the leader has halted.
  */
 export type HandOverReason = LeadershipPlan["reason"] | "chosen" | "leaving" | "odd";
 

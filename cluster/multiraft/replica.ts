@@ -1,3 +1,4 @@
+import { assert } from "../assert.ts";
 import type { InstallSnapshot, Message } from "../raft/message.ts";
 import type { RaftOptions } from "../raft/options.ts";
 import { Raft } from "../raft/raft.ts";
@@ -10,10 +11,11 @@ import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.t
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
 import { isConfinedDamage } from "./state/confined-damage.ts";
+import { type HaltedEntry, haltedEntryOf, isStoreFailure } from "./state/halted-entry.ts";
 import { StateProgress } from "./state/state-progress.ts";
 import { WrongMembers } from "./state/wrong-members.ts";
 import { StateComparison } from "./state-comparison.ts";
-import type { SnapshotWriter, StateMachine } from "./state-machine.ts";
+import type { AppliedResult, SnapshotWriter, StateMachine } from "./state-machine.ts";
 import type { LogPart, RecoveredShard, TurnBatch } from "./store.ts";
 import { TermHistory, type TermStart, type TermStore } from "./term-history.ts";
 import { ApplyAhead, ApplyPace, TurnShare } from "./turn-limits.ts";
@@ -30,7 +32,8 @@ export interface ReplicaOptions {
   readonly shard: ShardId;
   readonly raft: RaftOptions;
   readonly limits: MultiRaftLimits;
-  readonly machine: StateMachine;
+  /** Opens the state that is on disk. */
+  readonly openMachine: () => StateMachine;
   readonly recovered: RecoveredShard;
   readonly terms?: TermStore | undefined;
   readonly encodePayload: (
@@ -49,8 +52,10 @@ export interface ReplicaOptions {
   readonly isWatched: () => boolean;
   /** Called when a snapshot has replaced the state on disk. */
   readonly onInstalled: () => void;
+  /** Called when an entry has thrown, and the replica has halted. */
+  readonly onHalted: (replica: Replica, halt: HaltedEntry) => void;
   /**
-   * Called when an entry could not be applied. The state is then incomplete, so the node must stop.
+   * Called when the store has failed while an entry was applied. The node must then stop.
    * `catchUp` also throws the error, but its caller may handle it and continue.
    */
   readonly onFailed: (error: unknown) => void;
@@ -79,17 +84,20 @@ interface StagedSnapshot {
 export class Replica {
   readonly shard: ShardId;
   readonly raft: Raft;
-  readonly machine: StateMachine;
+  /** It is replaced, together with `ahead` and `state`, soon after the replica has halted. */
+  machine: StateMachine;
   readonly proposals: Proposals;
   readonly reads: Reads;
   readonly comparison: StateComparison;
   readonly wrongMembers = new WrongMembers();
   readonly retention: LogRetention;
   readonly terms: TermHistory;
-  readonly ahead: ApplyAhead;
+  ahead: ApplyAhead;
   /** Whether the next turn must write this replica's head, even if it has not changed. */
   isHeadDue = false;
-  readonly state: StateProgress;
+  state: StateProgress;
+  readonly #openMachine: ReplicaOptions["openMachine"];
+  readonly #onHalted: ReplicaOptions["onHalted"];
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
   readonly #onFailed: (error: unknown) => void;
@@ -107,8 +115,15 @@ export class Replica {
   #heldBytes = 0;
   readonly #limits: MultiRaftLimits;
   readonly #pace = new ApplyPace();
-  /** Size of the committed entries that a torn state has not applied. They stay in the log. */
+  /** Size of the committed entries that could not be applied. They stay in the log. */
   #skippedBytes = 0;
+  #halt: HaltedEntry | null = null;
+  /** The last entry that this replica may have applied, now or before its start. */
+  #maybeAppliedIndex: LogIndex;
+  /** Whether another member has applied the entry at which this replica has halted. */
+  #isOvertaken = false;
+  /** Whether this replica has halted, and no voter that it reaches could go on instead. */
+  haltsShard = false;
   #isOutOfService = false;
   #isStopped = false;
   /** The term in which the queued commands of `proposeDue` were due. */
@@ -147,10 +162,11 @@ export class Replica {
   constructor(options: ReplicaOptions) {
     const { recovered } = options;
     this.shard = options.shard;
-    this.machine = options.machine;
+    this.machine = options.openMachine();
     this.raft = new Raft(options.raft, recovered);
     this.terms = new TermHistory(this.raft, recovered, options.terms);
     this.mayHaveMissed = this.raft.lastIndex > 0;
+    this.#maybeAppliedIndex = this.raft.lastIndex;
     this.ahead = new ApplyAhead(this.raft, this.machine.ahead);
     this.proposals = new Proposals(options.limits);
     const start = Math.floor(options.raft.random() * contextStarts);
@@ -158,6 +174,8 @@ export class Replica {
     this.comparison = new StateComparison(options.raft.id);
     this.#onComparable = options.onComparable;
     this.#onInstalled = options.onInstalled;
+    this.#openMachine = options.openMachine;
+    this.#onHalted = options.onHalted;
     this.#onFailed = options.onFailed;
     this.#isWatched = options.isWatched;
     this.#encodePayload = options.encodePayload;
@@ -193,7 +211,7 @@ export class Replica {
   /** Queues a command of `dueCommands`. It enters the log in the present term, or never. */
   proposeDue(command: Uint8Array): boolean {
     this.#withdrawOutdated();
-    return !this.isDamaged && this.propose(command, ignoreOutcome);
+    return !this.isDamaged && this.#halt === null && this.propose(command, ignoreOutcome);
   }
 
   /** Another leader may have renewed a lease since its expiration was queued. */
@@ -250,6 +268,9 @@ export class Replica {
    * batch.
    */
   pump(nowMs: number, mayWrite: boolean, entriesMax = Infinity): PumpResult {
+    if (this.#halt !== null && this.state.isTorn && !this.state.isWriting) {
+      this.#rebuildState(this.#halt);
+    }
     const question = this.reads.nextQuestion(nowMs);
     if (question !== null) {
       this.raft.readIndex(question);
@@ -317,41 +338,41 @@ export class Replica {
     const held = this.#held;
     this.#held = [];
     this.#heldBytes = 0;
-    if (this.state.isTorn) {
-      this.#skip(held);
-      return;
-    }
     const bytesBefore = this.machine.unstagedBytes;
     try {
       for (const entry of held) {
-        this.#applyEntry(entry);
+        if (this.state.isTorn || this.#halt !== null) {
+          this.#skip(entry);
+        } else {
+          this.#applyEntry(entry);
+        }
       }
     } catch (error) {
-      if (isConfinedDamage(error)) {
-        // The log is intact, so the replica still votes and acknowledges until its repair.
-        this.isDamaged = true;
-        this.state.isTorn = true;
-        this.leaveService();
-        return;
-      }
       this.#onFailed(error);
       throw error;
     }
     this.#pace.applied(held.length, this.machine.unstagedBytes - bytesBefore);
   }
 
-  #skip(entries: readonly Entry[]): void {
-    this.#skippedBytes += entries.reduce((sum, { payload }) => sum + 128 + payload.length, 0);
-    if (this.#skippedBytes > skippedBytesMax) {
+  #skip({ payload }: Entry): void {
+    this.#skippedBytes += 128 + payload.length;
+    if (this.isTooFarBehind && this.#halt === null) {
       this.#onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
     }
   }
 
+  /** Whether the entries that this replica cannot apply take too much memory. */
+  get isTooFarBehind(): boolean {
+    return this.#skippedBytes > skippedBytesMax;
+  }
+
   #applyEntry(entry: Entry): void {
-    if (entry.type === "config") {
-      this.#configuration = this.raft.configuration;
+    const configuration = entry.type === "config" ? this.raft.configuration : this.#configuration;
+    const results = this.#attempt(entry, configuration);
+    if (results === null) {
+      return;
     }
-    const results = this.machine.apply(entry, this.#configuration);
+    this.#configuration = configuration;
     this.retention.applied(entry);
     this.terms.applied(entry);
     this.state.applied(entry, results.length);
@@ -359,6 +380,123 @@ export class Replica {
     if (entry.index === this.comparison.wantedIndex) {
       this.#onComparable(this);
     }
+  }
+
+  /**
+   * Returns the results of an entry, or null if it has met damage or a bug. The log is intact in
+   * both cases, so the replica still votes and acknowledges. Throws a failure of the store.
+   */
+  #attempt(entry: Entry, configuration: Configuration): readonly AppliedResult[] | null {
+    try {
+      return this.machine.apply(entry, configuration);
+    } catch (error) {
+      this.state.isTorn = true;
+      if (isConfinedDamage(error)) {
+        this.isDamaged = true;
+        this.leaveService();
+      } else if (isStoreFailure(error)) {
+        throw error;
+      } else {
+        this.#haltAt(entry, haltedEntryOf(entry, error, this.machine));
+      }
+      return null;
+    }
+  }
+
+  #haltAt(entry: Entry, halt: HaltedEntry): void {
+    this.#halt = halt;
+    if (entry.index > this.#maybeAppliedIndex) {
+      this.#maybeAppliedIndex = LogIndex(entry.index - 1);
+      this.terms.noteUnapplied(entry);
+    }
+    this.proposals.stop();
+    this.reads.stop();
+    this.#onHalted(this, halt);
+  }
+
+  /**
+   * Replaces the state, which has a part of the halted entry, by the state before that entry. The
+   * tables cannot take changes back, so this opens the state on disk and applies the log again.
+   */
+  #rebuildState({ index }: HaltedEntry): void {
+    const { durableIndex } = this.state;
+    this.machine = this.#openMachine();
+    this.ahead = new ApplyAhead(this.raft);
+    this.state = new StateProgress(this.shard, this.machine, durableIndex);
+    for (const entry of this.raft.entriesBetween(LogIndex(durableIndex + 1), LogIndex(index - 1))) {
+      const results = this.#attempt(entry, this.#configuration);
+      if (results === null) {
+        return;
+      }
+      this.state.applied(entry, results.length);
+    }
+  }
+
+  /** The entry at which this replica has halted, or null. It then applies no further entry. */
+  get halt(): HaltedEntry | null {
+    return this.#halt;
+  }
+
+  /** The same, but only if this replica leads, and so knows that the whole shard has halted. */
+  get shardHalt(): HaltedEntry | null {
+    return this.haltsShard && this.raft.isLeader ? this.#halt : null;
+  }
+
+  /** Whether another member has applied the entry at which this replica has halted. */
+  get isOvertaken(): boolean {
+    return this.#isOvertaken;
+  }
+
+  /** Records that another member of this era has applied the log up to `index`. */
+  heardApplied(index: LogIndex): void {
+    if (this.#halt !== null && index >= this.#halt.index && !this.#isOvertaken) {
+      this.#isOvertaken = true;
+      this.terms.noteUnapplied(null);
+    }
+  }
+
+  /**
+   * Whether clients may have had answers for the entries from the halted one on: from another
+   * member, or from this replica before a restart or before its state was rebuilt.
+   */
+  get mayHaveAnswered(): boolean {
+    const index = LogIndex(this.keptIndex + 1);
+    const term = this.raft.termAt(index) ?? 0;
+    return this.#halt !== null && !this.terms.isUnapplied({ index, term });
+  }
+
+  /** The last entry that a forced restart keeps. It gives up a halted entry, and all later ones. */
+  get keptIndex(): LogIndex {
+    return this.#halt === null ? this.raft.lastIndex : LogIndex(this.#halt.index - 1);
+  }
+
+  /** Restarts the group with this replica alone, from `keptIndex`: see raft/force.ts. */
+  force(term: Term, command: Uint8Array): void {
+    const { raft, keptIndex } = this;
+    raft.force(term, command, keptIndex);
+    // The lost members may have sent digests for indexes that now get other entries.
+    this.comparison.clear();
+    if (this.#halt !== null) {
+      assert(!this.state.isTorn, "a halted replica restarts only from its rebuilt state");
+      this.retention.reset();
+      this.terms.installed(
+        { index: keptIndex, term: raft.termAt(keptIndex) ?? 0 },
+        this.terms.starts,
+      );
+      this.#endHalt(keptIndex);
+    }
+  }
+
+  #endHalt(appliedIndex: LogIndex): void {
+    this.#halt = null;
+    this.#maybeAppliedIndex = appliedIndex;
+    this.#isOvertaken = false;
+    this.haltsShard = false;
+    this.#held = [];
+    this.#heldBytes = 0;
+    this.#skippedBytes = 0;
+    this.ahead = new ApplyAhead(this.raft, this.machine.ahead);
+    this.state.isTorn = false;
   }
 
   /** Whether this replica has anything to write. */
@@ -434,6 +572,9 @@ export class Replica {
     }
     this.raft.advance();
     if (write.snapshot) {
+      if (this.#halt !== null) {
+        this.#endHalt(write.snapshot.index);
+      }
       this.#configuration = write.snapshot.configuration;
       this.retention.reset();
       this.terms.installed(write.snapshot, this.#installedStarts);
@@ -525,12 +666,17 @@ export class Replica {
 
   /**
    * Whether this replica can serve clients: its log is complete, its state is not known to be
-   * wrong, and it is a member of its group.
+   * wrong, it has not halted, and it is a member of its group.
    *
    * The group may have replaced this replica while its node was away. So a replica without a leader
    * does not serve clients if the cluster map does not want it.
    */
   get takesPart(): boolean {
+    return this.followsGroup && this.#halt === null;
+  }
+
+  /** Like `takesPart`, but also true for a halted replica, which still hears of each new leader. */
+  get followsGroup(): boolean {
     const mayBeReplaced = this.isSuperseded || (!this.isWanted && this.raft.leader === null);
     const isOff = this.#isOutOfService || this.isHeld;
     return !this.raft.isQuarantined && !isOff && this.isMember && !mayBeReplaced;
@@ -598,7 +744,10 @@ function membersOf(configuration: Configuration, own: NodeId): Members {
 const contextStarts = 2 ** 20;
 const contextsPerStart = 2 ** 32;
 
-/** Memory for the log of a torn state. Beyond it the node stops, and its next start repairs it. */
+/**
+ * Memory for entries that cannot be applied. Beyond it, a halted replica is replaced at once. A
+ * node with a damaged replica stops, and its next start repairs it.
+ */
 const skippedBytesMax = 64 * 1024 * 1024;
 
 const ignoreOutcome: ProposalDone = () => {};

@@ -12,7 +12,8 @@ import type { StateBatch, TurnBatch } from "./store.ts";
 /**
  * The state of a shard, to which the entries of its log are applied. It is deterministic: the same
  * entries give the same state and the same results on every replica. Batches, restarts and
- * snapshots make no difference. Expected failures are results; an exception ends the process.
+ * snapshots make no difference. Expected failures are results. An exception in `apply` halts the
+ * replica, unless it is a failure of the store, which ends the process.
  *
  * Applying an entry only changes an overlay, which is in memory. `stage` adds the changes in the
  * overlay to a batch. Reads use the overlay until `onDurable` reports that the batch is on
@@ -41,6 +42,8 @@ export interface StateMachine<
    * type `command` contain commands.
    */
   apply(entry: Entry, configuration: Configuration): readonly AppliedResult[];
+  /** Describes the command for which `apply` has just thrown. Null if it threw between commands. */
+  failedCommand?(): FailedCommand | null;
   /**
    * Whether each entry continues a long piece of work. A replica then applies one entry in each
    * turn, and the leader asks for `dueCommands` after each.
@@ -77,6 +80,16 @@ export interface StateMachine<
    * new state when the batch is on disk.
    */
   install(batch: Batch, received: Received): void;
+}
+
+/** A command that has thrown an exception. */
+export interface FailedCommand {
+  /** Its type, such as `increment`. */
+  readonly kind: string;
+  /** Reads the rows of its keys, which the report of the exception must not show. */
+  readonly rows?: () => readonly Uint8Array[];
+  /** The id of the decided transaction whose part it should have applied. */
+  readonly transaction?: string | undefined;
 }
 
 /** The result of the last comparison of a state's rows with its digest. */

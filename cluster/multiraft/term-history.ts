@@ -25,6 +25,8 @@ export interface StoredTerms {
   readonly starts: readonly TermStart[];
   /** The last entry that the replica had applied before damage destroyed it. */
   readonly lost?: EntryId;
+  /** An entry at which the replica has halted, and which no replica is known to have applied. */
+  readonly unapplied?: EntryId;
 }
 
 /** Keeps the terms of all replicas of a node. A crash may undo the latest changes. */
@@ -55,6 +57,7 @@ export class TermHistory {
   readonly #save: (terms: StoredTerms) => void;
   #starts: readonly TermStart[] = [];
   #lost: EntryId | undefined;
+  #unapplied: EntryId | undefined;
   /** The last applied entry. */
   #index: number;
   #term: number;
@@ -71,6 +74,7 @@ export class TermHistory {
     } else {
       const isCompacted = ({ index, term }: TermStart): boolean =>
         index <= this.#index && term <= this.#term;
+      this.#unapplied = stored?.unapplied;
       this.#starts = stored?.starts.filter(isCompacted) ?? [];
       this.#starts = this.#startsUpTo(raft.appliedIndex);
       this.#index = raft.appliedIndex;
@@ -117,8 +121,22 @@ export class TermHistory {
     return eraOf(outline.last.term) <= eraOf(owed.term) && lacks(outline, owed);
   }
 
+  /** Returns whether `noteUnapplied` has named this entry, perhaps before a restart. */
+  isUnapplied({ index, term }: EntryId): boolean {
+    return this.#unapplied?.index === index && this.#unapplied.term === term;
+  }
+
+  /** Remembers that no client has had an answer for an entry. Null takes that back. */
+  noteUnapplied(entry: EntryId | null): void {
+    this.#unapplied = entry === null ? undefined : { index: entry.index, term: entry.term };
+    this.#store();
+  }
+
   /** Must be called for each applied entry. */
   applied({ index, term }: Entry): void {
+    if (index === this.#unapplied?.index) {
+      this.noteUnapplied(null);
+    }
     if (term !== this.#term) {
       this.#starts = bounded([...this.#starts, { index, term, previousTerm: this.#term }]);
       this.#term = term;
@@ -131,13 +149,18 @@ export class TermHistory {
   installed({ index, term }: EntryId, starts: readonly TermStart[]): void {
     this.#starts = bounded(starts.filter((start) => start.index <= index));
     this.#lost = undefined;
+    this.#unapplied = undefined;
     this.#index = index;
     this.#term = term;
     this.#store();
   }
 
   #store(): void {
-    this.#save({ starts: this.#starts, ...(this.#lost && { lost: this.#lost }) });
+    this.#save({
+      starts: this.#starts,
+      ...(this.#lost && { lost: this.#lost }),
+      ...(this.#unapplied && { unapplied: this.#unapplied }),
+    });
   }
 
   #idOf(index: LogIndex): EntryId {

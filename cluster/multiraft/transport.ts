@@ -1,4 +1,5 @@
 import type { FeatureLevel } from "../feature-level.ts";
+import type { Halt } from "../halt.ts";
 import type { Message } from "../raft/message.ts";
 import type { LogIndex, NodeId, Revision, ShardId, SnapshotMetadata } from "../types.ts";
 import type { TermStart } from "./term-history.ts";
@@ -313,6 +314,8 @@ export interface ShardMessage {
 export interface Leadership {
   readonly shard: ShardId;
   readonly term: number;
+  /** Present if the shard has halted. */
+  readonly halt?: Halt;
 }
 
 /** Digest of the sender's replica of a shard. See state-comparison.ts. */

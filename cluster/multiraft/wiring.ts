@@ -60,6 +60,7 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
       opened: (replica) => opened(parts, replica),
       closed: (replica) => closed(parts, replica),
       comparable: (replica) => parts.digests.reached(replica),
+      halted: (replica) => parts.digests.halted(replica),
     },
     byShard,
   );
@@ -79,7 +80,8 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
   const sleep = new Sleep(host, silence);
   const elections = new Elections(host, sleep);
   const base = { ...host, byShard, turn, hosted, silence, sleep, elections };
-  const all = { ...base, ...partsForLinks(base), ...partsForLogs(base), ...partsForMembers(base) };
+  const links = partsForLinks(base);
+  const all = { ...base, ...links, ...partsForLogs(base), ...partsForMembers(base, links) };
   const parts: GroupParts = {
     ...all,
     housekeeping: new Housekeeping(all),
@@ -153,7 +155,10 @@ function partsForLogs(
   };
 }
 
-function partsForMembers(base: BaseParts): Pick<GroupParts, "handOvers" | "members" | "digests"> {
+function partsForMembers(
+  base: BaseParts,
+  { heartbeats, peerView }: Pick<GroupParts, "heartbeats" | "peerView">,
+): Pick<GroupParts, "handOvers" | "members" | "digests"> {
   const { turn, hosted, sleep } = base;
   const handOvers = new HandOvers(base, (replica) => sleep.resumeTicks(replica));
   return {
@@ -166,6 +171,8 @@ function partsForMembers(base: BaseParts): Pick<GroupParts, "handOvers" | "membe
         turn.schedule();
       },
       wake: (replica) => sleep.wake(replica),
+      isReachable: (peer) => peerView.isReachable(peer),
+      announce: (replica) => heartbeats.announce(replica),
       quarantine: ({ shard }) => hosted.quarantine(shard),
     }),
   };

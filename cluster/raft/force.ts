@@ -38,12 +38,14 @@ export function nextEra(term: number): Term {
 }
 
 /**
- * Makes this replica the only voter of its group. It commits its whole log, followed by the new
- * configuration and by `command`, in the first term of a new era. All of this is in one write, so a
- * crash leaves the replica either unchanged or completely restarted. The replica then elects itself
- * as usual, and so serves nothing before that write is durable.
+ * Makes this replica the only voter of its group. It commits its log up to `keptIndex`, followed by
+ * the new configuration and by `command`, in the first term of a new era. All of this is in one
+ * write, so a crash leaves the replica either unchanged or completely restarted. The replica then
+ * elects itself as usual, and so serves nothing before that write is durable.
+ *
+ * Later entries go, even committed ones. The state of the host must not have their effects.
  */
-export function forceAlone(core: Core, term: Term, command: Uint8Array): void {
+export function forceAlone(core: Core, term: Term, command: Uint8Array, keptIndex: LogIndex): void {
   const { log, id } = core;
   assert(eraOf(term) > eraOf(core.term), "a forced restart begins a new era");
   assert(!core.isQuarantined && !isInstalling(core), "a forced restart needs a complete log");
@@ -56,6 +58,11 @@ export function forceAlone(core: Core, term: Term, command: Uint8Array): void {
   };
   wakeUp(core);
   becomeFollower(core, term, null);
+  if (keptIndex < log.lastIndex) {
+    log.giveUpAfter(keptIndex);
+    core.reportedCommit = LogIndex(0);
+    core.writtenAtLeast = LogIndex(0);
+  }
   const payload = encodeConfiguration(alone);
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "config", payload });
   log.append({ index: LogIndex(log.lastIndex + 1), term, type: "command", payload: command });

@@ -268,6 +268,14 @@ export class RaftLog {
     this.#unwrittenFrom = snapshot.index + 1;
   }
 
+  /** Removes the entries after `index`, even committed ones. Only a forced restart may do this. */
+  giveUpAfter(index: LogIndex): void {
+    assert(index >= this.#compactedIndex, "R8: compacted entries cannot be given up");
+    this.#commitIndex = Math.min(this.#commitIndex, index);
+    this.#appliedIndex = Math.min(this.#appliedIndex, index);
+    this.#truncateFrom(index + 1);
+  }
+
   #truncateFrom(index: number): void {
     assert(index > this.#commitIndex, "R6: a committed entry must not be overwritten");
     this.#entries.length = index - this.#compactedIndex - 1;

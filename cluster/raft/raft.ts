@@ -427,8 +427,8 @@ export class Raft {
   }
 
   /** Restarts a group whose majority is lost for good. This can lose data: see force.ts. */
-  force(term: Term, command: Uint8Array): void {
-    forceAlone(this.#core, term, command);
+  force(term: Term, command: Uint8Array, keptIndex = this.lastIndex): void {
+    forceAlone(this.#core, term, command, keptIndex);
   }
 
   /** Goes on without the other one of two voters, which is quarantined: see force.ts. */

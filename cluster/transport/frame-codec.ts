@@ -1,8 +1,10 @@
+import type { Halt } from "../halt.ts";
 import { mayKeepFrame } from "../multiraft/kept-bytes.ts";
 import type {
   ForwardRequest,
   ForwardResponse,
   Frame,
+  Leadership,
   ShardDigest,
   ShardMessage,
 } from "../multiraft/transport.ts";
@@ -70,7 +72,7 @@ interface WireFrame extends Pick<
   readonly epoch: Uint64;
   readonly close: { readonly reason: number; readonly detail: string } | null;
   readonly digests: readonly WireDigest[];
-  readonly leads: readonly { readonly shard: ShardId; readonly term: Uint64 }[];
+  readonly leads: readonly WireLeadership[];
   readonly mayPause: boolean;
   readonly suspects: readonly string[];
   readonly turn: Uint64;
@@ -91,6 +93,12 @@ interface WireResponse {
   readonly leader: string | null;
   readonly revision: Uint64;
   readonly stalenessMs: number;
+}
+
+interface WireLeadership {
+  readonly shard: ShardId;
+  readonly term: Uint64;
+  readonly halt: (Omit<Halt, "index"> & { readonly index: Uint64 }) | null;
 }
 
 interface WireDigest extends Omit<ShardDigest, "index"> {
@@ -157,7 +165,7 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
     requests: wire.requests.map(toRequest),
     responses: wire.responses.map(toResponse),
     digests: wire.digests.map(toDigest),
-    leads: wire.leads.map(({ shard, term }) => ({ shard, term: toNumber(term) })),
+    leads: wire.leads.map(toLeadership),
     floor: Revision(toNumber(wire.floor)),
     epoch: toNumber(wire.epoch),
     isStopping: wire.isStopping,
@@ -202,6 +210,15 @@ function toResponse(wire: WireResponse): ForwardResponse {
     revision: Revision(toNumber(wire.revision)),
     ...(wire.stalenessMs > 0 ? { stalenessMs: wire.stalenessMs } : {}),
   };
+}
+
+function toLeadership({ shard, term, halt }: WireLeadership): Leadership {
+  const leadership = { shard, term: toNumber(term) };
+  if (halt === null) {
+    return leadership;
+  }
+  const { index, command, error } = halt;
+  return { ...leadership, halt: { index: toNumber(index), command, error } };
 }
 
 function toDigest({ shard, index, digest, isQuestion }: WireDigest): ShardDigest {

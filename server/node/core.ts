@@ -97,7 +97,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   });
   const { multiRaft } = replicas;
   const missedTicks = (): number => ticker.overdueTicks + leaseLimit.missingTicks;
-  const local = localWorkOf(options, env, replicas, missedTicks);
+  const local = localWorkOf(options, env, replicas, leaders, missedTicks);
   const forwarder: Forwarder = forwarderOf(options, multiRaft, local);
   const peers = new PeerCalls(forwarder);
   const access = accessOf(options, env, () => meta);
@@ -180,6 +180,7 @@ function localWorkOf(
   { stalenessMs }: ClusterNodeOptions,
   env: NodeEnv,
   replicas: LocalReplicas,
+  leaders: LeaderTable,
   overdueTicks: () => number,
 ): LocalWork {
   const { multiRaft } = replicas;
@@ -189,9 +190,10 @@ function localWorkOf(
     ...env,
     groupOf: (shard) => {
       const replica = multiRaft.replica(shard);
-      return replica?.takesPart === true ? replica.raft.configuration : null;
+      return replica?.followsGroup === true ? replica.raft.configuration : null;
     },
     isReachable: (peer) => multiRaft.peers.isReachable(peer),
+    haltOf: (shard) => multiRaft.replica(shard)?.shardHalt ?? leaders.halt(shard),
     isDiskLow: (voters) => multiRaft.peers.isDiskLow(voters),
   });
   const localReads = new LocalReads({
@@ -290,7 +292,7 @@ function sureLeader(
   shard: ShardId,
 ): NodeId | null {
   const replica = multiRaft.replica(shard);
-  const isFollowing = replica?.takesPart === true;
+  const isFollowing = replica?.followsGroup === true;
   const leader = isFollowing ? replica.raft.leader : leaders.leader(shard);
   if (leader === null || leader === nodeId) {
     return leader;

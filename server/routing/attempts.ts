@@ -95,7 +95,11 @@ export class Attempts {
     if (!isStillAllowed()) {
       return this.#refused(routed, rightLost());
     }
-    if (this.#options.multiRaft.replica(shard)?.state.isTorn === true) {
+    const replica = this.#options.multiRaft.replica(shard);
+    if (replica !== null && replica.halt !== null) {
+      return retryAnywhere;
+    }
+    if (replica?.state.isTorn === true) {
       return this.#damaged(routed);
     }
     const bytes = write.localBytes(shard);
@@ -165,11 +169,12 @@ export class Attempts {
     weight: number,
     end: () => void,
   ): Promise<AttemptOutcome<AppliedResult>> {
-    const { nodeId, clock, majorities, leaders } = this.#options;
+    const { nodeId, clock, majorities, leaders, multiRaft } = this.#options;
     const { shard, context } = routed;
     const startedMs = clock();
     return new Promise((resolve, reject) => {
-      const unknown = (): void => reject(outcomeUnknown(shard, leaders.leader(shard)));
+      const unknown = (): void =>
+        reject(outcomeUnknown(shard, leaders.leader(shard), multiRaft.replica(shard)?.halt));
       const timer = majorities.limit(shard, context.deadlineMs - startedMs, unknown);
       const command = {
         shard,

@@ -1,3 +1,4 @@
+import { type Halt, haltManual, haltText } from "../../cluster/halt.ts";
 import { oldCopyAdvice, startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { type ErrorCode, ServiceError } from "../base/api/errors.ts";
@@ -25,7 +26,7 @@ export function noLeader(shard: ShardId, leader: NodeId | null): ServiceError {
  * Returns the error for a request that was not applied because the shard has lost the majority of
  * its voters.
  */
-export function noMajority(shard: ShardId, majorities: Majorities): ServiceError {
+function noMajority(shard: ShardId, majorities: Majorities): ServiceError {
   const missing = majorities.missing(shard);
   const empty = majorities.empty(shard);
   const extra = { missing_voters: missing, ...(empty.length > 0 && { empty_voters: empty }) };
@@ -45,9 +46,17 @@ export function noMajority(shard: ShardId, majorities: Majorities): ServiceError
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra });
 }
 
-/** Returns the error for a shard that has lost its majority, otherwise null. */
+/** Returns the error for a shard that has lost its majority or has halted, otherwise null. */
 export function lossOf(shard: ShardId, majorities: Majorities): ServiceError | null {
-  return majorities.isLost(shard) ? noMajority(shard, majorities) : null;
+  if (majorities.lacksMajority(shard)) {
+    return noMajority(shard, majorities);
+  }
+  const halt = majorities.haltOf(shard);
+  if (halt === null) {
+    return null;
+  }
+  const detail = `shard ${shard} has halted at ${haltText(halt)}; nothing was done. This is a bug in Flotilla: see ${haltManual}`;
+  return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra: { is_halted: true } });
 }
 
 /**
@@ -203,12 +212,17 @@ export function lockWaitMs(leftMs: number): number {
 }
 
 /** Returns the error for a command that may or may not have been applied. */
-export function outcomeUnknown(shard: ShardId, leader: NodeId | null): ServiceError {
-  return new ServiceError(
-    "outcome_unknown",
-    `shard ${shard} did not confirm the operation before its deadline: it may or may not have been applied`,
-    { shard, leader },
-  );
+export function outcomeUnknown(
+  shard: ShardId,
+  leader: NodeId | null,
+  halt: Halt | null = null,
+): ServiceError {
+  const why =
+    halt === null
+      ? `shard ${shard} did not confirm the operation before its deadline`
+      : `a replica of shard ${shard} has halted at ${haltText(halt)}, before it confirmed the operation`;
+  const detail = `${why}: it may or may not have been applied`;
+  return new ServiceError("outcome_unknown", detail, { shard, leader });
 }
 
 /**

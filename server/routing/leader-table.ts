@@ -1,3 +1,4 @@
+import type { Halt } from "../../cluster/halt.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Timers } from "../base/runtime/timers.ts";
 
@@ -7,6 +8,8 @@ interface Entry {
   readonly term: number;
   /** Time at which the shard last had a leader, as far as this node knows. */
   readonly ledMs: number;
+  /** Why the shard has halted, if the leader of this term has said that it has. */
+  readonly halt: Halt | null;
 }
 
 /**
@@ -32,6 +35,11 @@ export class LeaderTable {
     return this.#entries.get(shard)?.leader ?? null;
   }
 
+  /** Returns why a shard has halted, according to its leader on another node, or null. */
+  halt(shard: ShardId): Halt | null {
+    return this.#entries.get(shard)?.halt ?? null;
+  }
+
   /** Returns the newest term that was reported for a shard, or 0. */
   term(shard: ShardId): number {
     return this.#entries.get(shard)?.term ?? 0;
@@ -48,15 +56,16 @@ export class LeaderTable {
   /**
    * Records the leader of a term, or that a replica on this node knows no leader. Wakes the
    * requests that wait for a leader. Returns false if the information is older than what this node
-   * knows.
+   * knows. Only the leader itself knows `halt`.
    */
-  report(shard: ShardId, leader: NodeId | null, term: number): boolean {
+  report(shard: ShardId, leader: NodeId | null, term: number, halt?: Halt | null): boolean {
     const known = this.#entries.get(shard);
     if (known !== undefined && term < known.term) {
       return false;
     }
     const ledMs = leader === null ? (known?.ledMs ?? this.#startMs) : this.#clock();
-    this.#entries.set(shard, { leader, term, ledMs });
+    const knownHalt = known?.term === term ? known.halt : null;
+    this.#entries.set(shard, { leader, term, ledMs, halt: halt === undefined ? knownHalt : halt });
     if (leader !== null) {
       this.#wake(shard);
     }

@@ -96,14 +96,20 @@ export class LocalReads {
   }
 
   /**
-   * Returns whether a damaged replica serves a read although it is out of service. It serves reads
-   * of any age if no other replica is known to work, so that its intact keys can be saved.
+   * Returns whether a replica serves a read although it is out of service, so that its keys can be
+   * saved. A halted one serves reads of any age. A damaged one does so if no other is known to
+   * work.
    */
   isLastResort(shard: ShardId, consistency: Consistency): boolean {
     const replica = this.#options.multiRaft.replica(shard);
+    if (replica === null || !takesAnyAge(consistency)) {
+      return false;
+    }
+    if (replica.halt !== null) {
+      return !replica.state.isTorn;
+    }
     return (
-      replica?.isDamaged === true &&
-      takesAnyAge(consistency) &&
+      replica.isDamaged &&
       (!replica.hasOtherVoters || (replica.raft.leader === null && !replica.state.isTorn))
     );
   }
@@ -181,7 +187,8 @@ export class LocalReads {
     if (stalenessMs > maxStalenessOf(consistency)) {
       return null;
     }
-    if (replica.state.isTorn && !this.isLastResort(shard, consistency)) {
+    const isBehindLog = replica.state.isTorn || replica.halt !== null;
+    if (replica.machine !== machine || (isBehindLog && !this.isLastResort(shard, consistency))) {
       return null;
     }
     try {

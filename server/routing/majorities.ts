@@ -1,3 +1,4 @@
+import type { Halt } from "../../cluster/halt.ts";
 import type { Configuration, NodeId, ShardId } from "../../cluster/types.ts";
 import type { Timer, Timers } from "../base/runtime/timers.ts";
 
@@ -7,6 +8,8 @@ export interface MajoritiesOptions {
   /** Returns the members of a shard's group if this node has a working replica, otherwise null. */
   readonly groupOf: (shard: ShardId) => Pick<Configuration, "voters" | "votersOutgoing"> | null;
   readonly isReachable: (peer: NodeId) => boolean;
+  /** Returns why a shard has halted, or null. */
+  readonly haltOf: (shard: ShardId) => Halt | null;
   /**
    * Returns whether the disks of these voters are so full that no majority could store more data.
    */
@@ -46,8 +49,8 @@ interface Wait {
 }
 
 /**
- * Knows which shards have lost the majority of their voters, as far as this node can see. Requests
- * to such a shard fail at once instead of waiting for a leader that cannot be elected.
+ * Knows which shards have lost the majority of their voters, or have halted, as far as this node
+ * can see. Requests to such a shard fail at once instead of waiting for an answer that cannot come.
  */
 export class Majorities {
   /** Returns the voters of a leaderless shard that run without their data. The member sets it. */
@@ -168,9 +171,19 @@ export class Majorities {
     return voters.length === 0 || absent.length * 2 < voters.length;
   }
 
+  /** Returns why a shard has halted, or null. */
+  haltOf(shard: ShardId): Halt | null {
+    return this.#options.haltOf(shard);
+  }
+
   /** Whether the shard has lost its majority. */
-  isLost(shard: ShardId): boolean {
+  lacksMajority(shard: ShardId): boolean {
     return this.missing(shard).length > 0;
+  }
+
+  /** Whether the shard cannot serve requests, because it lacks its majority or has halted. */
+  isLost(shard: ShardId): boolean {
+    return this.lacksMajority(shard) || this.haltOf(shard) !== null;
   }
 
   /**
@@ -192,7 +205,7 @@ export class Majorities {
       const nowMs = this.#options.clock();
       const waits = this.#waits.filter(({ giveUp }) => giveUp !== null);
       const isOver = ({ shard, startedMs, endMs }: Wait): boolean =>
-        endMs <= nowMs || (nowMs - startedMs >= answerMs && this.isLost(shard));
+        endMs <= nowMs || (nowMs - startedMs >= answerMs && this.lacksMajority(shard));
       const { over = [], open = [] } = Object.groupBy(waits, (wait) =>
         isOver(wait) ? "over" : "open",
       );

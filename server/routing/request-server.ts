@@ -244,7 +244,10 @@ export class RequestServer {
     const isOfRecovery =
       (query.type === "restore_progress" || query.type === "restore_gate") &&
       consistency.type === "stale";
-    const isHere = isOfRecovery || localReads.hosts(request.shard);
+    const isHere =
+      isOfRecovery ||
+      localReads.hosts(request.shard) ||
+      localReads.isLastResort(request.shard, consistency);
     const read = isHere
       ? await localReads.read(request.shard, query, consistency, {
           deadlineMs,

@@ -7,8 +7,8 @@ import {
   keyLocked,
   keyMoving,
   lockWaitMs,
+  lossOf,
   noLeader,
-  noMajority,
   outcomeUnknown,
   shuttingDown,
 } from "./failures.ts";
@@ -157,7 +157,7 @@ export class RetryLoop {
     const { shard, waits, context, isUncertain } = routed;
     const missing = home === null ? [] : majorities.missing(home);
     const isOver = context.deadlineMs - clock() < lockRetryMs || context.signal?.aborted === true;
-    if (!waits || isOver || missing.length > 0) {
+    if (!waits || isOver || (home !== null && majorities.isLost(home))) {
       throw isUncertain ? this.outcomeUnknown(routed) : keyLocked(shard, home, missing);
     }
   }
@@ -208,24 +208,26 @@ export class RetryLoop {
    * Returns whether this node has a working replica of the shard, which reports every new leader.
    */
   #hears(shard: ShardId): boolean {
-    return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
+    return this.#options.multiRaft.replica(shard)?.followsGroup ?? false;
   }
 
   /** Returns the error for a request that the shard did not answer in time. */
-  #unanswered({ shard, isUncertain }: RoutedRequest): ServiceError {
+  #unanswered(routed: RoutedRequest): ServiceError {
     const { leaders, majorities } = this.#options;
-    const leader = leaders.leader(shard);
-    if (isUncertain) {
-      return outcomeUnknown(shard, leader);
+    const { shard } = routed;
+    if (routed.isUncertain) {
+      return this.outcomeUnknown(routed);
     }
-    if (majorities.isLost(shard)) {
-      return noMajority(shard, majorities);
+    const loss = lossOf(shard, majorities);
+    if (loss !== null) {
+      return loss;
     }
-    return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leader);
+    return this.#isHopeless(shard) ? shuttingDown(shard) : noLeader(shard, leaders.leader(shard));
   }
 
   /** Returns the error for a request that may have been applied. */
   outcomeUnknown({ shard }: RoutedRequest): ServiceError {
-    return outcomeUnknown(shard, this.#options.leaders.leader(shard));
+    const { leaders, majorities } = this.#options;
+    return outcomeUnknown(shard, leaders.leader(shard), majorities.haltOf(shard));
   }
 }

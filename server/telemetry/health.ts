@@ -1,3 +1,4 @@
+import { type Halt, haltText } from "../../cluster/halt.ts";
 import { startedFromCopies } from "../../cluster/health/old-copies.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { CheckProgress } from "../../storage/leveldb/store-check.ts";
@@ -40,6 +41,8 @@ export interface ShardHealth {
   readonly emptyVoters?: readonly NodeId[];
   /** The voters that wait with old copies of their data directories. */
   readonly oldCopies?: readonly NodeId[];
+  /** Set if the shard, or its replica on this node, has halted. */
+  readonly halt?: Halt | null;
 }
 
 /** The state of one replica on this node. */
@@ -202,7 +205,10 @@ function progressOf(replica: ReplicaHealth | undefined): string {
 }
 
 function whyUnserved(shard: ShardHealth): string | null {
-  const { leader, missingVoters, emptyVoters = [], oldCopies = [] } = shard;
+  const { leader, missingVoters, emptyVoters = [], oldCopies = [], halt = null } = shard;
+  if (halt !== null) {
+    return `halted at ${haltText(halt)}; see \`flotilla status\``;
+  }
   if (missingVoters.length > 0 && oldCopies.length > 0) {
     return `no majority: ${startedFromCopies(oldCopies)}; see \`flotilla status\``;
   }

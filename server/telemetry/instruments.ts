@@ -318,6 +318,15 @@ function declareShards(declare: Declarations<Scraped>) {
           .filter((shard) => isInUse(shard) && leaderOf(shard.id) === null)
           .map(({ id }) => [id, 1]),
     ),
+    haltedEntry: declare.computed(
+      "replica_halted_entry",
+      "Index of the log entry at which a replica has halted, because it throws an exception. Other replicas have no series.",
+      ["shard", "command", "error"],
+      ({ replicas }) =>
+        replicas.flatMap(({ shard, replica: { halt } }) =>
+          halt === null ? [] : [[shard, halt.command, halt.error, halt.index] as const],
+        ),
+    ),
     shardSpareVoters: perReplica(
       "shard_spare_voters",
       "Number of further nodes that may fail before the shard loses its majority, according to its leader. Only for shards with three voters or more.",

@@ -7,6 +7,7 @@ import { processesFolder } from "../../storage/directory/process-directories.ts"
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import type { HaltedReplica } from "../../cluster/health/state.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
 import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
@@ -211,7 +212,20 @@ export class Observation {
     return this.#disk && { ...this.#disk, ...present, ...(freeBytes < Infinity && { freeBytes }) };
   }
 
-  /** Returns the shards in use of which this node should have a replica, and has no working one. */
+  haltedReplicas(): readonly HaltedReplica[] {
+    return [...this.#options.multiRaft.replicas()].flatMap(({ shard, halt, shardHalt }) => {
+      if (halt === null) {
+        return [];
+      }
+      const { index, command, error } = halt;
+      return { shard, index, command, error, haltsShard: shardHalt !== null };
+    });
+  }
+
+  /**
+   * Returns the shards in use of which this node should have a replica, and has no working one. A
+   * halted replica waits for no copy, so it does not count.
+   */
   incompleteShards(): readonly ShardId[] {
     const { config, meta, multiRaft } = this.#options;
     return (meta.newestMap?.shards ?? [])
@@ -219,7 +233,7 @@ export class Observation {
         (shard) => isInUse(shard) && [...shard.voters, ...shard.learners].includes(config.nodeId),
       )
       .map(({ id }) => id)
-      .filter((id) => multiRaft.replica(id)?.takesPart !== true);
+      .filter((id) => multiRaft.replica(id)?.followsGroup !== true);
   }
 
   snapshot(): NodeSnapshot {
@@ -244,7 +258,9 @@ export class Observation {
     const unused = new Set(
       meta.newestMap?.shards.flatMap((shard) => (isInUse(shard) ? [] : shard.id)),
     );
-    const replicas = [...multiRaft.replicas()].filter(({ shard }) => !unused.has(shard));
+    const replicas = [...multiRaft.replicas()].filter(
+      ({ shard, halt }) => !unused.has(shard) && halt === null,
+    );
     return {
       nodeId: config.nodeId,
       storeFailure: this.#storeFailure,
@@ -262,6 +278,7 @@ export class Observation {
           missingVoters: majorities.missing(id),
           emptyVoters: majorities.empty(id),
           oldCopies: majorities.oldCopies(id),
+          halt: multiRaft.replica(id)?.halt ?? majorities.haltOf(id),
         })),
       isMetaLost: majorities.missing(metaShard).length > 0,
       incomplete: this.incompleteShards(),
@@ -336,7 +353,9 @@ export class Observation {
     const leader = leaderOf(id);
     const leaderUnknownMs = leader === null ? Math.round(leaders.ageMs(id)) : 0;
     const empty = majorities.empty(id);
-    const isEmptyHere = replica !== null && (replica.raft.isQuarantined || replica.isOutOfService);
+    const isEmptyHere =
+      replica !== null &&
+      (replica.raft.isQuarantined || replica.isOutOfService || replica.isOvertaken);
     const emptyVoters = voters.filter((each) =>
       each === config.nodeId ? isEmptyHere : empty.includes(each),
     );

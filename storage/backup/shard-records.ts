@@ -85,7 +85,9 @@ export function namespaceRecords(
   }
   const loss = (): string | null => {
     const renamed = head.name === name ? "" : ` (its other keys are stored as ${head.name})`;
-    return intact.isWhole || isLoading ? null : `${intact.loss} in the namespace ${name}${renamed}`;
+    return intact.loss === null || isLoading
+      ? null
+      : `${intact.loss} in the namespace ${name}${renamed}`;
   };
   const blocks = inBlocks(isLoading ? [] : steps(), () => state.close(), loss);
   return { ...blocks, ...noChunks, lose: (what) => intact.lose(what) };

@@ -1,5 +1,9 @@
 import { type FeatureLevel, featureLevels } from "../../cluster/feature-level.ts";
-import type { SnapshotReader, StateMachine } from "../../cluster/multiraft/state-machine.ts";
+import type {
+  FailedCommand,
+  SnapshotReader,
+  StateMachine,
+} from "../../cluster/multiraft/state-machine.ts";
 import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Ownership } from "../arcs/ownership.ts";
@@ -9,9 +13,9 @@ import { AllTables, leaderViewOf, type ShardTables, tablesOf } from "./shard-tab
 import { DueCommands } from "./due-commands.ts";
 import { ChangeHistory } from "./change-history.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
-import { deadlineOf } from "../commands/command-table.ts";
+import { deadlineOf, keysOf } from "../commands/command-table.ts";
 import type { DeadlineKind, LeaderView } from "../commands/description.ts";
-import type { CommandEnvelope, LockParty, RequestId } from "../commands/commands.ts";
+import type { Command, CommandEnvelope, LockParty, RequestId } from "../commands/commands.ts";
 import { decodeEntryPayload } from "../commands/entry-payload.ts";
 import { KeyQueries } from "./key-queries.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
@@ -61,6 +65,8 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly #due: DueCommands;
   /** `EntryPayload.floor` of the log entry that is being applied. */
   #floor = Revision(0);
+  /** The command that is being applied. It stays if it throws. */
+  #running: Command | null = null;
   #restores = 0;
   #restoring: Promise<void> = Promise.resolve();
   #restoreFailure: Error | null = null;
@@ -222,6 +228,19 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     return results;
   }
 
+  failedCommand(): FailedCommand | null {
+    const command = this.#running;
+    if (command === null) {
+      return null;
+    }
+    const isCommit = command.type === "txn_finish" && command.commit !== null;
+    return {
+      kind: command.type,
+      transaction: isCommit ? command.id : undefined,
+      rows: () => keysOf(command).flatMap((key) => this.#state.get(stateTable.keys, key) ?? []),
+    };
+  }
+
   stage(batch: StateRecords): void {
     this.#flush();
     this.#state.stage(batch);
@@ -348,7 +367,10 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#tables.features.raiseTo(featureLevels.feed);
     }
     return commands.map((bytes) => {
-      const outcome = this.#runner.run(decodeCommandEnvelope(bytes), entry.index);
+      const envelope = decodeCommandEnvelope(bytes);
+      this.#running = envelope.command;
+      const outcome = this.#runner.run(envelope, entry.index);
+      this.#running = null;
       this.#state.endCommand();
       return outcome;
     });

@@ -1,5 +1,6 @@
 import type {
   AppliedResult,
+  FailedCommand,
   SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/state-machine.ts";
@@ -43,6 +44,7 @@ import {
   encodeMetaOutcome,
   type KeyedMetaCommand,
   type MapCommand,
+  type MetaCommand,
   type MetaOutcome,
 } from "../commands/meta-commands.ts";
 import {
@@ -103,6 +105,8 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   #map: ClusterMap | null;
   #backups: BackupLedger;
   #recovery: Recovery | null;
+  /** The type of the command that is being applied. It stays if that throws. */
+  #runningKind: string | null = null;
 
   /** Opens the state that the database contains; see `StateStore`. */
   constructor(options: MetaStateMachineOptions) {
@@ -195,33 +199,48 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       const { floor, commands } = decodeEntryPayload(entry.payload);
       const results = commands.map((bytes) => {
         const command = decodeMetaCommand(bytes);
-        if (command.type === "keyed") {
-          const outcome = this.#answers.once(command, (inner) => this.#runKeyed(inner, floor));
-          return { encode: () => encodeKeyedOutcome(outcome) };
-        }
-        if (command.type === "time_passed") {
-          this.#answers.pass(command);
-          return { encode: () => new Uint8Array(0) };
-        }
-        if (command.type === "access") {
-          const outcome = this.#changeAccess(command);
-          return { encode: () => encodeAccessOutcome(outcome) };
-        }
-        const outcome =
-          command.type === "backup"
-            ? this.#changeLedger(command)
-            : command.type === "restore"
-              ? this.#mark(command)
-              : command.type === "closure"
-                ? this.#close(command.closure)
-                : command.type === "found_gate"
-                  ? this.#adopt(command)
-                  : this.#execute(command, floor);
-        return { encode: () => encodeMetaOutcome(outcome) };
+        this.#runningKind =
+          (command.type === "keyed" ? command.command?.type : null) ?? command.type;
+        const result = this.#run(command, floor);
+        this.#runningKind = null;
+        return result;
       });
       this.#answers.endEntry();
       return results;
     });
+  }
+
+  failedCommand(): FailedCommand | null {
+    return this.#runningKind === null ? null : { kind: this.#runningKind };
+  }
+
+  #run(command: MetaCommand, floor: Revision): AppliedResult {
+    switch (command.type) {
+      case "keyed": {
+        const outcome = this.#answers.once(command, (inner) => this.#runKeyed(inner, floor));
+        return { encode: () => encodeKeyedOutcome(outcome) };
+      }
+      case "time_passed":
+        this.#answers.pass(command);
+        return { encode: () => new Uint8Array(0) };
+      case "access": {
+        const outcome = this.#changeAccess(command);
+        return { encode: () => encodeAccessOutcome(outcome) };
+      }
+      case "backup":
+        return resultOf(this.#changeLedger(command));
+      case "restore":
+        return resultOf(this.#mark(command));
+      case "closure":
+        return resultOf(this.#close(command.closure));
+      case "found_gate":
+        return resultOf(this.#adopt(command));
+      case "found":
+      case "change":
+      case "job":
+      case "ban":
+        return resultOf(this.#execute(command, floor));
+    }
   }
 
   stage(batch: StateRecords): void {
@@ -473,6 +492,10 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
 const upgradeFirst =
   "some nodes run an older release: upgrade all nodes first, see docs/upgrade.md";
+
+function resultOf(outcome: MetaOutcome): AppliedResult {
+  return { encode: () => encodeMetaOutcome(outcome) };
+}
 
 function isOfNamespace(change: MapChange, map: ClusterMap): boolean {
   return change.type === "removeShard"

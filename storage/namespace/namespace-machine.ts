@@ -1,5 +1,6 @@
 import type {
   AppliedResult,
+  FailedCommand,
   SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/state-machine.ts";
@@ -86,6 +87,8 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   readonly #windows: RetryWindows;
   readonly #upkeep: NamespaceUpkeep;
   #hasNewCounters = false;
+  /** The type of the command that is being applied. It stays if that throws. */
+  #runningKind: string | null = null;
   #wasTimeStopped = false;
 
   /** Opens the state that the database contains; see `StateStore`. */
@@ -189,6 +192,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#state.endCommand();
       return commands.map((bytes) => {
         const result = this.#run(bytes, entry, floor);
+        this.#runningKind = null;
         this.#state.endCommand();
         return result;
       });
@@ -199,6 +203,10 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#options.onRevision(this.completeRevision);
     }
     return results;
+  }
+
+  failedCommand(): FailedCommand | null {
+    return this.#runningKind === null ? null : { kind: this.#runningKind };
   }
 
   /** Must be called before the leader answers a query about leases; see `Leases.lead`. */
@@ -275,6 +283,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       return new AppliedNamespaceOutcome(this.#revive(bytes, entry, floor));
     }
     const { level = 0, request, command } = decodeWith(envelopeField.read, bytes);
+    this.#runningKind = command.type;
     this.#tables.features.raiseTo(level);
     const known = request && this.#windows.begin(request, entry.index);
     if (known?.type === "answered") {

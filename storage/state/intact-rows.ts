@@ -44,7 +44,9 @@ export class IntactRows {
   get loss(): string | null {
     const more = this.#keysLeftOut - namedKeysMax;
     const losses = more > 0 ? [...this.#losses, `${more} more keys`] : this.#losses;
-    return this.isWhole ? null : losses.join(", ") || "rows other than keys, such as kept answers";
+    return (
+      losses.join(", ") || (this.isWhole ? null : "rows other than keys, such as kept answers")
+    );
   }
 
   /** Adds to `loss`. */

@@ -1,5 +1,4 @@
 import type { Entry } from "../../cluster/types.ts";
-import { CodecError } from "../codec/wire-codec.ts";
 import { decodeCommandEnvelope } from "../commands/command-codec.ts";
 import { collectRows } from "../commands/command-table.ts";
 import { type Command, isGroup } from "../commands/commands.ts";
@@ -55,7 +54,7 @@ export class RowsAhead {
   ofEntries(entries: readonly Entry[]): Promise<boolean> | null {
     return this.#load((rows) => {
       for (const { payload } of entries.filter(({ type }) => type === "command")) {
-        commandsOf(payload).forEach((command) => collectRows(command, rows));
+        collectEntry(payload, rows);
       }
     });
   }
@@ -72,15 +71,14 @@ export class RowsAhead {
   }
 }
 
-/** Returns the commands of an entry. Returns none if it is unreadable: applying it reports that. */
-function commandsOf(payload: Uint8Array): readonly Command[] {
+/** Collects the rows of an entry. If that throws, applying the entry will report it. */
+function collectEntry(payload: Uint8Array, rows: Rows): void {
   try {
-    return decodeEntryPayload(payload).commands.map((each) => decodeCommandEnvelope(each).command);
-  } catch (error) {
-    if (error instanceof CodecError) {
-      return [];
+    for (const bytes of decodeEntryPayload(payload).commands) {
+      collectRows(decodeCommandEnvelope(bytes).command, rows);
     }
-    throw error;
+  } catch {
+    // Reading ahead only saves time.
   }
 }
 

@@ -96,6 +96,8 @@ const namespace = (used: number, isLoading = false) => ({
 });
 
 /** The verdict with its codes, and patterns that its words must and must not match. */
+const halt = { shard: 1, index: 57, command: "increment", error: "TypeError: a bug" };
+
 const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
   "a sound cluster": [{}, "healthy"],
   "a founding that lacks a node": [
@@ -470,6 +472,16 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
     { facts: { ...factsOf(""), wrongReplicas: [{ shard: 3, difference: "0123456789abcdef" }] } },
     "warning wrong_rows",
     /shard 3 on n2.*--accept-wrong-rows 0123456789abcdef/s,
+  ],
+  "a halted replica": [
+    { facts: { ...factsOf(""), haltedReplicas: [{ ...halt, haltsShard: false }] } },
+    "warning replica_halted",
+    /shard 1 on n2 has halted at entry 57 \(increment\), which throws "TypeError: a bug"/,
+  ],
+  "a halted shard": [
+    { facts: { ...factsOf(""), haltedReplicas: [{ ...halt, haltsShard: true }] } },
+    "bad shard_halted",
+    /shard 1 has halted at entry 57 \(increment\).*flotilla recover plan/s,
   ],
   "two releases": [
     { facts: factsOf('flotilla_build_info{version="9",commit="c",node_version="v"} 1') },

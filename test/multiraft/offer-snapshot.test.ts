@@ -51,7 +51,7 @@ function follower(): { replica: Replica; installed: SnapshotWriter[] } {
     shard: ShardId(1),
     raft: { ...smallOptions, id: b, random: () => 0.5 },
     limits: limits as MultiRaftLimits,
-    machine: machine as StateMachine,
+    openMachine: () => machine as StateMachine,
     recovered: {
       shard: ShardId(1),
       hardState: { term: Term(2), vote: null, commit: LogIndex(0) },
@@ -67,6 +67,7 @@ function follower(): { replica: Replica; installed: SnapshotWriter[] } {
     retainedBytes: () => 1000,
     onComparable: () => {},
     onInstalled: () => {},
+    onHalted: () => {},
     onFailed: () => {},
     isWatched: () => false,
   });

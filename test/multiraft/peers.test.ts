@@ -68,6 +68,7 @@ test("peers hear of a leadership at once, when they connect, and at each electio
     shard,
     raft: { leader, term: 7, isLeader: leader === "self" },
     reads: { release() {} },
+    shardHalt: null,
   }));
   const events = { onLeaderChange: (...change) => changes.push(change.join()) };
   let [space, mayPause] = ["ok", false];

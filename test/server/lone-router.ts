@@ -28,6 +28,7 @@ export const majorityOptions = {
   groupOf: () => null,
   isReachable: () => true,
   isDiskLow: () => false,
+  haltOf: () => null,
   clock,
   timers: systemTimers,
 };

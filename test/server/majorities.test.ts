@@ -14,6 +14,7 @@ function setUp() {
   const majorities = new Majorities({
     nodeId: n1,
     groupOf: () => null,
+    haltOf: () => null,
     isReachable: (peer) => reachable.includes(peer),
     isDiskLow: () => false,
     clock: () => nowMs,

@@ -45,7 +45,7 @@ async function shardsTried(isRecovered: boolean): Promise<unknown[]> {
   const tried: unknown[] = [];
   const options = {
     nodeId: n1,
-    multiRaft: { replica: () => ({ takesPart: true }) },
+    multiRaft: { replica: () => ({ followsGroup: true }) },
     leaders: { leader: () => n1, changed: async () => {} },
     majorities,
     clock,

@@ -1,5 +1,6 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
+import { haltText } from "../../../cluster/halt.ts";
 import type { LostShard, RecoveryPlan } from "../../calls/recovery.ts";
 import { hasCode } from "../../errors.ts";
 import { describeFailure, exitCodes } from "../failure.ts";
@@ -14,7 +15,7 @@ const checkMs = 30_000;
 const mending =
   "These large values have lost a part. Store them again, delete them, or run: flotilla restore BACKUP --prefix KEY";
 
-/** Shows which shards have lost their majority, and what a recovery would do. */
+/** Shows which shards have halted or lost their majority, and what a recovery would do. */
 export async function plan(input: Input, { client }: Connection): Promise<void> {
   const answer = await client.planRecovery();
   const { shards } = answer;
@@ -37,7 +38,7 @@ function adviceOf(plan: RecoveryPlan): readonly string[] {
   const bare = shards.filter(({ survivor }) => survivor === null).map(({ shard }) => shard);
   const losses = lostKeys.map(({ mayLose }) => `ALSO LOST: ${mayLose}.`);
   const lost = losses.length > 0 ? [...losses, ...refillOfMoved(plan), ""] : [];
-  const lines = ["", ...lost, "Nothing has been changed."];
+  const lines = ["", ...lost, ...shards.flatMap(haltLinesOf), "Nothing has been changed."];
   if (bans.length > 0) {
     lines.push(
       `No answer from ${bans.join(", ")}. If these nodes can return with their data, start them instead: that loses nothing.`,
@@ -53,9 +54,13 @@ function adviceOf(plan: RecoveryPlan): readonly string[] {
   lines.push("It ends the locks and claims of these shards, and their watches start again.");
   lines.push(
     `Open transactions of these shards: ${openTransactions}. The recovery ends them, and unlocks their keys.`,
-    "A transaction over several shards stays half applied if some of its writes are lost, even one that has ended.",
-    "A large value of any shard becomes unreadable if one of its chunks is lost.",
   );
+  if (shards.some(({ halt }) => halt?.losesAcknowledged !== false)) {
+    lines.push(
+      "A transaction over several shards stays half applied if some of its writes are lost, even one that has ended.",
+      "A large value of any shard becomes unreadable if one of its chunks is lost.",
+    );
+  }
   if (bare.length > 0) {
     lines.push(`--empty gives up all keys of shard ${bare.join(", ")}.`);
   }
@@ -69,6 +74,22 @@ function adviceOf(plan: RecoveryPlan): readonly string[] {
   const halfLoaded = half.length > 0 ? ` --half-loaded ${half.join()}` : "";
   const command = `  flotilla recover apply ${planId}${empty}${halfLoaded}`;
   return [...lines, "To recover, run:", "", command];
+}
+
+function haltLinesOf({ shard, halt }: LostShard): string[] {
+  if (halt === undefined) {
+    return [];
+  }
+  const { entryIndex, commandKind, exception } = halt;
+  const cause = haltText({ index: Number(entryIndex), command: commandKind, error: exception });
+  return [
+    `Shard ${shard} has halted at ${cause}.`,
+    halt.losesAcknowledged
+      ? "ACKNOWLEDGED WRITES MAY BE LOST. A release without this bug would go on without a loss."
+      : "No acknowledged write is lost. A release without this bug would go on without a recovery.",
+    "Stop the program that has sent this command first, or the shard halts again.",
+    "",
+  ];
 }
 
 function shardsOf(input: Input, option: "empty" | "halfLoaded"): readonly number[] {

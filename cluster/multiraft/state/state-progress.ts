@@ -39,6 +39,11 @@ export class StateProgress {
     return this.#machine.isDirty && !this.#isInstalling && !this.isTorn;
   }
 
+  /** Whether a batch in flight changes the state on disk. */
+  get isWriting(): boolean {
+    return this.#stagedIndex !== null || this.#isInstalling;
+  }
+
   /** Size of the entries or rows that are in no batch yet, whichever is larger. */
   get unstagedBytes(): number {
     return Math.max(this.#payloadBytes, this.#machine.unstagedBytes);

@@ -1,12 +1,18 @@
-import type { NodeId } from "../../types.ts";
+import type { LogIndex, NodeId } from "../../types.ts";
 
 /** Number of intervals between comparisons after which a report that was not repeated ends. */
 const reportIntervals = 4;
 
-/** The other members of a group that have recently reported wrong rows. */
+interface Report {
+  /** The number of intervals for which the report still counts. */
+  intervals: number;
+  /** The applied index of a member that has halted. Null for one with wrong rows. */
+  readonly haltedAfter: LogIndex | null;
+}
+
+/** The other members of a group that have recently reported wrong rows or a halt. */
 export class WrongMembers {
-  /** The number of intervals for which each report still counts. */
-  readonly #reports = new Map<NodeId, number>();
+  readonly #reports = new Map<NodeId, Report>();
 
   get isEmpty(): boolean {
     return this.#reports.size === 0;
@@ -16,15 +22,27 @@ export class WrongMembers {
     return this.#reports.has(member);
   }
 
-  add(member: NodeId): void {
-    this.#reports.set(member, reportIntervals);
+  /** Returns the applied index of a member if it has halted, and otherwise null. */
+  haltedAfter(member: NodeId): LogIndex | null {
+    return this.#reports.get(member)?.haltedAfter ?? null;
+  }
+
+  add(member: NodeId, haltedAfter: LogIndex | null): void {
+    this.#reports.set(member, { intervals: reportIntervals, haltedAfter });
+  }
+
+  /** Forgets the halt of a member, which may have started again with another release. */
+  forgetHalt(member: NodeId): void {
+    if (this.haltedAfter(member) !== null) {
+      this.#reports.delete(member);
+    }
   }
 
   /** Must be called at each interval between comparisons. */
   age(): void {
-    for (const [member, intervals] of this.#reports) {
-      if (intervals > 0) {
-        this.#reports.set(member, intervals - 1);
+    for (const [member, report] of this.#reports) {
+      if (report.intervals > 0) {
+        report.intervals -= 1;
       } else {
         this.#reports.delete(member);
       }

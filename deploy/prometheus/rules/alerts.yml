@@ -138,6 +138,14 @@ groups:
           summary: "The rows of a replica are not what was written"
           description: "Deleted keys or old values may be back, and no right replica has replaced them yet. Backups of the shard fail if it has none."
           runbook: docs/troubleshooting.md#flotillawrongrows
+      - alert: FlotillaReplicaHalted
+        expr: flotilla_replica_halted_entry > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A bug has halted the replica of shard {{ $labels.shard }} on {{ $labels.instance }}"
+          description: 'Entry {{ $value | printf "%.0f" }} ({{ $labels.command }}) throws "{{ $labels.error }}". If all voters have halted, the shard refuses requests.'
+          runbook: docs/troubleshooting.md#flotillareplicahalted
       - alert: FlotillaFollowerLagging
         # Ignores nodes that no other node can reach. FlotillaNodeDown covers them. Also
         # ignores nodes that receive replicas for a job.

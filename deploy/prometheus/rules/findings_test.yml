@@ -34,6 +34,27 @@ tests:
               summary: "The rows of a replica are not what was written"
               description: "Deleted keys or old values may be back, and no right replica has replaced them yet. Backups of the shard fail if it has none."
               runbook: docs/troubleshooting.md#flotillawrongrows
+  - name: a halted replica fires at once
+    interval: 1m
+    input_series:
+      - series: 'flotilla_replica_halted_entry{job="flotilla",instance="n1",shard="3",command="increment",error="TypeError: a bug"}'
+        values: _ 1234567x5
+    alert_rule_test:
+      - { eval_time: 0m, alertname: FlotillaReplicaHalted }
+      - eval_time: 1m
+        alertname: FlotillaReplicaHalted
+        exp_alerts:
+          - exp_labels:
+              job: flotilla
+              instance: n1
+              shard: "3"
+              command: increment
+              error: "TypeError: a bug"
+              severity: critical
+            exp_annotations:
+              summary: "A bug has halted the replica of shard 3 on n1"
+              description: 'Entry 1234567 (increment) throws "TypeError: a bug". If all voters have halted, the shard refuses requests.'
+              runbook: docs/troubleshooting.md#flotillareplicahalted
   - name: process_missing fires after 5m
     interval: 1m
     input_series:

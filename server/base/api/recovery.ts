@@ -1,7 +1,8 @@
+import type { Halt } from "../../../cluster/halt.ts";
 import type { Arcs } from "../../../cluster/sharding/arcs.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 
-/** A shard whose majority is not among the nodes that answer. */
+/** A shard that has halted, or whose majority is not among the nodes that answer. */
 export interface LostShard {
   readonly shard: ShardId;
   /** The replica with the most recent log, or null if no intact replica is left. */
@@ -18,6 +19,8 @@ export interface LostShard {
   readonly mayLose: string;
   /** Whether it would open without all keys of a restore. That needs the operator's consent. */
   readonly isHalfLoaded?: boolean;
+  /** Present if the survivor has halted. The recovery gives up this entry and all later ones. */
+  readonly halt?: Halt & { readonly losesAcknowledged: boolean };
 }
 
 /** Keys that lose more than their last writes, because survivors have missed their move. */

@@ -59,7 +59,8 @@ export class Backups implements BackupSource {
       ...env,
       ask: this.#ask,
       leaderOf,
-      lossOf: (shard) => lossOf(shard, majorities),
+      // A halted shard still has its state.
+      lossOf: (shard) => (majorities.lacksMajority(shard) ? lossOf(shard, majorities) : null),
     };
     const onPause = (ms: number): void => env.work?.onBackupPause(ms);
     this.holder = new Holder({ ...env, multiRaft: replicas.multiRaft, isDiskExhausted, onPause });
@@ -161,8 +162,12 @@ export class Backups implements BackupSource {
     if (lost.length + incomplete.length > 0) {
       this.#hasMetDamage ||= incomplete.length > 0;
       // Only a reader that expects this takes the records; see storage/backup/partial.ts.
+      const hasHalted = [...cut.holders.keys()].some(
+        (shard) => this.#core.majorities.haltOf(shard) !== null,
+      );
+      const cause = hasHalted ? "it may lack" : "damage on the disk has destroyed";
       const detail = [
-        ...(lost.length > 0 ? [`damage on the disk has destroyed ${lost.join(", ")}`] : []),
+        ...(lost.length > 0 ? [`${cause} ${lost.join(", ")}`] : []),
         ...(incomplete.length > 0 ? [chunksLost(incomplete).message] : []),
       ].join("; ");
       this.#end(run, "failed", `backup ${id} has failed: ${detail}`);

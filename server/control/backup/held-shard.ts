@@ -49,11 +49,12 @@ export class HeldShard {
 
   /** Waits until the entries in the log are applied, and freezes the state. */
   async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | Miss> {
-    const { raft, machine, proposals } = this.#replica;
+    const { raft, proposals } = this.#replica;
     this.#replica.catchUp();
-    if (machine.appliedIndex < raft.lastIndex && !this.#isTornOnlyCopy) {
+    if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#standsStill) {
       await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
     }
+    const { machine } = this.#replica;
     if (!this.#isHeld) {
       return miss("late", this.shard);
     }
@@ -72,7 +73,7 @@ export class HeldShard {
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
     this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits, namespaces) };
-    if (this.#isTornOnlyCopy) {
+    if (this.#isTornOnlyCopy || this.#replica.mayHaveAnswered) {
       const count = raft.lastIndex - appliedIndex;
       const entries = count === 1 ? "entry" : `${count} entries`;
       this.#frozen.records.lose(`some writes in the last log ${entries} of shard ${this.shard}`);
@@ -101,7 +102,10 @@ export class HeldShard {
    * the shard. So commands need not wait for the quorum.
    */
   async confirm(): Promise<Miss | null> {
-    if (this.#isTornOnlyCopy && this.#frozen !== null) {
+    if (
+      this.#standsStill &&
+      this.#replica.machine.appliedIndex === this.#frozen?.cut.appliedIndex
+    ) {
       return null;
     }
     if (this.#replica.raft.lastIndex !== this.#frozen?.cut.appliedIndex) {
@@ -154,16 +158,22 @@ export class HeldShard {
 
   /** Whether this replica has led the shard ever since the hold began. */
   get #leads(): boolean {
-    const { raft, isStopped, takesPart } = this.#replica;
-    const mayServe = takesPart || this.#isTornOnlyCopy;
+    const { raft, isStopped, takesPart, shardHalt, state } = this.#replica;
+    const mayServe = takesPart || this.#isTornOnlyCopy || (shardHalt !== null && !state.isTorn);
     return raft.isLeader && raft.term === this.#term && mayServe && !isStopped;
+  }
+
+  /** Whether this replica applies no further entry. */
+  get #standsStill(): boolean {
+    return this.#isTornOnlyCopy || this.#replica.halt !== null;
   }
 
   /**
    * Whether a write has met damage, and no other replica can take over. The state stays as it is.
    */
   get #isTornOnlyCopy(): boolean {
-    return this.#replica.state.isTorn && !this.#replica.hasOtherVoters;
+    const { state, halt, hasOtherVoters } = this.#replica;
+    return state.isTorn && halt === null && !hasOtherVoters;
   }
 }
 

@@ -1,4 +1,5 @@
 import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { haltManual, haltText } from "../../../cluster/halt.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
@@ -149,7 +150,7 @@ export class MajorityRecovery implements RecoveryService {
       .catch((error: unknown) =>
         this.#core.env.log.debug({ error }, "the gates may differ from the record"),
       );
-    while (locksFromBefore(await this.#census(map, lost), recovery)) {
+    while (locksFromBefore(unlessHaltedAgain(await this.#census(map, lost), recovery), recovery)) {
       const detail = `the shards work again, but open transactions still lock keys: ${repeat}`;
       await this.#nextRound(deadlineMs, detail);
     }
@@ -365,4 +366,17 @@ export class MajorityRecovery implements RecoveryService {
       epoch: meta.map?.epoch ?? 0,
     });
   }
+}
+
+/** Returns the states, or throws if a revived shard has halted since its forced write. */
+function unlessHaltedAgain(census: NodeStates, { id, shards }: Recovery): NodeStates {
+  for (const { shard } of shards) {
+    const halt = intactReplicas(census, shard)[0]?.halt ?? null;
+    if (halt !== null) {
+      throw refusal(
+        `recovery ${id} has restarted shard ${shard}, but it has halted at ${haltText(halt)}: see ${haltManual}`,
+      );
+    }
+  }
+  return census;
 }

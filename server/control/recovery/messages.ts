@@ -1,8 +1,9 @@
+import type { Halt } from "../../../cluster/halt.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import * as field from "../../../storage/codec/fields.ts";
 import { nodeIdField, shardIdField } from "../../../storage/commands/job-codec.ts";
 import { type Recovery, recoveryField } from "../../../storage/commands/recovery.ts";
-import { formOf, type PeerCall } from "../../routing/peer-calls.ts";
+import { type CallForm, formOf, type PeerCall } from "../../routing/peer-calls.ts";
 
 /** The state of one replica, as far as a recovery depends on it. */
 export interface ReplicaState {
@@ -11,6 +12,7 @@ export interface ReplicaState {
   readonly isIntact: boolean;
   readonly isLeader: boolean;
   readonly term: number;
+  /** The last entry that a recovery would keep; see `Replica.keptIndex`. */
   readonly lastTerm: number;
   readonly lastIndex: number;
   /** Revision of the last change that the replica has applied. */
@@ -19,6 +21,16 @@ export interface ReplicaState {
   readonly votersOutgoing: readonly NodeId[];
   /** Its open transactions in which one of the request's lost shards takes part. */
   readonly transactions: readonly OpenTransaction[];
+  /** Null unless the replica has halted. */
+  readonly halt: ReportedHalt | null;
+}
+
+/** The entry at which a replica has halted, and what depends on it. */
+export interface ReportedHalt extends Halt {
+  /** See `Replica.mayHaveAnswered`. */
+  readonly mayHaveAnswered: boolean;
+  /** See `FailedCommand.transaction`. */
+  readonly transaction: string | null;
 }
 
 /** A prepared part or a decision. */
@@ -70,23 +82,32 @@ const request = field.versioned(
   }),
 );
 
-const replica = struct<ReplicaState>({
-  shard: shardIdField,
-  isIntact: bool,
-  isLeader: bool,
-  term: uint,
-  lastTerm: uint,
-  lastIndex: uint,
-  revision: uint,
-  voters: nodeIds,
-  votersOutgoing: nodeIds,
-  transactions: list(struct<OpenTransaction>({ id: text, stamp: field.nullable })),
+const haltField = struct<ReportedHalt>({
+  index: uint,
+  command: text,
+  error: text,
+  mayHaveAnswered: bool,
+  transaction: field.optional(text),
 });
 
-const state = field.versioned(
-  "the state of a node",
-  1,
-  struct<SurvivorState>({
+function stateField(
+  version: number,
+  halt: field.Field<ReportedHalt | null>,
+): field.Field<SurvivorState> {
+  const replica = struct<ReplicaState>({
+    shard: shardIdField,
+    isIntact: bool,
+    isLeader: bool,
+    term: uint,
+    lastTerm: uint,
+    lastIndex: uint,
+    revision: uint,
+    voters: nodeIds,
+    votersOutgoing: nodeIds,
+    transactions: list(struct<OpenTransaction>({ id: text, stamp: field.nullable })),
+    halt,
+  });
+  const fields = struct<SurvivorState>({
     instanceId: text,
     epoch: uint,
     recoveryId: text,
@@ -95,12 +116,25 @@ const state = field.versioned(
     reachable: nodeIds,
     replicas: list(replica),
     objection: text,
-  }),
-);
+  });
+  return field.versioned("the state of a node", version, fields);
+}
+
+const plainState = stateField(1, field.absent());
+const haltedState = stateField(2, field.optional(haltField));
+
+/** Releases up to 0.6.0 cannot read a state with a halt, and so refuse to make a plan. */
+const state: CallForm<SurvivorState> = {
+  encode: (value) => {
+    const hasHalt = value.replicas.some(({ halt }) => halt !== null);
+    return formOf(hasHalt ? haltedState : plainState).encode(value);
+  },
+  decode: (bytes) => formOf(bytes[0] === 2 ? haltedState : plainState).decode(bytes),
+};
 
 /** The call with which a coordinator asks a node for its state, and lets it force shards. */
 export const recoverCall: PeerCall<RecoveryRequest, SurvivorState> = {
   kind: "recover",
   request: formOf(request),
-  answer: formOf(state),
+  answer: state,
 };

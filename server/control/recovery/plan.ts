@@ -8,7 +8,7 @@ import { metaShard, type NodeId, recoveryJump, type ShardId } from "../../../clu
 import type { Recovery, Revival } from "../../../storage/commands/recovery.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { LostKeys, LostShard, RecoveryPlan } from "../../base/api/recovery.ts";
-import type { SurvivorState, ReplicaState } from "./messages.ts";
+import type { ReportedHalt, SurvivorState, ReplicaState } from "./messages.ts";
 
 /** The cluster map, and the states of the nodes that answer, in the order of the map. */
 export interface NodeStates {
@@ -26,7 +26,7 @@ export function intactReplicas({ nodes }: NodeStates, shard: ShardId): readonly 
       const replica = replicas.find((each) => each.shard === shard);
       return replica?.isIntact === true ? [{ ...replica, node }] : [];
     })
-    .sort((a, b) => b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex || votes(b) - votes(a));
+    .sort((a, b) => b.lastTerm - a.lastTerm || b.lastIndex - a.lastIndex || rank(b) - rank(a));
 }
 
 /** Returns for each shard the node with its most recent intact replica. */
@@ -35,9 +35,12 @@ export function holdersOf(census: NodeStates): ReadonlyMap<ShardId, NodeId> {
   return new Map(best.map(({ shard, node }) => [shard, node]));
 }
 
-/** Of equal logs, that of a voter is preferred. A removed replica is about to be deleted. */
-function votes({ node, voters }: IntactReplica): number {
-  return Number(voters.includes(node));
+/**
+ * Of equal logs, that of a halted replica is preferred, because it knows what the recovery gives
+ * up. Then follows that of a voter, because a removed replica is about to be deleted.
+ */
+function rank({ node, voters, halt }: IntactReplica): number {
+  return 2 * Number(halt !== null) + Number(voters.includes(node));
 }
 
 /** Returns the nodes that do not answer and are not banned yet. */
@@ -58,9 +61,10 @@ export function planOf(census: NodeStates, lostKeys: readonly LostKeys[]): PlanC
     instanceId,
     census.nodes.has(id),
   ]);
-  const logs = shards.map(({ shard, survivor }) => [
+  const logs = shards.map(({ shard, survivor, halt, mayLose }) => [
     shard,
     survivor && [survivor.node, survivor.lastTerm, survivor.lastIndex],
+    ...(halt === undefined ? [] : [mayLose]),
   ]);
   // The id of the previous recovery makes a second loss of the same kind another plan.
   const previous = [...census.nodes.values()].map(({ recoveryId }) => recoveryId);
@@ -79,7 +83,9 @@ function lostShard(census: NodeStates, record: ShardRecord): LostShard | null {
     (voters) => voters.length === 0 || 2 * voters.filter(isLost).length < voters.length,
   );
   // Without any log, only the founders of a new cluster are a majority. They know their voters.
-  if (hasMajority && intact.some(({ voters }) => voters.length > 0)) {
+  const canGoOn = intact.some(({ node, halt }) => halt === null && halves.flat().includes(node));
+  const hasHalted = !canGoOn && intact.some(({ halt }) => halt !== null);
+  if (hasMajority && !hasHalted && intact.some(({ voters }) => voters.length > 0)) {
     return null;
   }
   const lostVoters = [...new Set(halves.flat())].filter(isLost).sort();
@@ -94,8 +100,40 @@ function lostShard(census: NodeStates, record: ShardRecord): LostShard | null {
     : `writes after revision ${revision}`;
   const what =
     shard === metaShard ? "changes of nodes, shards, namespaces, users, roles and tokens" : writes;
-  const mayLose = `${what} that only ${lostVoters.join(", ")} had received`;
-  return { shard, survivor: { node, lastTerm, lastIndex, revision }, lostVoters, mayLose };
+  const lost = { shard, survivor: { node, lastTerm, lastIndex, revision }, lostVoters };
+  if (best.halt !== null) {
+    return { ...lost, ...haltLossOf(best.halt, intact, lostVoters) };
+  }
+  const others = hasHalted ? "other replicas" : lostVoters.join(", ");
+  return { ...lost, mayLose: `${what} that only ${others} had received` };
+}
+
+/** Says what it costs to give up a halted entry and all later ones. */
+function haltLossOf(
+  { index, command, error, transaction }: ReportedHalt,
+  intact: readonly IntactReplica[],
+  lostVoters: readonly NodeId[],
+): Pick<LostShard, "mayLose" | "halt"> {
+  const doubted = intact.filter(({ halt }) => halt?.mayHaveAnswered).map(({ node }) => node);
+  const reasons: string[] = [];
+  if (transaction !== null) {
+    reasons.push(
+      "the entry is this shard's part of a decided transaction, which stays half applied",
+    );
+  }
+  if (doubted.length > 0) {
+    const nodes = doubted.sort().join(", ");
+    reasons.push(`${nodes} cannot rule out that the entry was applied once, as before an upgrade`);
+  }
+  if (lostVoters.length > 0) {
+    reasons.push(`${lostVoters.join(", ")} may have applied the entry`);
+  }
+  const losesAcknowledged = reasons.length > 0;
+  const answers = losesAcknowledged
+    ? `with acknowledged writes: ${reasons.join("; ")}`
+    : "for which no client has had an answer";
+  const mayLose = `entry ${index} and all later ones, ${answers}`;
+  return { mayLose, halt: { index, command, error, losesAcknowledged } };
 }
 
 /**

@@ -117,7 +117,8 @@ export class Survivor {
       state?.isIntact === true &&
       state.lastTerm === revival.lastTerm &&
       state.lastIndex === revival.lastIndex;
-    if (replica === null || !isAsPlanned) {
+    const isBeingRebuilt = replica?.halt !== null && replica?.state.isTorn === true;
+    if (replica === null || !isAsPlanned || isBeingRebuilt) {
       return changed;
     }
     this.#force(replica, recovery, missed);
@@ -158,20 +159,18 @@ export class Survivor {
     return null;
   }
 
-  #force({ shard, raft, comparison }: Replica, recovery: Recovery, missed: Missed): void {
+  #force(replica: Replica, recovery: Recovery, missed: Missed): void {
     const { env, meta, replicas } = this.#core;
     const { nodeId, log, onEvent, work } = env;
-    const { lastIndex } = raft;
-    const commands = revivalCommands(shard, recovery, meta, missed);
+    const { shard, keptIndex: lastIndex, halt } = replica;
+    const commands = revivalCommands(shard, recovery, meta, missed, halt?.transaction ?? null);
     const record = meta.map?.shards.find(({ id }) => id === shard)?.namespace;
     // This closes only a namespace that has never had a change. The settlement then deletes it.
     if (record !== undefined && (record.hasLoad === true || missed.mayMissLoads) && lastIndex > 0) {
       const command = { type: "load_begin" } as const;
       commands.unshift(encodeWith(envelopeField.write, { request: null, command }));
     }
-    raft.force(Term(recovery.term), encodeEntryPayload(Revision(recovery.floor), commands));
-    // The lost members may have sent digests for indexes that now get other entries.
-    comparison.clear();
+    replica.force(Term(recovery.term), encodeEntryPayload(Revision(recovery.floor), commands));
     replicas.multiRaft.wake(shard);
     const from = lastIndex === 0 ? "without any data" : `from entry ${lastIndex} of its log`;
     const detail = `recovery ${recovery.id} restarts shard ${shard} on ${nodeId} ${from}`;
@@ -182,8 +181,8 @@ export class Survivor {
 }
 
 function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "transactions"> {
-  const { shard, raft, machine } = replica;
-  const { isLeader, term, lastIndex } = raft;
+  const { shard, raft, machine, keptIndex: lastIndex, halt, mayHaveAnswered } = replica;
+  const { isLeader, term } = raft;
   const { voters, votersOutgoing } = raft.configuration;
   // A replica with damaged rows is better than none, but must not replace an intact one.
   const isLastCopy =
@@ -198,6 +197,7 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
     revision: machine.revision,
     voters,
     votersOutgoing,
+    halt: halt && { ...halt, mayHaveAnswered },
   };
 }
 
@@ -207,12 +207,18 @@ interface Meta {
   readonly jobs: readonly ClusterJob[];
 }
 
-/** Returns the commands of the forced write, which a revived shard applies before any other. */
+/**
+ * Returns the commands of the forced write, which a revived shard applies before any other.
+ *
+ * @param haltedPart the transaction whose part has halted the shard. It is dropped, because its
+ *   home would send the decision again.
+ */
 function revivalCommands(
   shard: ShardId,
   recovery: Recovery,
   meta: Meta,
   { mark, gate }: Missed,
+  haltedPart: string | null,
 ): Uint8Array[] {
   if (shard === metaShard) {
     const ban = { type: "ban", recovery, ifEpoch: null } as const;
@@ -222,6 +228,9 @@ function revivalCommands(
   const level = Math.max(featureLevels.recovery, meta.map?.featureLevel ?? 0);
   const envelope = { level, request: null, idempotency: null };
   const commands: Command[] = [{ type: "revive" }, ...arcCommands(shard, meta)];
+  if (haltedPart !== null) {
+    commands.push({ type: "txn_finish", id: haltedPart, commit: null });
+  }
   return commands.map((command) => encodeCommandEnvelope({ ...envelope, command }));
 }
 

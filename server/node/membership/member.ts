@@ -102,7 +102,7 @@ export class Member {
       ...copies,
       hasLeader: (shard) => leaderOf(shard) !== null,
       lacks: ({ id, voters }) =>
-        voters.includes(config.nodeId) && !multiRaft.replica(id)?.takesPart,
+        voters.includes(config.nodeId) && !multiRaft.replica(id)?.followsGroup,
       onEvent: env.onEvent,
     });
     this.#announcer = new Announcer({

@@ -134,6 +134,7 @@ function examinerOf(
       incompleteShards: observation.incompleteShards(),
       splitFrom: member.split.otherSide,
       wrongReplicas: cluster.rowScrub.wrongReplicas(),
+      haltedReplicas: observation.haltedReplicas(),
       newProcesses: newProcesses(),
       issuers: verifier?.facts() ?? [],
       limitedUsers: cluster.usage.limitedUsers(),

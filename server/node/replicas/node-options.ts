@@ -93,6 +93,7 @@ export type ClusterNodeEvents = Pick<
   readonly onSnapshot?: MultiRaftEvents["onSnapshot"];
   readonly onOldEntries?: MultiRaftEvents["onOldEntries"];
   readonly onStatesDiffer?: MultiRaftEvents["onStatesDiffer"];
+  readonly onHalted?: MultiRaftEvents["onHalted"];
   readonly onHandOver?: MultiRaftEvents["onHandOver"];
   readonly onExpired?: () => void;
   /** Called for each request of a client that is refused because the node has reached a limit. */

@@ -1,3 +1,4 @@
+import { type Halt, haltManual } from "../../../cluster/halt.ts";
 import type { MultiRaftEvents } from "../../../cluster/multiraft/options.ts";
 import type { LeadershipPlan } from "../../../cluster/multiraft/leadership.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
@@ -23,9 +24,14 @@ export interface RaftListeners extends Pick<NodeCore, "signals" | "leaders"> {
 export function raftEventsOf(options: ClusterNodeOptions, parts: RaftListeners): MultiRaftEvents {
   const { config, transport, log, events } = options;
   const { signals, leaders, leaseLimit, tracing, forwarder } = parts;
-  const report = (shard: ShardId, leader: NodeId | null, term: number): void => {
+  const report = (
+    shard: ShardId,
+    leader: NodeId | null,
+    term: number,
+    halt?: Halt | null,
+  ): void => {
     const known = leaders.leader(shard);
-    if (leaders.report(shard, leader, term) && leader !== known) {
+    if (leaders.report(shard, leader, term, halt) && leader !== known) {
       forwarder().onLeaderChange(shard, leader);
     }
   };
@@ -36,7 +42,8 @@ export function raftEventsOf(options: ClusterNodeOptions, parts: RaftListeners):
       events.onLeaderChange(shard, leader, term);
       log.debug({ shard, leader, term }, "shard leader changed");
     },
-    onPeerLeads: (peer, leads) => leads.forEach(({ shard, term }) => report(shard, peer, term)),
+    onPeerLeads: (peer, leads) =>
+      leads.forEach(({ shard, term, halt = null }) => report(shard, peer, term, halt)),
     onRequest: (from, request) => signals.emit("request", from, request),
     onResponse: (_from, response) => forwarder().onResponse(response),
     onPeerConnected: (peer) => {
@@ -121,10 +128,18 @@ function reportedEvents({
   clock,
 }: ClusterNodeOptions): Pick<
   MultiRaftEvents,
-  "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot" | "onOldEntries"
+  "onHalted" | "onLeadershipPlan" | "onElectionDelay" | "onHandOver" | "onSnapshot" | "onOldEntries"
 > {
   const failures = new LastingFailures({ log, clock });
   return {
+    onHalted: (shard, halt) => {
+      const { index, command, error, stack } = halt;
+      log.error(
+        { shard, entry: index, command, problem: error, stack },
+        `a log entry has thrown an exception, so this replica has halted: see ${haltManual}`,
+      );
+      events.onHalted?.(shard, halt);
+    },
     onLeadershipPlan: (plan) => {
       const detail = describePlan(plan);
       log.info({ loads: plan.loads }, detail);

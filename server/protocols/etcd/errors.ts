@@ -134,6 +134,10 @@ export function etcdErrorOf(thrown: unknown): EtcdError | null {
   if (thrown instanceof EtcdError) {
     return thrown;
   }
+  if (thrown instanceof ServiceError && thrown.options.extra?.["is_halted"] === true) {
+    // The error of etcd would not name the cause.
+    return own("Unavailable", thrown.message);
+  }
   if (thrown instanceof Refused) {
     return ofRefusal[thrown.reason];
   }

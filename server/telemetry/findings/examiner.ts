@@ -36,6 +36,7 @@ export interface ExaminerOptions {
     | "exposedKey"
     | "limitedUsers"
     | "wrongReplicas"
+    | "haltedReplicas"
   >;
   readonly absentFounders: () => readonly string[];
   readonly backups: () => BackupStatus;
@@ -158,6 +159,7 @@ export function isReport(value: unknown): value is Report {
     areIssuers(rest["issuers"] ?? []) &&
     (rest["exposedKey"] === undefined || isExposedKey(rest["exposedKey"])) &&
     areWrongReplicas(rest["wrongReplicas"] ?? []) &&
+    areHaltedReplicas(rest["haltedReplicas"] ?? []) &&
     isListOf("string", splitFrom)
   );
 }
@@ -175,6 +177,14 @@ function isExposedKey(it: unknown): boolean {
 function areWrongReplicas(value: unknown): boolean {
   const isReplica = (it: unknown): boolean =>
     isRecord(it) && typeof it["shard"] === "number" && typeof it["difference"] === "string";
+  return Array.isArray(value) && value.every(isReplica);
+}
+
+function areHaltedReplicas(value: unknown): boolean {
+  const isReplica = (it: unknown): boolean =>
+    isRecord(it) &&
+    isListOf("number", [it["shard"], it["index"]]) &&
+    isListOf("string", [it["command"], it["error"]]);
   return Array.isArray(value) && value.every(isReplica);
 }
 

@@ -1,5 +1,7 @@
 import { type FeatureLevel, firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { SpaceState } from "../../../cluster/multiraft/options.ts";
+import { haltText } from "../../../cluster/halt.ts";
+import type { HaltedEntry } from "../../../cluster/multiraft/state/halted-entry.ts";
 import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
 import type { Hello, TransportHandlers } from "../../../cluster/multiraft/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
@@ -88,6 +90,8 @@ export class Machine {
   /** Whether the disk has enough free space, as the process measures it. */
   space: SpaceState = "ok";
   isDiskExhausted = false;
+  /** Whether a test has planted an exception. Otherwise a halted replica is a failure. */
+  mayHalt = false;
   /** The time of day that this machine's clock has shown when the simulation began. */
   startOfTimeMs = 0;
   /** Time for which the machine was suspended, and which its monotonic clock has not counted. */
@@ -225,6 +229,7 @@ export class Machine {
         onPeerFrame: () => {},
         onWrite: () => {},
         onTick: () => {},
+        onHalted: (shard, halt) => this.#halted(shard, halt),
         onWrongRows: (shard) => this.#foundWrongRows(shard),
         onStatesDiffer: (shard, finding) => events.onStatesDiffer(this.id, shard, finding),
         onSnapshot: (shard, operation, error) => {
@@ -276,6 +281,13 @@ export class Machine {
       soonMs: () => 0.005 + random.next() * 0.05,
       onUncaught: (error) => events.onUncaught(this.id, error),
     });
+  }
+
+  #halted(shard: ShardId, halt: HaltedEntry): void {
+    if (!this.mayHalt) {
+      const error = new Error(`shard ${shard} has halted at ${haltText(halt)}\n${halt.stack}`);
+      this.#options.events.onFatal(this.id, error);
+    }
   }
 
   #foundWrongRows(shard: ShardId): void {

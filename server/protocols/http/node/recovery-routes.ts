@@ -69,8 +69,16 @@ export const recoveryRoutes: Routes = (app, kit) => {
   app.get("/v1/recovery/plan", planning, async (request, reply) => {
     refuseQuery(request);
     const plan = await kit.service.recovery.plan();
-    const shards = plan.shards.map(({ survivor, ...lost }) => ({
+    const shards = plan.shards.map(({ survivor, halt, ...lost }) => ({
       ...lost,
+      ...(halt && {
+        halt: {
+          entryIndex: halt.index,
+          commandKind: halt.command,
+          exception: halt.error,
+          losesAcknowledged: halt.losesAcknowledged,
+        },
+      }),
       survivor: survivor && { ...survivor, nodeId: survivor.node },
     }));
     const answer = jsonOf(recoveryPlanSchema, { ...plan, planId: plan.id, shards });

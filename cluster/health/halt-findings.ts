@@ -1,0 +1,43 @@
+import { haltManual, haltText } from "../halt.ts";
+import type { Words } from "./advice.ts";
+import type { Rule } from "./rule.ts";
+import type { Situation } from "./situation.ts";
+import type { HaltedReplica } from "./state.ts";
+import { contentOf } from "./text.ts";
+
+/** The findings about log entries that throw an exception. */
+export const haltRules = {
+  shard_halted: {
+    level: "outage",
+    meaning: "A log entry has thrown an exception on all voters of a shard",
+    alert: "FlotillaReplicaHalted",
+    find: (situation) =>
+      situation.halted.flatMap((shard) =>
+        haltsOf(situation)
+          .filter((halt) => halt.shard === shard.id && halt.haltsShard)
+          .slice(0, 1)
+          .map((halt): Words => [
+            `${contentOf([shard])} cannot be used, because shard ${shard.id} has halted at ${haltText(halt)}.`,
+            `This is a bug in Flotilla. Install a release without it, or run \`flotilla recover plan\`: see ${haltManual}.`,
+          ]),
+      ),
+  },
+  replica_halted: {
+    level: "problem",
+    meaning: "A log entry has thrown an exception on some replicas of a shard",
+    alert: "FlotillaReplicaHalted",
+    find: (situation) =>
+      haltsOf(situation)
+        .filter((halt) => !situation.halted.some(({ id }) => id === halt.shard))
+        .map((halt): Words => [
+          `The replica of shard ${halt.shard} on ${halt.nodeId} has halted at ${haltText(halt)}.`,
+          `This is a bug in Flotilla. A replica that has applied the entry replaces this one by itself. \`flotilla status --wait healthy\` waits for that.`,
+        ]),
+  },
+} as const satisfies Readonly<Record<string, Rule>>;
+
+function haltsOf({ facts }: Situation): readonly (HaltedReplica & { readonly nodeId: string })[] {
+  return [...facts].flatMap(([nodeId, { haltedReplicas = [] }]) =>
+    haltedReplicas.map((halt) => ({ ...halt, nodeId })),
+  );
+}
