@@ -55,6 +55,7 @@ export async function openState(
     state.verifier = verifier;
     await verifier.attach();
     damage.checkCurrent();
+    await state.markEnd();
     return { state, verifier, damage };
   } catch (error) {
     await state?.close();

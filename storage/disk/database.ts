@@ -114,6 +114,8 @@ export interface IterateOptions {
   readonly keysOnly?: boolean;
   /** The first bytes of all keys, if the caller uses `nextNames`. Needs `keysOnly`, and ascends. */
   readonly namesAfter?: Uint8Array;
+  /** The `count` of the first step, if the caller seldom needs another. That saves time. */
+  readonly firstCount?: number | undefined;
   /** Returns false for a key whose value the caller ignores. The value may then be incomplete. */
   readonly needsValue?: ((key: Uint8Array) => boolean) | undefined;
 }
@@ -125,7 +127,7 @@ export type DatabasePair = readonly [key: Uint8Array, value: Uint8Array];
 export interface DatabaseIterator {
   /**
    * Returns the next pairs: at most `count`, and fewer if they are large. An empty result means the
-   * end of the range.
+   * end of the range. A step is right or rejects, so the caller may stop after any step.
    */
   next(count: number): Promise<readonly DatabasePair[]>;
   /**

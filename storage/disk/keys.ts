@@ -41,6 +41,8 @@ export const recordKind = {
   state: 0x20,
   /** The number of the newest write of a received snapshot. It shows whether writes were lost. */
   stagingRung: 0x21,
+  /** Marks the end of the database. */
+  end: 0xff,
 } as const;
 
 /**
@@ -78,6 +80,9 @@ export const statePrefixBytes = 9;
 
 /** Key of the record that links the database to its data directory. */
 export const instanceKey: Uint8Array = Uint8Array.of(recordKind.instance);
+
+/** The last key of the state's database, above `allKeys`. level-cursor.ts says why it exists. */
+export const endKey: Uint8Array = Uint8Array.of(recordKind.end, recordKind.end);
 
 /** Key of the record that exists if turns were found to be missing. */
 export const lostTurnsKey: Uint8Array = Uint8Array.of(recordKind.lostTurns);

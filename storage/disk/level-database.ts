@@ -8,6 +8,7 @@ import type {
 import { type StoreFailure, storeFailure } from "./failure.ts";
 import { GarbageMap } from "./garbage-map.ts";
 import { keyAfter } from "./key-ranges.ts";
+import { endKey } from "./keys.ts";
 import { Level } from "./level.ts";
 import { LevelBatch } from "./level-batch.ts";
 import { LevelIterator } from "./level-iterator.ts";
@@ -64,6 +65,7 @@ export class LevelDatabase implements Database {
   verifier: ReadVerifier | null = null;
   readonly #level: Level;
   readonly #writes: LevelWrites;
+  readonly #steps = new Set<Promise<unknown>>();
   #lasting: readonly LevelIterator[] = [];
   #failure: StoreFailure | null = null;
   /** `LevelWrites.writtenBytes` at the last call of `clear`. */
@@ -91,7 +93,7 @@ export class LevelDatabase implements Database {
    * distinguishes a locked directory, a damaged directory and a full disk.
    */
   static async open(path: string, options: LevelDatabaseOptions): Promise<LevelDatabase> {
-    const level = new Level<Uint8Array, Uint8Array>(path, {
+    const level = new Level(path, {
       keyEncoding: "view",
       valueEncoding: "view",
       createIfMissing: options.createIfMissing,
@@ -120,6 +122,19 @@ export class LevelDatabase implements Database {
     const failure = storeFailure(`opening the store in ${path}`, refusal);
     if (failure.code === "locked") {
       throw failure;
+    }
+  }
+
+  /**
+   * Writes `endKey` unless it exists. Call it before any other write, so that the key gets a table
+   * of its own. No compaction joins that table with another, so it widens no damaged range.
+   */
+  async markEnd(): Promise<void> {
+    if (this.#lengthOf(endKey) === 0) {
+      const batch = this.batch();
+      batch.put(endKey, Uint8Array.of(1));
+      await batch.write(false);
+      await this.tables.flush();
     }
   }
 
@@ -156,7 +171,8 @@ export class LevelDatabase implements Database {
 
   iterate(range: KeyRange, options: IterateOptions = {}): DatabaseIterator {
     try {
-      const host = { level: this.#level, verifier: this.verifier, health: this.#health };
+      const { verifier } = this;
+      const host = { level: this.#level, verifier, health: this.#health, steps: this.#steps };
       const iterator = new LevelIterator(host, range, options);
       if (options.isLasting === true) {
         this.#lasting = [...this.#lasting.filter(({ isOpen }) => isOpen), iterator];
@@ -219,6 +235,7 @@ export class LevelDatabase implements Database {
   async close(): Promise<void> {
     try {
       await this.#writes.idle();
+      await Promise.allSettled(this.#steps);
       await this.#level.close();
       const { verifier } = this;
       this.verifier = null;

@@ -1,22 +1,14 @@
-import type { Iterator, Snapshot } from "classic-level";
 import { assert } from "../../cluster/assert.ts";
 import type { DatabaseIterator, DatabasePair, IterateOptions, KeyRange } from "./database.ts";
 import { storeFailure } from "./failure.ts";
-import { keyAfter, latin1Of } from "./key-ranges.ts";
+import { allKeys, keyAfter, latin1Of } from "./key-ranges.ts";
+import { instanceKey } from "./keys.ts";
 import type { Level } from "./level.ts";
+import { type CursorRow, LevelCursor } from "./level-cursor.ts";
 import { atThisMoment } from "./level-moment.ts";
-import { LevelNames, textKeys } from "./level-names.ts";
+import { namesOf } from "./level-names.ts";
 import type { LevelHealth } from "./level-writes.ts";
 import { overlaps, type ReadVerifier } from "./lost-ranges.ts";
-import { reportNativeGarbage } from "./native-garbage.ts";
-
-/**
- * Maximum number of bytes that an iterator reads in one step. Larger steps need fewer trips to the
- * thread pool.
- */
-const stepBytesMax = 1024 * 1024;
-/** Memory that the binding reserves for each row that a step asks for. */
-const rowSlotBytes = 64;
 
 const noBytes = new Uint8Array(0);
 
@@ -25,47 +17,56 @@ export interface IteratorHost {
   readonly level: Level;
   readonly verifier: ReadVerifier | null;
   readonly health: LevelHealth;
+  /** The steps in progress. Each needs several calls of the binding, so closing waits for them. */
+  readonly steps: Set<Promise<unknown>>;
 }
 
-/** An iterator of a LevelDatabase. It verifies the blocks that each step has passed. */
+/**
+ * An iterator of a LevelDatabase. A step returns its rows only after LevelDB has confirmed that it
+ * has skipped nothing, and after the blocks that the step has passed are verified.
+ */
 export class LevelIterator implements DatabaseIterator {
-  readonly #iterator: Iterator<Level, Uint8Array, Uint8Array>;
-  /** A second iterator of the same moment, until it meets a key that it cannot read. */
-  #names: LevelNames | null = null;
-  /** The last name that `#names` has returned. */
-  #lastName: string | null = null;
+  readonly #cursor: LevelCursor<Uint8Array>;
+  /**
+   * Faster cursors of the same moment, for the first step and for names. If one of them cannot do a
+   * step, for whatever reason, `#cursor` takes over.
+   */
+  #first: LevelCursor<Uint8Array> | null = null;
+  #names: LevelCursor<string> | null = null;
+  /** Finds the first key above a range that is read in reverse; see `#verifyApproach`. */
+  #above: LevelCursor<Uint8Array> | null = null;
   readonly #options: IterateOptions;
   readonly #host: IteratorHost;
   /** The part of the range that no step has passed yet. */
   #rest: KeyRange;
-  /** Whether `#rest` may end before the range of the binding's iterator does. */
+  /** The last key that a step has returned since the last seek. */
+  #last: Uint8Array | null = null;
+  /** Whether `#rest` may end before the range of the cursors does. */
   #isNarrowed = false;
-  /** Maximum size of the binding's copy of the last rows. `close` does not free this copy. */
-  #copiedBytes = 0;
+  /** The error of a failed step, after which the position is unknown until the next seek. */
+  #error: Error | null = null;
+  #step: Promise<unknown> | null = null;
   #isOpen = true;
 
   constructor(host: IteratorHost, range: KeyRange, options: IterateOptions) {
     this.#host = host;
     this.#rest = range;
     this.#options = options;
-    const { reverse = false, keysOnly, namesAfter } = options;
-    const open = <Key>(keyEncoding: "view" | typeof textKeys, snapshot: Snapshot) =>
-      host.level.iterator<Key, Key>({
-        snapshot,
-        gte: range.gte as Key,
-        lt: range.lt as Key,
-        reverse,
-        keyEncoding: keyEncoding as string,
-        values: keysOnly !== true,
-        // The binding would make an empty buffer for each value that it leaves out.
-        valueEncoding: keysOnly === true ? "utf8" : "view",
-        highWaterMarkBytes: stepBytesMax,
-      });
-    this.#iterator = atThisMoment(host.level, (snapshot) => {
+    const { level, verifier } = host;
+    const { reverse, keysOnly, namesAfter, firstCount } = options;
+    const how = { range, reverse, keysOnly };
+    this.#cursor = atThisMoment(level, (snapshot) => {
       if (namesAfter !== undefined && (namesAfter.at(-1) ?? 0) < 0x80) {
-        this.#names = new LevelNames(open<string>(textKeys, snapshot), namesAfter);
+        this.#names = new LevelCursor(level, snapshot, { ...how, asText: true });
       }
-      return open<Uint8Array>("view", snapshot);
+      if (firstCount !== undefined) {
+        this.#first = new LevelCursor(level, snapshot, { ...how, rowsMax: firstCount });
+      }
+      if (reverse === true && verifier !== null) {
+        const above = { gte: range.lt, lt: allKeys.lt };
+        this.#above = new LevelCursor(level, snapshot, { range: above, keysOnly: true });
+      }
+      return new LevelCursor(level, snapshot, how);
     });
   }
 
@@ -77,114 +78,195 @@ export class LevelIterator implements DatabaseIterator {
     assert(this.#options.reverse !== true, "only an ascending iterator seeks");
     // Verifying first spares LevelDB bytes on which it would abort the process.
     this.#host.verifier?.verifyRange({ gte: part.gte, lt: keyAfter(part.gte) });
-    this.#iterator.seek(part.gte);
+    this.#cursor.seek(part.gte);
     this.#rest = part;
+    this.#last = null;
+    this.#error = null;
     this.#isNarrowed = true;
   }
 
   next(count: number): Promise<readonly DatabasePair[]> {
-    return this.#step(
-      count,
-      (rows) => this.#read(rows),
-      ([key]) => key,
-    );
+    return this.#run(() => this.#nextPairs(count));
   }
 
   nextNames(count: number): Promise<readonly string[]> {
-    return this.#step(
-      count,
-      (rows) => this.#readNames(rows),
-      (name) => this.#keyOf(name),
-    );
+    return this.#run(() => this.#nextNames(count));
   }
 
-  /** Reads rows, and verifies the blocks behind them. */
-  async #step<Row>(
-    count: number,
-    read: (count: number) => Promise<readonly Row[]>,
-    keyOf: (row: Row) => Uint8Array,
-  ): Promise<readonly Row[]> {
-    const { verifier, health } = this.#host;
-    const { gte, lt } = this.#rest;
-    if (Buffer.compare(gte, lt) >= 0) {
-      return [];
+  async close(): Promise<void> {
+    if (this.#step !== null) {
+      await Promise.allSettled([this.#step]);
     }
-    const isDamaged = verifier !== null && verifier.lost.all.length > 0;
-    if (isDamaged && this.#options.reverse !== true) {
-      verifier.lost.refuse({ gte, lt: keyAfter(gte) });
-    }
-    let rows: readonly Row[] = [];
-    try {
-      // LevelDB looks one record beyond the range. If that fails, the binding drops the whole step.
-      rows = await read(isDamaged ? 1 : count);
-    } catch (error) {
-      verifier?.verifyAgain(this.#rest);
-      if (!isDamaged || storeFailure("reading", error).code !== "corrupt") {
-        throw health.poison("reading from", error);
+    for (const cursor of [this.#first, this.#names, this.#above, this.#cursor]) {
+      if (cursor !== null) {
+        await cursor.close();
       }
     }
-    if (this.#isNarrowed) {
-      rows = rows.filter((row) => Buffer.compare(keyOf(row), lt) < 0);
+    this.#isOpen = false;
+  }
+
+  async #run<Row>(read: () => Promise<readonly Row[]>): Promise<readonly Row[]> {
+    if (this.#error !== null) {
+      throw this.#error;
     }
-    const last = rows.at(-1);
-    verifier?.verifyRange(this.#pass(last === undefined ? undefined : keyOf(last)));
-    return rows;
-  }
-
-  /** Returns the keys that a step has passed. It ended with `last`, or at the end of the range. */
-  #pass(last: Uint8Array | undefined): KeyRange {
-    const rest = this.#rest;
-    // A damaged key can be out of order. Then it does not show how far the step has come.
-    if (last === undefined || !overlaps(rest, { gte: last, lt: keyAfter(last) })) {
-      return rest;
+    if (Buffer.compare(this.#rest.gte, this.#rest.lt) >= 0) {
+      return [];
     }
-    const isReverse = this.#options.reverse === true;
-    const border = isReverse ? new Uint8Array(last) : keyAfter(last);
-    const below = { gte: rest.gte, lt: border };
-    const above = { gte: border, lt: rest.lt };
-    this.#rest = isReverse ? below : above;
-    return isReverse ? above : below;
+    const step = read();
+    this.#step = step;
+    this.#host.steps.add(step);
+    try {
+      return await step;
+    } catch (error) {
+      this.#error = error as Error;
+      throw error;
+    } finally {
+      this.#step = null;
+      this.#host.steps.delete(step);
+    }
   }
 
-  async #read(count: number): Promise<readonly DatabasePair[]> {
-    const read = await this.#iterator.nextv(count);
-    const pairs: DatabasePair[] =
-      this.#options.keysOnly === true ? read.map(([key]) => [key, noBytes]) : read;
-    const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
-    this.#copiedBytes = Math.max(this.#copiedBytes, bytes + count * rowSlotBytes);
-    return pairs;
+  async #nextPairs(count: number): Promise<readonly DatabasePair[]> {
+    const read = this.#readPairs(count);
+    const pairs = await (this.#above === null ? read : this.#verifyApproach(this.#above, read));
+    this.#pass(pairs.at(-1)?.[0]);
+    const { keysOnly } = this.#options;
+    return keysOnly === true ? pairs.map(([key]) => [key, noBytes]) : (pairs as DatabasePair[]);
   }
 
-  async #readNames(count: number): Promise<readonly string[]> {
+  async #nextNames(count: number): Promise<readonly string[]> {
+    const prefix = this.#options.namesAfter ?? noBytes;
     if (this.#names !== null) {
-      const names = await this.#names.next(count);
-      const bytes = names?.reduce((sum, name) => sum + name.length, 0) ?? stepBytesMax;
-      this.#copiedBytes = Math.max(this.#copiedBytes, bytes + 2 * count * rowSlotBytes);
+      const rows = await this.#tryFast(this.#names, count);
+      const names = rows && namesOf(rows, prefix);
       if (names !== null) {
-        this.#lastName = names.at(-1) ?? this.#lastName;
+        const last = names.slice(-1).map((name) => Buffer.from(name, "latin1"));
+        this.#pass(last.length === 0 ? undefined : Buffer.concat([prefix, ...last]));
         return names;
       }
       await this.#names.close();
       this.#names = null;
-      if (this.#lastName !== null) {
-        // That key exists, so the seek need not pass deleted ones.
-        this.#iterator.seek(this.#keyOf(this.#lastName));
-        await this.#read(1);
+    }
+    return (await this.#nextPairs(count)).map(([key]) => latin1Of(key.subarray(prefix.length)));
+  }
+
+  /** Returns confirmed rows, or null if `#cursor` must read them. */
+  async #tryFast<Form extends Uint8Array | string>(cursor: LevelCursor<Form>, count: number) {
+    if (this.#isDamaged || this.#isNarrowed) {
+      return null;
+    }
+    try {
+      const rows = await cursor.read(count, this.#last);
+      await cursor.confirm();
+      return rows;
+    } catch {
+      return null;
+    }
+  }
+
+  /** Returns confirmed pairs. */
+  async #readPairs(count: number): Promise<CursorRow<Uint8Array>[]> {
+    const first = this.#first;
+    if (first !== null) {
+      const pairs = count === this.#options.firstCount ? await this.#tryFast(first, count) : null;
+      this.#first = null;
+      await first.close();
+      if (pairs !== null) {
+        return pairs;
       }
     }
-    const start = this.#options.namesAfter?.length;
-    return (await this.#read(count)).map(([key]) => latin1Of(key.subarray(start)));
+    const { verifier } = this.#host;
+    const { gte, lt } = this.#rest;
+    const isReverse = this.#options.reverse === true;
+    const isDamaged = this.#isDamaged;
+    if (isDamaged && !isReverse) {
+      verifier?.lost.refuse({ gte, lt: keyAfter(gte) });
+    }
+    let pairs: CursorRow<Uint8Array>[] = [];
+    try {
+      // LevelDB looks one record beyond the range. If that fails, the binding drops the whole step.
+      pairs = await this.#cursor.read(isDamaged ? 1 : count, this.#last);
+    } catch (error) {
+      verifier?.verifyAgain(this.#rest);
+      this.#checkHarmless(error, isDamaged, this.#rest);
+    }
+    if (this.#isNarrowed) {
+      pairs = pairs.filter(([key]) => Buffer.compare(key, lt) < 0);
+    }
+    try {
+      await this.#cursor.confirm();
+    } catch (error) {
+      const { passed } = this.#split(pairs.at(-1)?.[0]);
+      verifier?.verifyAgain(passed);
+      // To confirm, the cursor has also read at the end of the database.
+      const end = isReverse ? instanceKey : allKeys.lt;
+      verifier?.findDamage({ gte: end, lt: keyAfter(end) });
+      this.#checkHarmless(error, this.#isDamaged, passed);
+    }
+    return pairs;
   }
 
-  #keyOf(name: string): Uint8Array {
-    return Buffer.concat([this.#options.namesAfter ?? noBytes, Buffer.from(name, "latin1")]);
+  get #isDamaged(): boolean {
+    return (this.#host.verifier?.lost.all.length ?? 0) > 0;
   }
 
-  async close(): Promise<void> {
-    await this.#names?.close();
-    await this.#iterator.close();
-    this.#isOpen = false;
-    reportNativeGarbage(this.#copiedBytes);
-    this.#copiedBytes = 0;
+  /**
+   * Stops the database, unless damage outside of the verified keys explains the error. LevelDB
+   * reports only one error, which could hide that it has skipped a table with these keys.
+   */
+  #checkHarmless(error: unknown, isDamaged: boolean, verified: KeyRange): void {
+    const { verifier, health } = this.#host;
+    if (!isDamaged || storeFailure("reading", error).code !== "corrupt") {
+      throw health.poison("reading from", error);
+    }
+    try {
+      verifier?.checkOpening(verified);
+    } catch (hidden) {
+      throw health.poison("reading from", hidden);
+    }
+  }
+
+  /**
+   * To begin in reverse, LevelDB goes up to the first key above the range, and turns back there. A
+   * damaged key among the deleted ones on this way may be out of order, and then hides its level.
+   */
+  async #verifyApproach<T>(above: LevelCursor<Uint8Array>, step: Promise<T>): Promise<T> {
+    const gte = this.#rest.lt;
+    const [found] = await Promise.allSettled([above.read(1, null), step]);
+    this.#above = null;
+    await above.close();
+    const key = found.status === "fulfilled" ? found.value[0]?.[0] : undefined;
+    this.#host.verifier?.verifyRange({ gte, lt: key === undefined ? allKeys.lt : keyAfter(key) });
+    return step;
+  }
+
+  /** Verifies and passes the keys of a step, which has ended with `last` or with the range. */
+  #pass(last: Uint8Array | undefined): void {
+    const { passed, rest } = this.#split(last);
+    this.#host.verifier?.verifyRange(passed);
+    this.#rest = rest;
+    // The caller may change the key.
+    this.#last = last === undefined ? this.#last : new Uint8Array(last);
+  }
+
+  #split(last: Uint8Array | undefined): Record<"passed" | "rest", KeyRange> {
+    const { gte, lt } = this.#rest;
+    if (last === undefined) {
+      return { passed: this.#rest, rest: { gte: lt, lt } };
+    }
+    // A damaged key can be out of order. Then it does not show how far the step has come.
+    if (!overlaps(this.#rest, { gte: last, lt: keyAfter(last) })) {
+      throw this.#outOfOrder();
+    }
+    const isReverse = this.#options.reverse === true;
+    const border = isReverse ? new Uint8Array(last) : keyAfter(last);
+    const below = { gte, lt: border };
+    const above = { gte: border, lt };
+    return isReverse ? { passed: above, rest: below } : { passed: below, rest: above };
+  }
+
+  #outOfOrder(): Error {
+    this.#host.verifier?.verifyAgain(this.#rest);
+    return this.#host.health.poison("reading from", new Error("Corruption: keys are out of order"));
   }
 }

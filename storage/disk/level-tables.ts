@@ -1,4 +1,5 @@
 import type { KeyRange } from "./database.ts";
+import { allKeys } from "./key-ranges.ts";
 import type { Level } from "./level.ts";
 import { type LevelWrites, unusedKeyAfter } from "./level-writes.ts";
 
@@ -37,7 +38,7 @@ export class LevelTables {
   }
 
   /** Removes deleted and overwritten data from the disk. Needs room for a copy of the range. */
-  async compact(range: KeyRange = { gte: firstKey, lt: lastKey }): Promise<void> {
+  async compact(range: KeyRange = { gte: firstKey, lt: allKeys.lt }): Promise<void> {
     await this.#host.writes.compact(range);
     await this.#host.freed();
   }

@@ -62,6 +62,10 @@ export interface ReadVerifier {
   verifyRange(range: KeyRange): void;
   /** Like `verifyRange`, but also for blocks that were just verified. Call it after an error. */
   verifyAgain(range: KeyRange): void;
+  /** Like `verifyAgain`, but only adds the damage to `lost`, and does not throw for it. */
+  findDamage(range: KeyRange): void;
+  /** Throws the error of the file system if a table with keys of the range cannot be opened. */
+  checkOpening(range: KeyRange): void;
   /** Resolves when the space of the tables that compactions have replaced is free. */
   idle(): Promise<void>;
   close(): Promise<void>;

@@ -5,6 +5,7 @@ import { LevelDatabase } from "../disk/level-database.ts";
 import { logsIn } from "../disk/log-space.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
 import { allKeys } from "../disk/key-ranges.ts";
+import { endKey } from "../disk/keys.ts";
 import { spanOf } from "./held-tables.ts";
 import { readLevelLog } from "./level-log.ts";
 import { dropTables, type LevelManifest, readManifest, restoreCurrent } from "./level-manifest.ts";
@@ -53,6 +54,12 @@ export async function checkStore(
     return true;
   }
   const tables = damaged.map(({ table }) => table);
+  const end = tables.find(({ smallest }) => Buffer.compare(smallest, endKey) === 0);
+  if (end !== undefined) {
+    await withRepairLock(store, manifest, () => dropTables(manifest, [end]));
+    damage.repaired(`${tablePath(store, end)} was damaged, but had no data and is written again`);
+    return checkStore(store, damage, progress, verifier);
+  }
   const spans = tables.map((table) => spanOf([table]));
   const mustKeep = await damage.mustKeep(spans);
   // If another process has opened the store in the meantime, a missing table is no damage.

@@ -1,4 +1,4 @@
-import { existsSync } from "node:fs";
+import { closeSync, existsSync, openSync } from "node:fs";
 import type { KeyRange } from "../disk/database.ts";
 import { isUnreadable, StoreFailure, storeFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
@@ -103,10 +103,30 @@ export class TableVerifier implements ReadVerifier {
 
   verifyRange(range: KeyRange): void {
     this.#verifyRange(range, this.#begin(trustMs));
+    this.lost.refuse(range);
   }
 
   verifyAgain(range: KeyRange): void {
+    this.findDamage(range);
+    this.lost.refuse(range);
+  }
+
+  findDamage(range: KeyRange): void {
     this.#verifyRange(range, this.#begin(-Infinity));
+  }
+
+  checkOpening(range: KeyRange): void {
+    for (const table of this.#tables.around(range).filter((each) => mayHaveKeys(each, range))) {
+      try {
+        closeSync(openSync(this.#nameOf(table), "r"));
+      } catch (error) {
+        // A compaction may just have replaced the table.
+        this.#tables.follow();
+        if (this.#tables.table(table.number) !== null) {
+          throw error;
+        }
+      }
+    }
   }
 
   #begin(ageMsMax: number): CheckTime {
@@ -121,7 +141,6 @@ export class TableVerifier implements ReadVerifier {
     for (const table of [...this.#tables.around(range), ...retired]) {
       this.#verify(table, range, time);
     }
-    this.lost.refuse(range);
   }
 
   /** Adds all damaged blocks of a table to `lost`. May be called before `attach`. */

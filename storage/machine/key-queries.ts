@@ -410,10 +410,11 @@ export class KeyQueries {
     take: (row: StateRow) => boolean,
   ): Promise<boolean> {
     const isVisible = this.#options.arcs.visible();
+    let count = Math.min(rowsPerStep, range.limit + 1);
     const scan = this.#store.scan(range.table, range.start, range.end, isVisible, {
       reverse: range.reverse === true,
+      firstCount: count,
     });
-    let count = Math.min(rowsPerStep, range.limit + 1);
     try {
       for (;;) {
         const rows = await scan.next(count);
@@ -524,7 +525,7 @@ const heldLocksMax = 250;
  */
 const rowsPerStep = 1024;
 /** Number of keys that a count reads at a time. Other requests run between these steps. */
-const countedPerStep = 1024;
+const countedPerStep = 2048;
 const noBytes = new Uint8Array(0);
 
 /** Returns whether the row of a lock matches the `lane` of a query. */

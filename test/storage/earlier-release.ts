@@ -8,7 +8,7 @@ import { temporaryDirectory } from "../support/temporary.ts";
 /** Opens a database of a stopped node with the binding alone, which still offers snapshots. */
 export async function withBinding(store: string, use: (level: Level) => Promise<void>) {
   const encodings = { keyEncoding: "view", valueEncoding: "view" };
-  const level = new Level<Uint8Array, Uint8Array>(store, {
+  const level = new Level(store, {
     ...encodings,
     writeBufferSize: 2 ** 24,
   });

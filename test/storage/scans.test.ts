@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { after, describe, it } from "node:test";
 import fc from "fast-check";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
-import { LevelNames } from "../../storage/disk/level-names.ts";
+import { LevelCursor } from "../../storage/disk/level-cursor.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import type { ScanQuery } from "../../storage/commands/queries.ts";
@@ -254,12 +254,13 @@ it("LevelDB returns names after a prefix of any bytes, and makes buffers only if
     await batch.write(false);
     const range = { gte: prefix, lt: Buffer.of(prefix.readUInt8() + 1) };
     const iterator = database.iterate(range, { keysOnly: true, namesAfter: prefix });
-    const { mock } = context.mock.method(LevelNames.prototype, "next");
+    const { mock } = context.mock.method(LevelCursor.prototype, "read");
     for (const name of [...names, undefined]) {
       assert.equal((await iterator.nextNames?.(1))?.[0], name);
     }
-    const asText = await Promise.all(mock.calls.map(({ result }) => result));
-    assert.deepEqual(asText, prefix.at(-1) === 1 ? [["a"], null] : []);
+    const steps = await Promise.all(mock.calls.map(({ result }) => result));
+    const asText = steps.flat().filter(([key]) => typeof key === "string");
+    assert.equal(asText.length, prefix.at(-1) === 1 ? 2 : 0);
     mock.restore();
     await iterator.close();
   }
