@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { nodeFlags } from "../../scripts/lib/local-cluster.ts";
+import { bindingOf } from "../support/binding.ts";
 import { isReady } from "../support/cluster-view.ts";
 import { freePorts } from "../support/cluster.ts";
 import { until } from "../support/eventually.ts";
@@ -44,6 +45,7 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
       const [cwd, prefix] = [join(folder, `home-${at}`), join(folder, `prefix-${at}`)];
       await npm(await emptyProject(cwd), "install", "--global", "--prefix", prefix, source);
       const global = { command: join(prefix, "bin/flotilla"), cwd, env: shellWith() };
+      assert.deepEqual(bindingOf(join(prefix, "lib/node_modules/flotilla")), bindingOf(root));
       const url = await tryEverything(inner, global);
       const help = await invoke(global, "start", "--help");
       assert.deepEqual(await missingPages(join(prefix, "lib/node_modules/flotilla"), help), []);
@@ -54,8 +56,9 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
     });
     if (triesAll) {
       await context.test(`from ${what}, in a project`, async (inner) => {
-        const cwd = await emptyProject(join(folder, `project-${at}`));
+        const cwd = await projectWithOtherBinding(join(folder, `project-${at}`));
         await npm(cwd, "install", source);
+        assert.deepEqual(bindingOf(join(cwd, "node_modules/flotilla")), bindingOf(root));
         const local = { command: join(cwd, "node_modules/.bin/flotilla"), cwd, env: shellWith() };
         await tryImport(local, await tryEverything(inner, local));
         await tryTesting(inner, local);
@@ -63,6 +66,44 @@ test("Flotilla works outside of its repository", { timeout: 8 * limits.jobMs }, 
     }
   }
 });
+
+test("a project's own binding of LevelDB does not replace the tested one", async (context) => {
+  const cwd = await projectWithOtherBinding(await temporaryDirectory(context));
+  // This tarball lacks dist/ and all other dependencies, which take minutes.
+  const { dependencies, bundleDependencies } = JSON.parse(
+    await readFile(join(root, "package.json"), "utf8"),
+  );
+  const source = await emptyProject(join(cwd, "source"), {
+    name: "flotilla",
+    version: "0.0.0",
+    bundleDependencies: bundleDependencies.filter((name: string) => name === "level"),
+    dependencies: { level: dependencies.level },
+  });
+  const { packages } = JSON.parse(await readFile(join(root, "package-lock.json"), "utf8"));
+  for (const path of Object.keys(packages).filter((each) => packages[each].inBundle)) {
+    await cp(join(root, path), join(source, path), { recursive: true });
+  }
+  await npm(cwd, "install", join(source, (await npm(source, "pack", "-s")).trim()));
+  assert.deepEqual(bindingOf(join(cwd, "node_modules/flotilla")), bindingOf(root));
+  const program = `await new (require("level").Level)("store").put("key", "value")`;
+  await runWell(process.execPath, ["--eval", `(async () => ${program})()`], {
+    cwd: join(cwd, "node_modules/flotilla"),
+    timeoutMs: limits.jobMs,
+  });
+});
+
+/** Creates a project with later releases of the binding, which `level` admits and which throw. */
+async function projectWithOtherBinding(folder: string): Promise<string> {
+  const project = await emptyProject(folder);
+  const tarballs: string[] = [];
+  for (const name of ["classic-level", "abstract-level"]) {
+    const source = await emptyProject(join(folder, name), { name, version: "3.99.0" });
+    await writeFile(join(source, "index.js"), 'throw new Error("this is not the tested binding");');
+    tarballs.push(join(source, (await npm(source, "pack", "-s")).trim()));
+  }
+  await npm(project, "install", ...tarballs);
+  return project;
+}
 
 /** Creates a repository with the files of this checkout, also those that are not committed. */
 async function commitWorkingFiles(clone: string): Promise<string> {

@@ -2,12 +2,17 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { allKeys } from "../../storage/disk/key-ranges.ts";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
+import { bindingOf } from "../support/binding.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 
-/* The properties of LevelDB's binding on which storage/disk/level-moment.ts relies. */
+/* The properties of LevelDB's binding on which storage/disk relies. */
+
+const root = join(import.meta.dirname, "../..");
+const tested = { level: "10.0.0", "classic-level": "3.0.0", "abstract-level": "3.1.1" };
 
 const require = createRequire(createRequire(import.meta.url).resolve("level"));
 const binding = require("classic-level/binding.js") as Record<
@@ -74,15 +79,27 @@ function spy(context: TestContext, observe: Observer, prepare = (): unknown => n
 }
 
 test("the binding is the one whose source was read", () => {
-  const advice = "check level-moment.ts against the new source, and then change this test";
-  assert.equal(
-    (require("classic-level/package.json") as { version: string }).version,
-    "3.0.0",
-    advice,
-  );
+  const advice =
+    "check level.ts, level-moment.ts and level-cursor.ts against the new source, and then change this test";
+  assert.deepEqual(bindingOf(root), tested, advice);
   const source = readFileSync(require.resolve("classic-level/binding.cc"), "utf8");
   // Iterators, `get`, `has` and `getMany` open a snapshot unless they are given one.
   assert.equal(source.match(/implicitSnapshot_ = database_?->NewSnapshot/g)?.length, 3, advice);
+});
+
+test("every package has its own copy of that binding", () => {
+  const read = (name: string) => JSON.parse(readFileSync(join(root, name), "utf8"));
+  // npm puts these into the tarball, also into the one that it makes of a git URL.
+  assert.ok(read("package.json").bundleDependencies.includes("level"));
+  // The Debian package and the image get what the lock file says.
+  const { packages } = read("package-lock.json");
+  for (const [name, version] of Object.entries(tested)) {
+    const copies = Object.keys(packages).filter((path) => path.endsWith(`node_modules/${name}`));
+    assert.deepEqual(
+      copies.map((path) => [packages[path].version, packages[path].inBundle, packages[path].dev]),
+      [[version, true, undefined]],
+    );
+  }
 });
 
 test("every snapshot ends in the step that opens it, and the binding opens none", async (context) => {
