@@ -247,7 +247,7 @@ export class Caller {
     const signal = options.signal ?? undefined;
     const signals = signal === undefined ? [closing] : [signal, closing];
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
-    const rounds = new Rounds(this.endpoints, waitEndMs !== null);
+    const rounds = new Rounds(this.endpoints, waitEndMs);
     const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
     let mayCombine = this.combines && request.mayCombine === true;
     let hasKey = false;

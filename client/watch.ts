@@ -4,7 +4,7 @@ import type { LoadOptions } from "./calls/options.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { stoppableRuns } from "./calls/ending.ts";
 import { foreignAnswer } from "./calls/miss.ts";
-import { limitedPauseMs } from "./calls/rounds.ts";
+import { isFull, limitedPauseMs, pauseWhileFullMs, spread } from "./calls/rounds.ts";
 import type { Endpoint } from "./endpoints.ts";
 import {
   FlotillaError,
@@ -16,6 +16,7 @@ import {
 import { signalsOf } from "./large/attempts.ts";
 import { loadPatiently } from "./large/load.ts";
 import { parseEvents, type ServerSentEvent } from "./server-sent-events.ts";
+import { Setbacks } from "./setbacks.ts";
 import { after, now, sleep, unlessAborted } from "./time.ts";
 import { TlsError } from "./transport.ts";
 import { keyBytes, textOf, type Entry, type Key } from "./values.ts";
@@ -93,6 +94,8 @@ interface Watching {
   /** Aborted when the watch ends, for whatever reason. */
   readonly signal: AbortSignal;
   readonly reporter: ConnectionReporter;
+  /** Whether the program listens to `reporter`, and so waits for nodes however long it takes. */
+  readonly hasListener: boolean;
   /** Returns whether the watch goes on after an error that would end a plain one. */
   readonly outlasts: (error: unknown) => boolean;
   /** Whether any node has answered a request of this watch. */
@@ -102,6 +105,8 @@ interface Watching {
   /** The id of the last event, after which the next connection continues. */
   position: string | undefined;
   isSynced: boolean;
+  /** The error of a node of this round that had no room, and the number of such rounds before. */
+  full: { refusal: unknown; readonly rounds: number };
 }
 
 /**
@@ -109,12 +114,12 @@ interface Watching {
  * after the last received event. Therefore, no change is lost or reported twice.
  *
  * If no node has ever answered this client, its addresses may be wrong. The watch then rejects
- * after the client's time limit. With `waitsForNodes`, it keeps trying.
+ * after the client's time limit. With `hasListener`, it keeps trying.
  */
 export function watch(
   caller: Caller,
   options: WatchOptions,
-  waitsForNodes = options.onConnection !== undefined,
+  hasListener = options.onConnection !== undefined,
   outlasts: Watching["outlasts"] = () => false,
 ): AsyncGenerator<WatchEvent> {
   const start = (signal: AbortSignal) => {
@@ -125,13 +130,15 @@ export function watch(
       options,
       signal,
       reporter,
+      hasListener,
       outlasts,
       hasAnswered: false,
       isInDoubt: false,
       position: options.after,
       isSynced: options.after !== undefined,
+      full: { refusal: null, rounds: 0 },
     };
-    return follow(watching, waitsForNodes ? Infinity : now() + caller.timeoutMs);
+    return follow(watching, hasListener ? Infinity : now() + caller.timeoutMs);
   };
   return stoppableRuns(signalsOf(caller, options), start, () => {});
 }
@@ -152,6 +159,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       for await (const events of receive(watching, endpoint)) {
         if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
+          watching.full = { refusal: null, rounds: 0 };
           best = null;
           tried.clear();
         }
@@ -168,29 +176,62 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (!isTemporary(error) && !watching.outlasts(error)) {
         throw error;
       }
-      if (await waitIfLimited(error, failures, signal)) {
+      const code = error instanceof FlotillaError ? error.code : "unreachable";
+      const message = `${endpoint.url}: ${messageOf(error)}`;
+      best = moreInformative<FailureDetails>(best, { code, message });
+      if (hasCode(error, "rate_limited")) {
+        // The node works, so the watch stays there.
+        reporter.failed(message);
+        printRefusal(watching, error);
+        await sleep(limitedPauseMs(error.problem["retry_after_ms"], failures), signal);
         continue;
       }
-      const message = `${endpoint.url}: ${messageOf(error)}`;
       // An error with a code of the API comes from a node, for example from one that is starting.
-      watching.hasAnswered ||= error instanceof FlotillaError && error.code !== "bad_answer";
+      watching.hasAnswered ||= error instanceof FlotillaError && code !== "bad_answer";
       misfits = error instanceof TlsError && giveUpMs !== Infinity ? misfits + 1 : 0;
       const isOver = now() >= giveUpMs || misfits >= caller.endpoints.urls.length;
       if (!watching.hasAnswered && !caller.endpoints.hasAnswered && isOver) {
         throw new NotDoneError({ code: "unreachable", message, cause: error });
       }
-      const code = error instanceof FlotillaError ? error.code : "unreachable";
-      watching.isInDoubt ||= code === "no_leader";
-      best = moreInformative<FailureDetails>(best, { code, message });
-      // From now on, changes may happen in another cluster.
-      reporter[code === "writes_closed" ? "lost" : "failed"](best.message);
-      caller.endpoints.failed(endpoint);
+      if (isFull(code)) {
+        // Other calls still have room on this node, so they need not avoid it.
+        watching.full.refusal = error;
+        reporter.failed(message);
+      } else {
+        watching.isInDoubt ||= code === "no_leader";
+        // From now on, changes may happen in another cluster.
+        reporter[code === "writes_closed" ? "lost" : "failed"](best.message);
+        caller.endpoints.failed(endpoint);
+      }
     }
     tried.add(endpoint);
     if (!isEnded() && tried.size >= caller.endpoints.urls.length) {
       tried.clear();
-      await sleep(Math.min(pauseMsMax, pauseMsMin * 2 ** failures), signal);
+      await sleep(endRound(watching, failures), signal);
     }
+  }
+}
+
+/** Ends a round in which all nodes have failed. Returns the pause before the next one. */
+function endRound(watching: Watching, failures: number): number {
+  const { refusal, rounds } = watching.full;
+  if (refusal === null) {
+    return spread(Math.min(pauseMsMax, pauseMsMin * 2 ** failures));
+  }
+  printRefusal(watching, refusal);
+  watching.full = { refusal: null, rounds: rounds + 1 };
+  return pauseWhileFullMs(rounds);
+}
+
+/** The printed refusals of each client, which may have thousands of refused watches. */
+const refusals = new WeakMap<Caller, Setbacks>();
+
+/** Prints why a watch is refused, unless the program has a listener that gets the reason. */
+function printRefusal({ caller, hasListener }: Watching, error: unknown): void {
+  if (!hasListener) {
+    const printed = refusals.get(caller) ?? new Setbacks("a watch");
+    refusals.set(caller, printed);
+    printed.report(error);
   }
 }
 
@@ -224,15 +265,6 @@ async function* runsOf(watching: Watching, events: readonly ServerSentEvent[]) {
     }
   }
   yield run;
-}
-
-/** Resolves to whether the error is the user's limit. The node works, so the watch stays there. */
-async function waitIfLimited(error: unknown, earlier: number, signal: AbortSignal) {
-  if (!hasCode(error, "rate_limited")) {
-    return false;
-  }
-  await sleep(limitedPauseMs(error.problem["retry_after_ms"], earlier), signal);
-  return true;
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */

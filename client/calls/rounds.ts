@@ -12,12 +12,33 @@ const upgradeMs = 2000;
 /** A wait that is refused after this time had a valid token, which has expired. */
 const acceptedMsMin = 1000;
 
+/** The pauses of a watch or a wait for which the nodes have no room. */
+const fullPauseMs = { min: 500, max: 8000 };
+
+/** Returns between half and all of a pause, so that clients that fail together do not return so. */
+export function spread(ms: number): number {
+  return ms * (0.5 + Math.random() / 2);
+}
+
+/** Returns whether an error says that a node works, but has no room for a request. */
+export function isFull(code: string): boolean {
+  return code === "client_limit" || code === "too_many_watchers" || code === "overloaded";
+}
+
+/**
+ * Returns the pause of a watch or a wait after `earlier` rounds in which no node had room. Others
+ * may keep the room for hours, and thousands may have been refused together.
+ */
+export function pauseWhileFullMs(earlier: number): number {
+  return spread(Math.min(fullPauseMs.max, fullPauseMs.min * 2 ** earlier));
+}
+
 /**
  * Returns the pause after the error `rate_limited`. It grows with the number of `earlier` refusals,
  * because many waiting calls are told the same time.
  */
 export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
-  const growingMs = Math.min(pauseMsMax, pauseMsMin * 2 ** earlier) * (0.5 + Math.random() / 2);
+  const growingMs = spread(Math.min(pauseMsMax, pauseMsMin * 2 ** earlier));
   return Math.max(growingMs, (Number(retryAfterMs) || 0) * (1 + Math.random() / 5));
 }
 
@@ -61,17 +82,21 @@ export class Rounds {
   /** The nodes that have failed in this round. */
   readonly tried = new Set<Endpoint>();
   readonly #endpoints: Endpoints;
-  readonly #isWait: boolean;
+  /** The end of the time for which the request may wait. Null if it does not wait. */
+  readonly #waitEndMs: number | null;
   /** The nodes to which the client cannot connect with its settings. */
   #misfits: Set<Endpoint> | null = null;
   #upgradeEndMs: number | null = null;
   #limited = 0;
+  /** Whether a node of this round had no room, and the number of such rounds before it. */
+  #wasFull = false;
+  #fullRounds = 0;
   /** When the call last took a newer token. */
   #renewedMs: number | null = null;
 
-  constructor(endpoints: Endpoints, isWait = false) {
+  constructor(endpoints: Endpoints, waitEndMs: number | null = null) {
     this.#endpoints = endpoints;
-    this.#isWait = isWait;
+    this.#waitEndMs = waitEndMs;
   }
 
   /**
@@ -87,7 +112,8 @@ export class Rounds {
       // A function may return another wrong token each time.
       const lastMs = this.#renewedMs;
       this.#renewedMs = now();
-      return lastMs === null || (this.#isWait && now() - lastMs >= acceptedMsMin) ? 0 : Infinity;
+      const isWait = this.#waitEndMs !== null;
+      return lastMs === null || (isWait && now() - lastMs >= acceptedMsMin) ? 0 : Infinity;
     }
     const count = this.#endpoints.urls.length;
     if (
@@ -99,12 +125,24 @@ export class Rounds {
     if (failure.code === "upgrade_pending" && now() >= (this.#upgradeEndMs ??= now() + upgradeMs)) {
       return Infinity;
     }
+    this.#wasFull ||= isFull(failure.code);
     if (this.tried.add(endpoint).size < count) {
       return 0;
     }
     this.tried.clear();
     this.tried.add(endpoint);
     const pauseMs = Math.min(pauseMsMax, pauseMsMin * 2 ** attempt);
-    return Math.max(pauseMs, Math.min(retryAfterMs, pauseMsMax)) * (0.5 + Math.random() / 2);
+    const usualMs = Math.max(pauseMs, Math.min(retryAfterMs, pauseMsMax));
+    return Math.max(spread(usualMs), this.#pauseOfWait());
+  }
+
+  /** Ends a round. Returns the pause of a wait for which a node had no room, and otherwise 0. */
+  #pauseOfWait(): number {
+    const wasFull = this.#wasFull;
+    this.#wasFull = false;
+    if (!wasFull || this.#waitEndMs === null) {
+      return 0;
+    }
+    return Math.min(pauseWhileFullMs(this.#fullRounds++), this.#waitEndMs - now());
   }
 }

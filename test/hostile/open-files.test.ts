@@ -57,7 +57,9 @@ test("clients cannot use up the files that a node may open", { skip }, async (co
   const callers = Array.from({ length: filesMax }, () => connect(peerPort, "127.0.0.1"));
   sockets.push(...callers.map((socket) => socket.on("error", () => {}).resume()));
   await eventually("the peer port closes surplus connections", limits.stepMs, async () =>
-    callers.filter(({ closed }) => !closed).length === 150 ? true : null,
+    callers.filter(({ closed }) => !closed).length === planFiles(filesMax).peerPort.acceptedMax
+      ? true
+      : null,
   );
 
   sockets.splice(0).forEach((socket) => socket.destroy());

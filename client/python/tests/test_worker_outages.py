@@ -14,6 +14,10 @@ from support import PATIENCE, work
 
 import flotilla
 from flotilla._core import outages
+from flotilla._core.calls import Cluster
+from flotilla._core.errors import Miss
+from flotilla._core.steps import Send
+from flotilla._core.watch import watch
 
 LASTING = {
     *("bad_request", "unknown_parameter", "bad_key", "unauthenticated", "forbidden"),
@@ -200,6 +204,28 @@ def test_a_watch_that_has_begun_outlasts_a_proxy(connect, mock):
         assert [next(events).key, next(events).key] == ["a", "a"]
         with pytest.raises(flotilla.NotDoneError, match="forbidden"):
             next(events)
+
+
+def test_a_refused_watch_is_logged_and_its_pauses_grow(caplog):
+    flow = watch(Cluster(["http://node"], 3600), key="a")
+    refusal = Miss("too_many_watchers", "no room", retryable=True, retry_after=1)
+    pauses = []
+    for _ in range(6):
+        assert isinstance(next(flow), Send)
+        pauses.append(flow.send(refusal).seconds)
+    assert pauses[0] < 2
+    assert all(4 <= pause <= 8 for pause in pauses[3:])
+    assert caplog.text.count("no room (too_many_watchers)") == 1
+
+
+def test_a_wait_for_a_lock_or_a_job_goes_on_after_a_stop(connect, mock):
+    client = connect(mock.url, timeout=PATIENCE)
+    stop = document({"code": "shutting_down", "retryable": True, "applied": "no"}, 503)
+    for claim in client.lock("a", wait=PATIENCE), client.take("q/", wait=PATIENCE):
+        stops = [stop, stop]
+        mock.fault = lambda *_, stops=stops: stops and stops.pop()
+        with claim as held:
+            assert (held.is_held, stops) == (True, [])
 
 
 def test_a_node_that_hands_out_only_single_jobs_gets_single_takes(kind, mock):

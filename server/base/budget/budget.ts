@@ -1,7 +1,8 @@
 import { ServiceError } from "../api/errors.ts";
 import { Slots } from "../runtime/slots.ts";
 import { Line } from "./line.ts";
-import { ConnectionCounts, planFiles } from "./open-files.ts";
+import { ConnectionCounts, type FilePlan, planFiles } from "./open-files.ts";
+import { Share } from "./share.ts";
 
 /** Limits of the memory that a node holds for clients and other nodes; see `MemoryPlan`. */
 export interface BudgetLimits {
@@ -29,22 +30,24 @@ const batchWritesMax = 256;
  * Counts the bytes that a node holds for its owners: client addresses and other nodes. Each owner
  * has a limit of its own, so one owner cannot use up the memory of all. Amounts above 64 KiB may
  * fill only three quarters of a limit, so small requests still succeed when large requests are
- * refused.
+ * refused. Watches and waits leave room for other requests; see `Share`.
  */
 export class Budget {
   readonly #limits: BudgetLimits;
   readonly #accounts = new Map<string, Account>();
   /** The accounts with a waiter for which the node, not the owner, has no room. */
   readonly #stalled = new Set<Account>();
-  #heldBytes = 0;
-  #connections: ConnectionCounts | null = null;
+  readonly #memory: Share;
+  #connections: ConnectionCounts | null;
 
-  constructor(limits: BudgetLimits) {
+  constructor(limits: BudgetLimits, files?: FilePlan) {
     this.#limits = limits;
+    this.#memory = new Share(limits.heldBytesMax);
+    this.#connections = files === undefined ? null : new ConnectionCounts(files);
   }
 
   get heldBytes(): number {
-    return this.#heldBytes;
+    return this.#memory.used;
   }
 
   /** The connections of clients to all ports of the node. */
@@ -66,8 +69,8 @@ export class Budget {
     let account = this.#accounts.get(owner);
     if (account === undefined) {
       account = new Account(bytesMax, {
-        hold: (bytes, share) => this.#hold(bytes, share),
-        release: (bytes) => this.#release(bytes),
+        memory: this.#memory,
+        freed: () => this.#advance(),
         stalled: (stalled) => this.#stalled.add(stalled),
         unused: (unused) => {
           if (this.#accounts.get(owner) === unused) {
@@ -81,15 +84,8 @@ export class Budget {
     return account;
   }
 
-  #hold(bytes: number, share: number): boolean {
-    const fits = this.#heldBytes + bytes <= share * this.#limits.heldBytesMax;
-    this.#heldBytes += fits ? bytes : 0;
-    return fits;
-  }
-
-  #release(bytes: number): void {
-    this.#heldBytes -= bytes;
-    if (bytes > 0 && this.#stalled.size > 0) {
+  #advance(): void {
+    if (this.#stalled.size > 0) {
       // The first account goes to the end, so the accounts take turns at being first.
       const [first, ...others] = this.#stalled;
       this.#stalled.clear();
@@ -99,14 +95,22 @@ export class Budget {
   }
 }
 
-/** The functions of the budget that its accounts call. */
+/** The parts of the budget that its accounts use. */
 interface Pool {
-  hold(bytes: number, share: number): boolean;
-  release(bytes: number): void;
-  /** Asks for a call of `Account.advance` after the next release. */
+  /** The memory of the whole node. */
+  readonly memory: Share;
+  /** Called when the node has got more room. */
+  freed(): void;
+  /** Asks for a call of `Account.advance` after the next `freed`. */
   stalled(account: Account): void;
   /** Called when nobody uses the account and it holds nothing. May be called again later. */
   unused(account: Account): void;
+}
+
+/** Numbers of requests in progress. Those that may go on to wait are counted apart. */
+export interface RequestCounts {
+  short: number;
+  waiting: number;
 }
 
 /** Counts the bytes that a node holds for one owner. */
@@ -118,30 +122,31 @@ export class Account {
    */
   readonly batchWrites = new Slots(batchWritesMax);
   /** Number of the owner's requests in progress. `CallLimits` counts them. */
-  requests = 0;
+  readonly requests: RequestCounts = { short: 0, waiting: 0 };
   /** Number of those requests that are transfers; see `CallLimits.enterTransfer`. */
   transfers = 0;
   /** The owner's requests that wait for their admission; see `CallLimits.take`. */
   readonly arrivals = new Line();
   /** Memory of the owner's resting calls; see `CallLimits.rest`. */
   restingBytes = 0;
-  readonly #bytesMax: number;
+  readonly #memory: Share;
   readonly #pool: Pool;
-  /** The waiters for small amounts, which do not stand behind those for large amounts. */
-  readonly #smallLine = new Line();
-  readonly #largeLine = new Line();
-  #heldBytes = 0;
+  /** Waiters stand in the line of their kind, so none blocks another for which there is room. */
+  readonly #lines = {
+    passing: { small: new Line(), large: new Line() },
+    lasting: { small: new Line(), large: new Line() },
+  };
   #users = 0;
   /** When the owner last reached its limit. */
   #fullAtMs = -Infinity;
 
   constructor(bytesMax: number, pool: Pool) {
-    this.#bytesMax = bytesMax;
+    this.#memory = new Share(bytesMax);
     this.#pool = pool;
   }
 
   get heldBytes(): number {
-    return this.#heldBytes;
+    return this.#memory.used;
   }
 
   /**
@@ -151,23 +156,24 @@ export class Account {
   isTooBusyFor(bodyBytes: number): boolean {
     return (
       bodyBytes > smallBytesMax &&
-      2 * this.#heldBytes > this.#bytesMax &&
+      !this.#memory.fits(0, 0.5) &&
       performance.now() - this.#fullAtMs < retryAfterMs
     );
   }
 
   /**
-   * Counts `bytes`. Returns an error, and counts nothing, if `share` of a limit would be exceeded.
+   * Counts `bytes`. Returns an error, and counts nothing, if they exceed `part` of a limit and
+   * `partOfHeadroom` of its headroom.
    */
-  hold(bytes: number, share = bytes > smallBytesMax ? largePart : 1): ServiceError | null {
-    const largestBytes = (share > 1 ? share : largePart) * this.#bytesMax;
+  hold(bytes: number, part = partFor(bytes), partOfHeadroom = part): ServiceError | null {
+    const largestBytes = (part > 1 ? part : largePart) * this.#memory.max;
     if (bytes > largestBytes) {
       return new ServiceError(
         "body_too_large",
         `the request needs ${bytes} bytes of memory, including the stored values that it rewrites; one request may use ${largestBytes}`,
       );
     }
-    if (this.#heldBytes + bytes > share * this.#bytesMax) {
+    if (!this.#memory.fits(bytes, part, partOfHeadroom)) {
       this.#fullAtMs = performance.now();
       return new ServiceError(
         "client_limit",
@@ -175,50 +181,85 @@ export class Account {
         { retryAfterMs },
       );
     }
-    if (!this.#pool.hold(bytes, share)) {
+    if (!this.#pool.memory.fits(bytes, part, partOfHeadroom)) {
       return new ServiceError("overloaded", "this node has reached its memory limit for requests", {
         retryAfterMs,
       });
     }
-    this.#heldBytes += bytes;
+    this.#memory.used += bytes;
+    this.#pool.memory.used += bytes;
     return null;
   }
 
+  /** Returns the error if held bytes may not become lasting, because a limit is full of such. */
+  lastingRefusal(bytes: number): ServiceError | null {
+    if (!this.#memory.mayLast(bytes)) {
+      return new ServiceError(
+        "client_limit",
+        "the watches and waits of this client fill its memory limit on this node: watch a prefix or several keys at once, or raise the node's --memory-budget",
+        { retryAfterMs },
+      );
+    }
+    if (!this.#pool.memory.mayLast(bytes)) {
+      const detail = "watches and waits fill the memory limit of this node: ask another node";
+      return new ServiceError("overloaded", detail, { retryAfterMs });
+    }
+    return null;
+  }
+
+  /** Counts held bytes as lasting. A negative number undoes that. */
+  addLasting(bytes: number): void {
+    this.#memory.lasting += bytes;
+    this.#pool.memory.lasting += bytes;
+  }
+
   /** Returns the line in which to wait for `bytes`. */
-  lineFor(bytes: number): Line {
-    return bytes > smallBytesMax ? this.#largeLine : this.#smallLine;
+  lineFor(bytes: number, isLasting = false): Line {
+    const { small, large } = isLasting ? this.#lines.lasting : this.#lines.passing;
+    return bytes > smallBytesMax ? large : small;
   }
 
   /** Like `hold`, for a waiter. After false, its line advances when there may be room. */
-  take(bytes: number): boolean {
-    const share = bytes > smallBytesMax ? largePart : 1;
-    if (this.#heldBytes + bytes > share * this.#bytesMax) {
+  take(bytes: number, isLasting = false): boolean {
+    const part = partFor(bytes);
+    const partOfHeadroom = isLasting ? 0 : part;
+    if (!this.#memory.fits(bytes, part, partOfHeadroom)) {
       return false;
     }
-    if (!this.#pool.hold(bytes, share)) {
+    if (!this.#pool.memory.fits(bytes, part, partOfHeadroom)) {
       this.#pool.stalled(this);
       return false;
     }
-    this.#heldBytes += bytes;
+    this.#memory.used += bytes;
+    this.#pool.memory.used += bytes;
     return true;
   }
 
   /** The largest amount that the owner can ever hold at once. */
   get largestBytes(): number {
-    return largePart * this.#bytesMax;
+    return largePart * this.#memory.max;
   }
 
   /** Serves the waiters for which there is room. */
   advance(): void {
-    this.#smallLine.advance();
-    this.#largeLine.advance();
+    const { passing, lasting } = this.#lines;
+    passing.small.advance();
+    lasting.small.advance();
+    passing.large.advance();
+    lasting.large.advance();
+  }
+
+  /** Serves the waiters of all owners, after this owner has made room. */
+  freed(): void {
+    this.#pool.freed();
+    this.advance();
   }
 
   release(bytes: number): void {
-    this.#heldBytes -= bytes;
-    this.#pool.release(bytes);
-    if (this.#smallLine.length + this.#largeLine.length > 0) {
-      this.advance();
+    this.#memory.used -= bytes;
+    this.#pool.memory.used -= bytes;
+    if (bytes > 0) {
+      this.freed();
     }
     this.#reportIfUnused();
   }
@@ -238,33 +279,72 @@ export class Account {
   }
 
   #reportIfUnused(): void {
-    if (this.#users === 0 && this.#heldBytes === 0) {
+    if (this.#users === 0 && this.#memory.used === 0) {
       this.#pool.unused(this);
     }
   }
 }
 
+function partFor(bytes: number): number {
+  return bytes > smallBytesMax ? largePart : 1;
+}
+
 /** Counts the bytes that one request holds, and releases them together. */
 export class Holding {
   readonly #account: Account;
+  readonly #isLasting: boolean;
   #bytes = 0;
+  #lastingBytes = 0;
 
-  constructor(account: Account) {
+  /** With `isLasting`, all bytes are lasting, and none comes from the headroom. */
+  constructor(account: Account, isLasting = false) {
     this.#account = account;
+    this.#isLasting = isLasting;
   }
 
   /** Counts `bytes`. Returns an error, and counts nothing, when a limit would be exceeded. */
-  hold(bytes: number, share?: number): ServiceError | null {
-    const refusal = this.#account.hold(bytes, share);
-    this.#bytes += refusal === null ? bytes : 0;
+  hold(bytes: number, part?: number, partOfHeadroom?: number): ServiceError | null {
+    const refusal = this.#account.hold(bytes, part, this.#isLasting ? 0 : partOfHeadroom);
+    if (refusal === null) {
+      this.#add(bytes);
+    }
     return refusal;
   }
 
   /** Like `hold`, for a waiter; see `Account.take`. */
   take(bytes: number): boolean {
-    const isTaken = this.#account.take(bytes);
-    this.#bytes += isTaken ? bytes : 0;
+    const isTaken = this.#account.take(bytes, this.#isLasting);
+    if (isTaken) {
+      this.#add(bytes);
+    }
     return isTaken;
+  }
+
+  /** Returns the line in which to wait for `take`. */
+  lineFor(bytes: number): Line {
+    return this.#account.lineFor(bytes, this.#isLasting);
+  }
+
+  #add(bytes: number): void {
+    this.#bytes += bytes;
+    if (this.#isLasting) {
+      this.#setLasting(this.#bytes);
+    }
+  }
+
+  /** Counts the bytes that are held now as lasting. Returns an error if there is no room. */
+  last(): ServiceError | null {
+    const refusal = this.#account.lastingRefusal(this.#bytes - this.#lastingBytes);
+    if (refusal === null) {
+      this.#setLasting(this.#bytes);
+      this.#account.freed();
+    }
+    return refusal;
+  }
+
+  #setLasting(bytes: number): void {
+    this.#account.addLasting(bytes - this.#lastingBytes);
+    this.#lastingBytes = bytes;
   }
 
   /**
@@ -280,6 +360,7 @@ export class Holding {
     // A waiter of this holding may be served during the release.
     const bytes = Math.max(0, this.#bytes - keptBytes);
     this.#bytes -= bytes;
+    this.#setLasting(Math.min(this.#lastingBytes, this.#bytes));
     this.#account.release(bytes);
   }
 }

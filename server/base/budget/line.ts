@@ -27,6 +27,9 @@ export class Line {
   }
 
   advance(): void {
+    if (this.#waiters.size === 0) {
+      return;
+    }
     for (const waiter of this.#waiters) {
       if (!waiter.take()) {
         return;

@@ -1,5 +1,6 @@
 import { readFileSync } from "node:fs";
 import { ServiceError } from "../api/errors.ts";
+import { Share } from "./share.ts";
 
 /** Limits that follow from the number of files that the process may have open. */
 export interface FilePlan {
@@ -7,6 +8,8 @@ export interface FilePlan {
   readonly connectionsMax: number;
   /** Maximum number of connections of one client address. */
   readonly clientConnectionsMax: number;
+  /** Number of connections that short requests have although watches and waits fill the limit. */
+  readonly headroom: number;
   /** Maximum number of open tables of the state. */
   readonly tablesMax: number;
   /** Limits of the connections to the peer port; see `TransportLimits`. */
@@ -30,11 +33,15 @@ export function planFiles(filesMax: number = openFilesMax()): FilePlan {
   const forTables =
     filesMax < tableFiles.filesMin ? 0 : Math.min(tableFiles.max, Math.floor(filesMax / 8));
   const connectionsMax = filesMax - reserved - forTables;
+  const headroom = Math.floor(reserved / 8);
+  const strangersMax = Math.floor(reserved / 2) - headroom;
+  const acceptedMax = Math.floor(0.75 * reserved) - headroom;
   return {
+    headroom,
     tablesMax: mappedTablesMax + forTables,
     connectionsMax,
     clientConnectionsMax: Math.floor(connectionsMax / 2),
-    peerPort: { strangersMax: Math.floor(reserved / 2), acceptedMax: Math.floor(0.75 * reserved) },
+    peerPort: { strangersMax, acceptedMax },
   };
 }
 
@@ -54,11 +61,12 @@ function openFilesMax(): number {
 /** Counts the open connections of each client address. */
 export class ConnectionCounts {
   readonly #plan: FilePlan;
-  readonly #ofClient = new Map<string, number>();
-  #total = 0;
+  readonly #ofClient = new Map<string, Share>();
+  readonly #total: Share;
 
   constructor(plan: FilePlan) {
     this.#plan = plan;
+    this.#total = new Share(plan.connectionsMax, plan.headroom);
   }
 
   /**
@@ -66,35 +74,62 @@ export class ConnectionCounts {
    * connects for many clients, so only the limit of all clients applies to it.
    */
   open(client: string, isProxy = false): ServiceError | null {
-    const { connectionsMax, clientConnectionsMax } = this.#plan;
-    const count = this.#ofClient.get(client) ?? 0;
-    if (count >= clientConnectionsMax && !isProxy) {
-      return new ServiceError(
-        "client_limit",
-        `one client may have ${clientConnectionsMax} connections to this node: reuse them, or raise the node's limit of open files (ulimit -Hn)`,
-        { retryAfterMs },
-      );
+    const { clientConnectionsMax, headroom } = this.#plan;
+    const own =
+      this.#ofClient.get(client) ??
+      new Share(isProxy ? Infinity : clientConnectionsMax, headroom / 2);
+    const refusal = this.#refusal(own, (share) => share.fits(1));
+    if (refusal === null) {
+      this.#ofClient.set(client, own);
+      own.used += 1;
+      this.#total.used += 1;
     }
-    if (this.#total >= connectionsMax) {
-      return new ServiceError(
-        "overloaded",
-        `this node has reached its limit of ${connectionsMax} connections: use another node, or raise its limit of open files (ulimit -Hn)`,
-        { retryAfterMs },
-      );
-    }
-    this.#ofClient.set(client, count + 1);
-    this.#total += 1;
-    return null;
+    return refusal;
   }
 
   /** Must be called once for each connection that `open` has counted. */
   close(client: string): void {
-    const count = (this.#ofClient.get(client) ?? 0) - 1;
-    if (count > 0) {
-      this.#ofClient.set(client, count);
-    } else {
+    const own = this.#ofClient.get(client);
+    if (own !== undefined && --own.used === 0) {
       this.#ofClient.delete(client);
     }
-    this.#total -= 1;
+    this.#total.used -= 1;
+  }
+
+  /**
+   * Counts an open connection as lasting, and returns the function that undoes that. Returns an
+   * error if a limit is full of such connections.
+   */
+  last(client: string): ServiceError | (() => void) {
+    // The connection may have closed already.
+    const own = this.#ofClient.get(client) ?? new Share(Infinity);
+    const add = (count: number): void => {
+      own.lasting += count;
+      this.#total.lasting += count;
+    };
+    const refusal = this.#refusal(own, (share) => share.mayLast(1));
+    if (refusal !== null) {
+      return refusal;
+    }
+    add(1);
+    return () => add(-1);
+  }
+
+  #refusal(own: Share, hasRoom: (share: Share) => boolean): ServiceError | null {
+    if (!hasRoom(own)) {
+      return new ServiceError(
+        "client_limit",
+        `one client may have ${own.max} connections to this node: reuse them, or raise the node's limit of open files (ulimit -Hn)`,
+        { retryAfterMs },
+      );
+    }
+    if (!hasRoom(this.#total)) {
+      return new ServiceError(
+        "overloaded",
+        `this node has reached its limit of ${this.#total.max} connections: use another node, or raise its limit of open files (ulimit -Hn)`,
+        { retryAfterMs },
+      );
+    }
+    return null;
   }
 }

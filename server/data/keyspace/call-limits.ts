@@ -1,5 +1,5 @@
 import { type ErrorCode, ServiceError, type ServiceErrorOptions } from "../../base/api/errors.ts";
-import type { Account, Budget, Holding } from "../../base/budget/budget.ts";
+import type { Account, Budget, Holding, RequestCounts } from "../../base/budget/budget.ts";
 
 /** Limits of the requests and watchers that a node serves at the same time. */
 export interface AdmissionLimits {
@@ -18,6 +18,22 @@ export interface CallLoad {
   readonly heldBytes: number;
 }
 
+/**
+ * The kinds of requests, which have different room. A `waiting` request may go on to wait, and a
+ * `keeping` one renews or ends something that its client holds.
+ */
+export type AdmissionKind = "short" | "waiting" | "keeping";
+
+/**
+ * For each kind: the requests that it is counted with, and the parts of a limit and of its headroom
+ * that it may use. A `waiting` request gets some headroom, because it often has no need to wait.
+ */
+const roomOf = {
+  short: { count: "short", part: 1, partOfHeadroom: 1 },
+  waiting: { count: "waiting", part: 1, partOfHeadroom: 0.5 },
+  keeping: { count: "short", part: 1.125, partOfHeadroom: 1.125 },
+} as const;
+
 /** Estimated memory of a request in progress. It covers a body and an answer of up to 8 KiB. */
 export const requestBytes = 16 * 1024;
 /** Part of a client's memory for its resting calls. All together may use one client's limit. */
@@ -35,7 +51,7 @@ export class CallLimits {
   readonly #onRefused: (code: ErrorCode) => void;
   /** The accounts whose requests wait. The one whose turn is next comes first. */
   readonly #awaited = new Set<Account>();
-  #requests = 0;
+  readonly #requests: RequestCounts = { short: 0, waiting: 0 };
   #watchers = 0;
   #transfers = 0;
   #restingBytes = 0;
@@ -53,7 +69,8 @@ export class CallLimits {
 
   get load(): CallLoad {
     const { heldBytes } = this.#budget;
-    return { requests: this.#requests, watchers: this.#watchers, heldBytes };
+    const { short, waiting } = this.#requests;
+    return { requests: short + waiting, watchers: this.#watchers, heldBytes };
   }
 
   /**
@@ -61,17 +78,23 @@ export class CallLimits {
    * at most half of the requests that the node allows. `announcedBytes` is the length of the body
    * according to Content-Length.
    */
-  enter(account: Account, holding: Holding, announcedBytes: number): ServiceError | null {
+  enter(
+    account: Account,
+    holding: Holding,
+    announcedBytes: number,
+    kind: AdmissionKind,
+  ): ServiceError | null {
     const { inflightRequestsMax, ownerBytesMax } = this.#limits;
+    const { count, part, partOfHeadroom } = roomOf[kind];
     if (announcedBytes > ownerBytesMax) {
       return this.#refusal("body_too_large", `no body of ${announcedBytes} bytes is accepted`, {});
     }
-    const own = account.requests;
-    if (this.#requests >= inflightRequestsMax) {
+    const own = account.requests[count];
+    if (this.#requests[count] >= part * inflightRequestsMax) {
       const why = `${inflightRequestsMax} requests are under way, as many as it takes`;
       return this.#refusal("overloaded", `this node is at its limit: ${why}`);
     }
-    if (own >= Math.ceil(inflightRequestsMax / 2)) {
+    if (own >= part * Math.ceil(inflightRequestsMax / 2)) {
       return this.#refusal(
         "client_limit",
         `${own} requests of this client are in progress on this node`,
@@ -83,35 +106,37 @@ export class CallLimits {
         "this client has just reached its memory limit on this node: send fewer large requests at a time",
       );
     }
-    const refusal = this.hold(holding, requestBytes);
+    const refusal = this.reported(holding.hold(requestBytes, part, partOfHeadroom));
     if (refusal === null) {
-      this.#requests += 1;
-      account.requests += 1;
+      this.#requests[count] += 1;
+      account.requests[count] += 1;
     }
     return refusal;
   }
 
   /**
-   * Like `enter`, for a request in `Account.arrivals`, and without its memory. After false, that
-   * line advances when there may be room.
+   * Like `enter`, for a short request in `Account.arrivals`, and without its memory. After false,
+   * that line advances when there may be room.
    */
   take(account: Account): boolean {
     const { inflightRequestsMax } = this.#limits;
-    if (this.#requests >= inflightRequestsMax || account.requests >= inflightRequestsMax / 2) {
+    const { short } = this.#requests;
+    if (short >= inflightRequestsMax || account.requests.short >= inflightRequestsMax / 2) {
       this.#awaited.add(account);
       return false;
     }
-    this.#requests += 1;
-    account.requests += 1;
+    this.#requests.short += 1;
+    account.requests.short += 1;
     return true;
   }
 
-  leave(account: Account): void {
-    this.#requests -= 1;
-    account.requests -= 1;
+  leave(account: Account, kind: AdmissionKind): void {
+    const { count } = roomOf[kind];
+    this.#requests[count] -= 1;
+    account.requests[count] -= 1;
     if (this.#awaited.size > 0) {
       for (const next of [...this.#awaited]) {
-        if (this.#requests < this.#limits.inflightRequestsMax) {
+        if (this.#requests.short < this.#limits.inflightRequestsMax) {
           this.#awaited.delete(next);
           next.arrivals.advance();
         }
@@ -121,15 +146,16 @@ export class CallLimits {
 
   /** Counts `bytes` as memory of a request. Returns an error when a limit is reached. */
   hold(holding: Holding, bytes: number): ServiceError | null {
-    return this.#reported(holding.hold(bytes));
+    return this.reported(holding.hold(bytes));
   }
 
   /** Counts a finished answer; see `Holding.holdAnswer`. */
   holdAnswer(holding: Holding, bytes: number): ServiceError | null {
-    return bytes > requestBytes ? this.#reported(holding.holdAnswer(bytes)) : null;
+    return bytes > requestBytes ? this.reported(holding.holdAnswer(bytes)) : null;
   }
 
-  #reported(refusal: ServiceError | null): ServiceError | null {
+  /** Counts a refusal in the metrics, and returns it. */
+  reported(refusal: ServiceError | null): ServiceError | null {
     if (refusal !== null) {
       this.#onRefused(refusal.code);
     }

@@ -5,11 +5,12 @@ import type { HeldPart, RequestContext, Served } from "../../base/api/service.ts
 import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
 import type { CallMeter } from "../../base/budget/call-meter.ts";
+import type { LastingConnection } from "../../base/budget/lasting-connection.ts";
 import type { Line } from "../../base/budget/line.ts";
 import type { UserMeter, Usage } from "../../base/budget/usage.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
 import { systemTimers, type Timers } from "../../base/runtime/timers.ts";
-import { type CallLimits, requestBytes } from "./call-limits.ts";
+import { type AdmissionKind, type CallLimits, requestBytes } from "./call-limits.ts";
 
 /** One error serves all waits that give up, because a flood causes thousands in a second. */
 const noRoomInTime = new ServiceError(
@@ -53,6 +54,8 @@ export interface CallOrigin {
   readonly client: string;
   /** Counts the memory and the requests of the client. */
   readonly account: Account;
+  /** The connection that the call keeps open if it waits. */
+  readonly connection?: LastingConnection | undefined;
   /** The traceparent for everything that is done for this request, or an empty string. */
   readonly trace: string;
 }
@@ -72,6 +75,8 @@ export class Call {
    * Its duration then says nothing about the node.
    */
   isLasting = false;
+  /** Decides how much room `admit` has. It must not change afterwards. */
+  admissionKind: AdmissionKind = "short";
   /** The client that has made the request. */
   principal: Principal = anyone;
   /** Time that the call may take. It counts from the call's first operation. */
@@ -85,6 +90,8 @@ export class Call {
   #latest: Seen | null = null;
   readonly #options: ListenerParts;
   readonly #account: Account;
+  readonly #connection: LastingConnection | undefined;
+  #keepsConnection = false;
   /** The memory that the call uses until its end. */
   readonly #holding: Holding;
   /** The parts that hold memory at the moment. A stream may begin any number of parts. */
@@ -105,13 +112,14 @@ export class Call {
   #hasEnded = false;
   #gone: AbortController | null = null;
 
-  constructor({ id, client, account, trace }: CallOrigin, options: ListenerParts) {
+  constructor({ id, client, account, connection, trace }: CallOrigin, options: ListenerParts) {
     this.id = id;
     this.client = client;
     this.trace = trace;
     this.timeoutMs = options.timeoutMs;
     this.#options = options;
     this.#account = account;
+    this.#connection = connection;
     this.#holding = new Holding(account);
   }
 
@@ -120,9 +128,23 @@ export class Call {
    * when a limit is reached.
    */
   admit(announcedBytes: number): ServiceError | null {
-    const refusal = this.#options.callLimits.enter(this.#account, this.#holding, announcedBytes);
+    const { callLimits } = this.#options;
+    const kind = this.admissionKind;
+    const refusal = callLimits.enter(this.#account, this.#holding, announcedBytes, kind);
     this.#isAdmitted = refusal === null;
+    if (this.#isAdmitted && kind === "waiting") {
+      // A crowd of such calls must leave the headroom free. Without room, the call may still have
+      // its first attempt, and `becomeWatcher` refuses it afterwards.
+      this.#last();
+    }
     return refusal;
+  }
+
+  /** Counts the memory and the connection of the call as lasting. Returns an error at a limit. */
+  #last(): ServiceError | null {
+    const refusal = this.#keepsConnection ? null : (this.#connection?.enter() ?? null);
+    this.#keepsConnection = refusal === null;
+    return refusal ?? this.#holding.last();
   }
 
   /** Like `admit`, but waits for room, as `waitIn` does. */
@@ -182,7 +204,7 @@ export class Call {
 
   /** Begins a part of the call. The memory of the part can be released before the call is over. */
   part(): WaitingPart {
-    const holding = new Holding(this.#account);
+    const holding = new Holding(this.#account, this.#isWatching);
     const parts = (this.#parts ??= new Set());
     const hold = (bytes: number): ServiceError | null => {
       parts.add(holding);
@@ -197,7 +219,7 @@ export class Call {
       wait: (bytes, waitMs = this.timeoutMs) => {
         const refusal = bytes > this.#account.largestBytes ? hold(bytes) : null;
         return refusal === null
-          ? this.waitIn(this.#account.lineFor(bytes), () => take(bytes), waitMs)
+          ? this.waitIn(holding.lineFor(bytes), () => take(bytes), waitMs)
           : Promise.reject(refusal);
       },
       release: () => {
@@ -274,13 +296,18 @@ export class Call {
 
   /**
    * Counts the call as a watcher instead of as a request in progress, because from now on it only
-   * waits. Throws when the node has reached its limit of watchers.
+   * waits. Throws when watchers fill a limit of the client or of the node.
    */
   becomeWatcher(): void {
     if (this.#isWatching || this.#hasEnded) {
       return;
     }
-    this.#options.callLimits.enterWatcher();
+    const { callLimits } = this.#options;
+    const refusal = callLimits.reported(this.#last());
+    if (refusal !== null) {
+      throw refusal;
+    }
+    callLimits.enterWatcher();
     this.#isWatching = true;
     this.isLasting = true;
     this.#leaveWork();
@@ -441,6 +468,10 @@ export class Call {
     this.meter?.end();
     this.#endWaits();
     this.#leaveWork();
+    if (this.#keepsConnection) {
+      this.#keepsConnection = false;
+      this.#connection?.leave();
+    }
     this.#holding.release();
     this.#parts?.forEach((holding) => holding.release());
     this.#options.callLimits.rest(this.#account, -this.#restingBytes);
@@ -456,7 +487,7 @@ export class Call {
 
   #leaveWork(): void {
     if (this.#isAdmitted) {
-      this.#options.callLimits.leave(this.#account);
+      this.#options.callLimits.leave(this.#account, this.admissionKind);
       this.#isAdmitted = false;
     }
   }

@@ -1,10 +1,11 @@
 import type { Socket } from "node:net";
 import { clientOf } from "../../base/api/client-name.ts";
 import type { Account, Budget } from "../../base/budget/budget.ts";
+import type { LastingConnection } from "../../base/budget/lasting-connection.ts";
 import { type EtcdError, own } from "./errors.ts";
 
 /** Estimated memory of a connection, with HTTP/2 and TLS. */
-const connectionBytes = 64 * 1024;
+export const connectionBytes = 64 * 1024;
 /** Estimated memory of a connection from which nothing has been read. */
 const waitingBytes = 4 * 1024;
 /** Part of a limit that connections may fill. The rest is for their calls. */
@@ -41,6 +42,7 @@ export interface PortConnection {
   readonly socket: Socket;
   readonly remoteAddress: string;
   readonly account: Account;
+  readonly lasting: LastingConnection;
   readonly calls: Set<OpenCall>;
   certificate: ShownCertificate | null;
   /** Time at which the connection is closed if it has no call. */

@@ -169,7 +169,8 @@ export class Dispatcher {
     const behind = this.accounts.openForwarded({ socket: connection, headers });
     const id = this.#idPrefix + ++this.#calls;
     const client = behind?.address ?? connection.remoteAddress;
-    const caller = { id, client, account: behind?.account ?? connection.account, trace: "" };
+    const account = behind?.account ?? connection.account;
+    const caller = { id, client, account, connection: connection.lasting, trace: "" };
     const call = new PortCall(caller, this.#options, (change) => connection.countLasting(change));
     call.isLight = method?.name === "LeaseKeepAlive";
     // A refused client sends the next call at once. On a new connection, it has to wait for room.

@@ -20,7 +20,7 @@ import { inertHeaders } from "../shared/browsers.ts";
 import { schedulerOf } from "../shared/fair-scheduler.ts";
 import { systemTimers, type Timer } from "../../base/runtime/timers.ts";
 import { CallPace } from "./call-pace.ts";
-import { type PortConnection, ConnectionMemory, retire } from "./connection.ts";
+import { type PortConnection, connectionBytes, ConnectionMemory, retire } from "./connection.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { closedCluster, etcdErrors, notOpen, own } from "./errors.ts";
 import { repairFirstCall } from "./first-call.ts";
@@ -193,6 +193,7 @@ export class Listener {
       socket,
       remoteAddress: socket.remoteAddress ?? "",
       account,
+      lasting: this.#dispatcher.accounts.lastingOf(socket, account, connectionBytes),
       calls: new Set(),
       certificate: null,
       idleUntilMs: performance.now() + config.requestTimeoutMaxMs,

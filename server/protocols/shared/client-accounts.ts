@@ -2,6 +2,7 @@ import type { Socket } from "node:net";
 import { clientOf } from "../../base/api/client-name.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
 import type { Account, Budget } from "../../base/budget/budget.ts";
+import { LastingConnection } from "../../base/budget/lasting-connection.ts";
 import { schedulerOf } from "./fair-scheduler.ts";
 import type { ProxiedRequest, TrustedProxies } from "./proxies.ts";
 
@@ -35,6 +36,12 @@ export class ClientAccounts {
     return this.#proxies.has(socket.remoteAddress)
       ? this.#budget.open(`proxy ${clientOf(socket)}`, Infinity)
       : this.#budget.open(clientOf(socket));
+  }
+
+  /** Returns the counter of the watches and waits of a connection that holds `bytes`. */
+  lastingOf(socket: Socket, account: Account, bytes: number): LastingConnection {
+    const counts = this.#budget.connections;
+    return new LastingConnection({ account, bytes, counts, client: clientOf(socket) });
   }
 
   /** Like `open`, for the client behind a trusted proxy. Returns null for other requests. */

@@ -5,7 +5,7 @@ import type { Gathering } from "../../../data/keyspace/gathering.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { problemOf } from "../forms/problem.ts";
 import { sessionHeader } from "../forms/session-token.ts";
-import { chargePart } from "../kit/charges.ts";
+import { admissionKindOf, chargePart } from "../kit/charges.ts";
 import { discardedAnswer, type Exchange } from "../kit/exchange.ts";
 import { asServiceError } from "../kit/problems.ts";
 import type { HeaderList } from "../kit/responses.ts";
@@ -54,6 +54,7 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
   /** Admits the part and calls its handler. An error becomes the answer to this part alone. */
   run(handle: KeyHandler): void {
     const bytes = this.body?.length ?? 0;
+    this.exchange.admissionKind = admissionKindOf(this.raw, this.#route);
     const refusal = this.exchange.admit(bytes) ?? chargePart(this.exchange, this.raw, this.#route);
     if (refusal !== null) {
       this.#fail(refusal);

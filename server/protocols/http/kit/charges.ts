@@ -3,6 +3,7 @@ import { ServiceError } from "../../../base/api/errors.ts";
 import { chargeCall, type Payment } from "../../../base/budget/call-meter.ts";
 import { Line } from "../../../base/budget/line.ts";
 import type { UserMeter } from "../../../base/budget/usage.ts";
+import type { AdmissionKind } from "../../../data/keyspace/call-limits.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf } from "../forms/query.ts";
@@ -21,6 +22,17 @@ const free: Readonly<Record<string, RegExp>> = {
 };
 
 type Head = Pick<IncomingMessage, "method" | "url">;
+
+/** Returns the kind of a request, which decides how much room it has. */
+export function admissionKindOf({ method = "", url = "" }: Head, route: string): AdmissionKind {
+  if (free[method]?.test(route) === true) {
+    return "keeping";
+  }
+  if (/[?&]wait=/.test(url)) {
+    return "waiting";
+  }
+  return method === "POST" && /[?&]op=(acknowledge|touch)\b/.test(url) ? "keeping" : "short";
+}
 
 function paymentOf(meter: UserMeter, { method = "", url = "" }: Head, route: string): Payment {
   if (method !== "POST") {

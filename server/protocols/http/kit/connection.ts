@@ -1,6 +1,7 @@
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { Account } from "../../../base/budget/budget.ts";
+import type { LastingConnection } from "../../../base/budget/lasting-connection.ts";
 import type { FairScheduler } from "../../shared/fair-scheduler.ts";
 
 /** Maximum number of requests of one connection that are processed at the same time. */
@@ -36,6 +37,7 @@ interface WaitingRequest {
  */
 export class HttpConnection {
   readonly account: Account;
+  readonly lasting: LastingConnection;
   readonly #socket: Socket;
   readonly #scheduler: FairScheduler;
   readonly #waiting: WaitingRequest[] = [];
@@ -51,7 +53,13 @@ export class HttpConnection {
   /** Time for which the client may leave the current answer unread, if it exceeds the limit. */
   #patienceMs = 0;
 
-  constructor(socket: Socket, account: Account, scheduler: FairScheduler) {
+  constructor(
+    socket: Socket,
+    account: Account,
+    lasting: LastingConnection,
+    scheduler: FairScheduler,
+  ) {
+    this.lasting = lasting;
     this.#socket = socket;
     this.account = account;
     this.#scheduler = scheduler;

@@ -10,6 +10,7 @@ import type { Socket } from "node:net";
 import type { LiveCertificate } from "../../../../cluster/transport/certificate.ts";
 import type { ErrorCode } from "../../../base/api/errors.ts";
 import type { Account, Budget } from "../../../base/budget/budget.ts";
+import type { LastingConnection } from "../../../base/budget/lasting-connection.ts";
 import { soon, systemTimers, type Timer } from "../../../base/runtime/timers.ts";
 import type { CutReason } from "../../../telemetry/request-observer.ts";
 import { closeWith } from "./broken-requests.ts";
@@ -122,6 +123,11 @@ export class Connections {
     return this.#connections.get(socket)?.account ?? this.#injected;
   }
 
+  /** Returns the counter of the watches and waits of a request's connection. */
+  lastingOf({ socket }: IncomingMessage): LastingConnection | undefined {
+    return this.#connections.get(socket)?.lasting;
+  }
+
   /** Lets the client of one answer read nothing for `ms` at a time. */
   allowStall(response: ServerResponse, ms: number): void {
     this.#connections.get(response.req.socket)?.allowStall(response, ms);
@@ -199,7 +205,7 @@ export class Connections {
 
   #opened(socket: Socket): void {
     this.#scheduler.accepted();
-    const { onRefused, onCut, extraBytes } = this.#options;
+    const { certificate, onRefused, onCut, extraBytes } = this.#options;
     const account = this.accounts.open(socket);
     const refusal = account.hold(connectionBytes + extraBytes);
     if (refusal !== null) {
@@ -208,7 +214,9 @@ export class Connections {
       closeWith(socket, refusal);
       return;
     }
-    const connection = new HttpConnection(socket, account, this.#scheduler);
+    const bytes = connectionBytes + extraBytes + (certificate === null ? 0 : tlsBytes);
+    const lasting = this.accounts.lastingOf(socket, account, bytes);
+    const connection = new HttpConnection(socket, account, lasting, this.#scheduler);
     this.#connections.set(socket, connection);
     stopParsingWhen(socket, () => connection.isOver);
     socket.once("close", () => {

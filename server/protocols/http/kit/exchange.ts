@@ -11,6 +11,7 @@ import type { Account } from "../../../base/budget/budget.ts";
 import { problemOf } from "../forms/problem.ts";
 import { asServiceError } from "./problems.ts";
 import type { BrokenRequests } from "./broken-requests.ts";
+import { admissionKindOf } from "./charges.ts";
 import type { Connections } from "./connections.ts";
 
 /** The parts of the HTTP server that every exchange uses. */
@@ -70,7 +71,9 @@ export class Exchange extends Call {
     const forwarded = options.connections.accounts.openForwarded(request);
     const account = forwarded?.account ?? options.connections.accountOf(request);
     const client = forwarded?.address ?? request.socket.remoteAddress ?? "";
-    super({ id, client, account, trace }, options);
+    const connection = options.connections.lastingOf(request);
+    super({ id, client, account, connection, trace }, options);
+    this.admissionKind = admissionKindOf(request, route);
     if (forwarded !== null) {
       response.once("close", () => account.close());
     }
@@ -83,6 +86,30 @@ export class Exchange extends Call {
     options.observer?.onRequest();
     options.brokenRequests.received(request.socket, this);
     response.on("close", () => this.#close(request.method ?? "", route));
+  }
+
+  override admit(announcedBytes: number): ServiceError | null {
+    const refusal = super.admit(announcedBytes);
+    if (refusal !== null && this.admissionKind === "waiting") {
+      this.#closeAfterAnswer();
+    }
+    return refusal;
+  }
+
+  override becomeWatcher(): void {
+    try {
+      super.becomeWatcher();
+    } catch (error) {
+      this.#closeAfterAnswer();
+      throw error;
+    }
+  }
+
+  /** The idle connections of refused watches and waits would fill the headroom. */
+  #closeAfterAnswer(): void {
+    if (!this.#response.headersSent) {
+      this.#response.setHeader("connection", "close");
+    }
   }
 
   /**

@@ -27,6 +27,10 @@ _ACCEPTED_SECONDS = 1.0
 FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
 # These come from the shard. Another node would not do better.
 _SHARD_CODES = ("no_leader", "key_locked", "key_moving")
+#: A node works, but has no room. Watches and waits of others may keep the room for hours.
+FULL_CODES = ("client_limit", "too_many_watchers", "overloaded")
+_FULL_PAUSE_MIN = 1.0
+_FULL_PAUSE_MAX = 8.0
 
 #: The fixtures set this variable to another value in each test. Its child processes inherit it.
 TEST_SCOPE = "FLOTILLA_TEST_SCOPE"
@@ -58,6 +62,8 @@ class Cluster:
         self.current = chance.randrange(len(urls))
         #: When the cluster has last refused to keep a delay.
         self.keep_refused = -float("inf")
+        #: When the refusal of a watch was last logged. A client may have thousands of them.
+        self.refusal_logged = -float("inf")
         self._process = this_process()
         self._timeout = timeout
         self.timeout(None)
@@ -116,6 +122,8 @@ class Attempts:
         self._cluster = cluster
         self._parting = parting
         self._at = cluster.first()
+        #: Until this time, the request would hold its room on a node.
+        self.lasting_end = monotonic() + wait
         self.restart(timeout, wait)
 
     def restart(self, timeout: float, wait: float = 0) -> None:
@@ -124,6 +132,8 @@ class Attempts:
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
         self._failures = self._misfits = self._unanswered = self._limited = 0
+        self._full_rounds = 0
+        self._was_full = False
         self._renewal_start = float("-inf")
         self._renewal_gap = _ACCEPTED_SECONDS if wait > 0 else float("inf")
         self._upgrade_end: float | None = None
@@ -177,8 +187,21 @@ class Attempts:
             self._upgrade_end = self._upgrade_end or now + _UPGRADE_SECONDS
         if self._misfits >= count or now >= (self._upgrade_end or float("inf")):
             return replace(miss, retryable=False)
+        self._was_full |= miss.code in FULL_CODES
         rounds, rest = divmod(self._failures, count)
-        return (yield from self._pause(0 if rest else _pause_after(miss, rounds)))
+        pause = 0 if rest else max(_pause_after(miss, rounds), self._pause_while_full())
+        return (yield from self._pause(pause))
+
+    def _pause_while_full(self) -> float:
+        """Ends a round. Returns the pause of a watch or a wait for which a node had no room."""
+        if not self._was_full:
+            return 0
+        self._was_full = False
+        growing = min(_FULL_PAUSE_MIN * (1 << min(self._full_rounds, 8)), _FULL_PAUSE_MAX)
+        self._full_rounds += 1
+        # The last attempt must still fit into the time limit.
+        left = min(self.lasting_end, self._last_start - _PAUSE_MAX) - monotonic()
+        return min(growing * chance.uniform(0.5, 1), left)
 
     def _pause(self, pause: float) -> Plan[Miss | None]:
         if monotonic() + pause >= self._last_start:

@@ -5,7 +5,7 @@ from collections.abc import Generator, Iterable
 from dataclasses import replace
 from typing import Any
 
-from .calls import SILENCE_MIN, Attempts, Cluster, miss_of, target
+from .calls import FULL_CODES, SILENCE_MIN, Attempts, Cluster, miss_of, target
 from .errors import Miss
 from .outages import can_heal, logger
 from .steps import Emit, Flow, Plan, Read, Send, Step
@@ -22,6 +22,8 @@ _MISSED_BEATS_SECONDS = 3.0
 _EVENT_BYTES_MAX = 64 << 20
 #: With these codes, the changes may happen in another cluster.
 _CLOSED_CODES = ("writes_closed", "restoring")
+_REFUSAL_CODES = (*FULL_CODES, "rate_limited")
+_LOG_GAP = 60.0
 
 
 class EventParser:
@@ -95,6 +97,7 @@ class _Watch:
         self._idle = idle
         self._outage = outage
         self._attempts = Attempts(cluster, cluster.timeout(None))
+        self._attempts.lasting_end = float("inf")
         self._has_begun = self._has_warned = False
         #: Whether a node has said that it gets no changes of a shard, and none has delivered since.
         self._is_in_doubt = False
@@ -113,11 +116,20 @@ class _Watch:
             )
             if miss is None:
                 return
-            if miss.code in _CLOSED_CODES and not self._has_warned:
-                self._has_warned = True
-                logger.warning("a watch waits and tries again: %s (%s)", miss.message, miss.code)
+            self._log(miss)
             if last := (yield from self._attempts.failed(miss)):
                 raise last.error(False)
+
+    def _log(self, miss: Miss) -> None:
+        """Logs a failure after which the program may get no changes for a long time."""
+        now = monotonic()
+        if miss.code in _CLOSED_CODES and not self._has_warned:
+            self._has_warned = True
+        elif miss.code in _REFUSAL_CODES and now - self._cluster.refusal_logged >= _LOG_GAP:
+            self._cluster.refusal_logged = now
+        else:
+            return
+        logger.warning("a watch waits and tries again: %s (%s)", miss.message, miss.code)
 
     def _refusal(self, miss: Miss | None) -> Miss | None:
         """A watch that has begun waits out every error that a wait can heal."""
