@@ -1,4 +1,5 @@
 import { assert } from "../assert.ts";
+import { DueProposer } from "./due-proposer.ts";
 import type { Elections } from "./elections.ts";
 import type { GroupsHost } from "./groups-host.ts";
 import type { HandOvers } from "./hand-overs.ts";
@@ -8,14 +9,7 @@ import type { MemberChanges } from "./member-changes.ts";
 import type { Replica } from "./replica.ts";
 import type { SilentPeers } from "./silent-peers.ts";
 import type { Sleep } from "./sleep.ts";
-import { unlessDamaged } from "./state/confined-damage.ts";
 import type { TurnLoop } from "./turn-loop.ts";
-
-/**
- * Maximum number of commands per tick that a leader proposes by itself: expirations and
- * checkpoints.
- */
-const dueCommandsMax = 256;
 
 /** Dependencies of `Housekeeping`. */
 export interface HousekeepingHost extends GroupsHost {
@@ -32,10 +26,12 @@ export interface HousekeepingHost extends GroupsHost {
 /** Ticks the replicas that are awake, and runs the checks that are due every few ticks. */
 export class Housekeeping {
   readonly #host: HousekeepingHost;
+  readonly #due: DueProposer;
   #superviseIn: number;
 
   constructor(host: HousekeepingHost) {
     this.#host = host;
+    this.#due = new DueProposer(host);
     this.#superviseIn = host.options.limits.superviseTicks;
   }
 
@@ -52,7 +48,7 @@ export class Housekeeping {
       this.#tickReplica(replica, elapsedTicks);
     }
     for (const replica of this.#host.replicas()) {
-      this.#proposeDue(replica);
+      this.#due.tick(replica);
     }
     this.#superviseIn -= elapsedTicks;
     if (this.#superviseIn <= 0) {
@@ -109,22 +105,6 @@ export class Housekeeping {
       peers.areAllLeaving(replica.otherMembers())
     ) {
       replica.leaveService();
-    }
-  }
-
-  #proposeDue(replica: Replica): void {
-    const mayPropose = replica.raft.isLeader && replica.halt === null;
-    if (!mayPropose || this.#host.options.refusesWrites?.(replica.shard) === true) {
-      return;
-    }
-    const due = unlessDamaged(() => replica.machine.dueCommands(dueCommandsMax, replica.raft.term));
-    for (const command of due ?? []) {
-      // The result does not matter: if the command is refused, `dueCommands` returns it again
-      // later.
-      if (!replica.proposeDue(command)) {
-        break;
-      }
-      this.#host.mark(replica);
     }
   }
 

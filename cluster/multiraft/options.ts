@@ -42,6 +42,11 @@ export interface MultiRaftOptions {
   readonly space: () => SpaceState;
   /** Returns whether a replica must not propose the commands that are due. By default, it may. */
   readonly refusesWrites?: (shard: ShardId) => boolean;
+  /**
+   * Begins a piece of bulk work when clients have had their turn, but never synchronously. The
+   * piece calls `onEnd` at its end.
+   */
+  readonly inBackground: (begin: (onEnd: () => void) => void) => void;
   /** Runs a function soon, after the input that is already queued. Never runs it synchronously. */
   readonly schedule: (run: () => void) => void;
   /** Runs a function once after `delayMs`. Never runs it synchronously. */

@@ -171,10 +171,12 @@ export class Proposals {
     );
   }
 
-  /** Removes the queued commands that have this callback, without calling it. */
-  withdraw(done: ProposalDone): void {
-    this.#queue = this.#queue.filter((queued) => queued.done !== done);
+  /** Refuses the queued commands that have one of these callbacks. */
+  withdraw(callbacks: WeakSet<ProposalDone>): void {
+    const withdrawn = this.#queue.map(({ done }) => done).filter((done) => callbacks.has(done));
+    this.#queue = this.#queue.filter(({ done }) => !callbacks.has(done));
     this.#queuedBytes = this.#queue.reduce((sum, { command }) => sum + command.length, 0);
+    this.refuse("not_leader", withdrawn);
   }
 
   /**

@@ -209,16 +209,17 @@ export class Replica {
   }
 
   /** Queues a command of `dueCommands`. It enters the log in the present term, or never. */
-  proposeDue(command: Uint8Array): boolean {
+  proposeDue(command: Uint8Array, done: ProposalDone = ignoreOutcome): boolean {
     this.#withdrawOutdated();
-    return !this.isDamaged && this.#halt === null && this.propose(command, ignoreOutcome);
+    dueCallbacks.add(done);
+    return !this.isDamaged && this.#halt === null && this.propose(command, done);
   }
 
   /** Another leader may have renewed a lease since its expiration was queued. */
   #withdrawOutdated(): void {
     if (this.#dueTerm !== this.raft.term) {
       this.#dueTerm = this.raft.term;
-      this.proposals.withdraw(ignoreOutcome);
+      this.proposals.withdraw(dueCallbacks);
     }
   }
 
@@ -751,4 +752,6 @@ const contextsPerStart = 2 ** 32;
 const skippedBytesMax = 64 * 1024 * 1024;
 
 const ignoreOutcome: ProposalDone = () => {};
+/** The callbacks by which `#withdrawOutdated` finds the commands of `proposeDue`. */
+const dueCallbacks = new WeakSet<ProposalDone>();
 const nothing: PumpResult = { messages: [], didWork: false };

@@ -65,7 +65,9 @@ export interface StateMachine<
    * Returns at most `limit` commands that are due, such as expirations and checkpoints. The leader
    * of `term` calls this at each tick, and proposes them.
    */
-  dueCommands(limit: number, term: Term): readonly Uint8Array[];
+  dueCommands(limit: number, term: Term, scope?: DueScope): readonly Uint8Array[];
+  /** Whether `dueCommands` has left commands that it returns only with the scope `all`. */
+  readonly hasBacklog?: boolean;
   /**
    * Returns a consistent view of the durable state, with its metadata. The caller must close it.
    */
@@ -147,3 +149,9 @@ export interface SnapshotWriter {
 
 /** Opens the state machine of a shard. */
 export type OpenStateMachine = (shard: ShardId) => StateMachine;
+
+/**
+ * Selects due commands. `prompt` has only a few of each kind, and none of a kind with a backlog.
+ * `all` is the default.
+ */
+export type DueScope = "prompt" | "all";

@@ -11,6 +11,7 @@ import { Ticker } from "../base/runtime/ticker.ts";
 import { EntryTracing } from "../base/tracing/entry-tracing.ts";
 import { namespaceCheckOf } from "../data/namespaces/forwarded-rights.ts";
 import { NamespaceReplicas } from "../data/namespaces/replicas.ts";
+import { BulkPace } from "../data/keyspace/bulk-pace.ts";
 import { WatchHub } from "../data/watch/hub.ts";
 import { ClientRights } from "../routing/client-rights.ts";
 import { Forwarder, idsOfStart } from "../routing/forwarder.ts";
@@ -40,6 +41,7 @@ export interface WholeCore extends NodeCore, LocalWork {
   readonly replicas: LocalReplicas;
   readonly multiRaft: MultiRaft;
   readonly hub: WatchHub;
+  readonly bulk: BulkPace;
   readonly namespaceReplicas: NamespaceReplicas;
   readonly forwarder: Forwarder;
   readonly rights: ClientRights;
@@ -67,6 +69,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const env = envOf(options);
   const signals = new EventEmitter<NodeSignals>();
   const hub = new WatchHub();
+  const bulk = new BulkPace(options);
   const leaseLimit = new LeaseLimit(config);
   const leaders = leadersOf(env, signals);
   const ticker = tickerOf(env, signals);
@@ -90,6 +93,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
     onRestore: (mark, before) => signals.emit("restore", mark, before),
     onUnlocked: (shard, locks) => local.keyQueues.wake(shard, locks),
     onExpired: () => options.events.onExpired?.(),
+    inBackground: (begin) => bulk.inBackground(begin),
     after: (delayMs, run) => timers.after(delayMs, run),
     loadOf: (node) => recentLoads.of(node),
     isTraced: () => tracing?.isActive === true,
@@ -125,7 +129,8 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
   const leaderOf = (shard: ShardId): NodeId | null => sureLeader(env, multiRaft, leaders, shard);
   const budget = new Budget(config);
   const offered = { env, replicas, meta, router, peers, loads, access, budget, leaderOf, levelOf };
-  return { ...base, ...offered, usage, hub, namespaceReplicas, addresses, reconciler, ticker };
+  const own = { usage, hub, bulk, namespaceReplicas, addresses, reconciler, ticker };
+  return { ...base, ...offered, ...own };
 }
 
 function envOf(options: ClusterNodeOptions): NodeEnv {

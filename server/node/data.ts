@@ -80,7 +80,7 @@ export function buildData(
   });
   const keyspace = new Keyspace({
     ...env,
-    idleMs: options.idleMs,
+    bulk: core.bulk,
     router,
     coordinate: transactions.coordinate,
     known: meta.known,

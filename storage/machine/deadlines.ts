@@ -1,3 +1,4 @@
+import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
 import { featureLevels, firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
@@ -57,6 +58,24 @@ interface Deadline extends Timed {
   atMs: number;
 }
 
+/** The deadlines of some kinds. They never wait behind those of other kinds. */
+class KindHeaps {
+  /** The deadlines in monotonic time. */
+  readonly plain = new DeadlineHeap<Deadline>();
+  /** The deadlines in the time of the expiry clock. They wake only to expire. */
+  readonly onClock = new DeadlineHeap<Deadline>();
+  /** The delays that end at a time of day. They wake only to end. */
+  readonly onWall = new DeadlineHeap<Deadline>();
+  /** Number of records that may expire in one tick without being bulk work. */
+  readonly promptWrites: number;
+  /** Whether more have been due, and some of them still are. */
+  hasBacklog = false;
+
+  constructor(promptWrites: number) {
+    this.promptWrites = promptWrites;
+  }
+}
+
 /**
  * Maximum time between two calls of `due` while a replica is the leader. After a longer pause, the
  * replica counts as a new leader.
@@ -70,6 +89,12 @@ const checkpointStepMinMs = 1000;
 const wakesMax = 16_384;
 /** Maximum size of the records that the expirations of one call of `due` change. */
 const dueBytesMax = 4 * 1024 * 1024;
+/** The same for their number, with checkpoints. The keys of the last TTL group may exceed it. */
+const dueWritesMax = 128;
+/** Delay after which a checkpoint is skipped, so that a backlog of them holds up no expiration. */
+const overdueMs = 1000;
+/** Estimated cost of deleting a key in bytes, in addition to the size of its value. */
+export const deletionBytes = 1024;
 /** Rate at which checkpoints may rewrite rows of locks and groups, and the size of a burst. */
 const checkpointBytesPerMs = 256;
 const checkpointBytesMax = 1024 * 1024;
@@ -85,10 +110,16 @@ const clockBusyMs = 200;
 /** Time after which the deadline of a moving record is looked at again. */
 const movingWaitMs = 1000;
 
-/** The checkpoints that one call of `due` collects. */
+/** The commands that one call of `due` collects, and the work that it may still cause. */
 interface Round {
+  readonly scope: DueScope;
   readonly nowMs: number;
+  readonly wallOffsetMs: number;
   readonly costs: DeadlineCosts;
+  /** Returns the number of further commands for which there is room. */
+  readonly room: () => number;
+  readonly left: { wakes: number; bytes: number; writes: number };
+  readonly expirations: Uint8Array[];
   readonly plain: Checkpoint[];
   /** The records that begin to follow the expiry clock. Null if the clock takes no command now. */
   readonly onClock: Checkpoint[] | null;
@@ -117,12 +148,14 @@ export class Deadlines {
   readonly #keys = new Map<string, Deadline>();
   /** The deadlines of delays, locks and TTL groups. */
   readonly #others = new Map<string, Deadline>();
-  /** The deadlines in monotonic time. */
-  readonly #heap = new DeadlineHeap<Deadline>();
-  /** The deadlines in the time of the expiry clock. They wake only to expire. */
-  readonly #onClock = new DeadlineHeap<Deadline>();
-  /** The delays that end at a time of day. They wake only to end. */
-  readonly #onWall = new DeadlineHeap<Deadline>();
+  /** The heaps, in the order in which their deadlines expire if many are due. */
+  readonly #heaps = {
+    lock: new KindHeaps(64),
+    delay: new KindHeaps(16),
+    group: new KindHeaps(16),
+    key: new KindHeaps(16),
+  };
+  readonly #inOrder = Object.values(this.#heaps);
   /** The delays that still lack their checkpoint in the present round of a standby. */
   #unrecorded: Iterator<Deadline, undefined> | null = null;
   #recordedMs = -Infinity;
@@ -140,7 +173,12 @@ export class Deadlines {
   }
 
   get size(): number {
-    return this.#heap.size + this.#onClock.size + this.#onWall.size;
+    return this.#keys.size + this.#others.size;
+  }
+
+  /** Whether `due` has left deadlines that it returns only with the scope `all`. */
+  get hasBacklog(): boolean {
+    return this.#inOrder.some((heaps) => heaps.hasBacklog);
   }
 
   /** Estimated memory of all deadlines. */
@@ -205,7 +243,7 @@ export class Deadlines {
     const atMs = Math.ceil(this.#options.clock() + time.remainingMs);
     if (deadline !== undefined && atMs < deadline.atMs) {
       deadline.atMs = atMs;
-      this.#heap.move(deadline, this.#wakeMs(deadline));
+      this.#heapsOf(deadline).plain.move(deadline, this.#wakeMs(deadline));
     }
   }
 
@@ -225,14 +263,14 @@ export class Deadlines {
 
   /** Removes all deadlines. With `keepsDelays`, the delays that run in monotonic time go on. */
   clear(keepsDelays = false): void {
-    const kept = [...(keepsDelays ? this.#others.values() : [])].filter(
-      (each) => each.kind === "delay" && this.#heap.has(each),
+    const kept = [...(keepsDelays ? this.#others.values() : [])].filter((each) =>
+      this.#heaps.delay.plain.has(each),
     );
     this.#keys.clear();
     this.#others.clear();
-    this.#heap.clear();
-    this.#onClock.clear();
-    this.#onWall.clear();
+    for (const { plain, onClock, onWall } of this.#inOrder) {
+      [plain, onClock, onWall].forEach((heap) => heap.clear());
+    }
     this.expiryClock.reload();
     this.#bytes = 0;
     this.#groups = 0;
@@ -246,41 +284,35 @@ export class Deadlines {
    * Returns the encoded commands that the leader should propose now: expirations, checkpoints and
    * the expiry clock. Returns at most `limit` commands, and fewer if they change large records.
    */
-  due(limit: number, costs: DeadlineCosts): readonly Uint8Array[] {
+  due(limit: number, costs: DeadlineCosts, scope: DueScope = "all"): readonly Uint8Array[] {
     const { clock, reofferMs, checkpointIntervalMs } = this.#options;
     const { expiryClock } = this;
     const nowMs = clock();
     this.#asked(nowMs);
     const mayAdvance = limit > 0 && expiryClock.mayOffer(nowMs, reofferMs);
     const isClockDue =
-      mayAdvance && this.#onClock.size > 0 && expiryClock.lagMs(nowMs) >= checkpointIntervalMs;
-    const round: Round = { nowMs, costs, plain: [], onClock: mayAdvance ? [] : null };
-    const { plain, onClock } = round;
+      mayAdvance &&
+      expiryClock.lagMs(nowMs) >= checkpointIntervalMs &&
+      this.#inOrder.some((heaps) => heaps.onClock.size > 0);
     const advances = (): boolean => isClockDue || (onClock?.length ?? 0) > 0;
-    const commands: Uint8Array[] = [];
-    const wallOffsetMs = this.#wallOffsetMs(nowMs);
-    let bytesLeft = dueBytesMax;
-    for (let wakes = 0; wakes < wakesMax && bytesLeft > 0; wakes++) {
-      const first = this.#firstAwake(nowMs, wallOffsetMs);
-      const room = limit - commands.length - Number(plain.length > 0) - Number(advances());
-      if (first === undefined || room <= 0) {
-        break;
-      }
-      const offsetMs = this.#onWall.has(first) ? wallOffsetMs : this.#offsetOf(first);
-      if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
-        this.#heapOf(first).move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
-      } else if (nowMs + offsetMs < first.atMs) {
-        this.#collect(first, round, room > 1);
-      } else if (nowMs < this.#graceEndMs && first.kind !== "delay") {
-        this.#heapOf(first).move(first, Math.ceil(this.#graceEndMs) + offsetMs);
-      } else {
-        const of = publicId(first);
-        const bytes = costs.expiration(of);
-        if (bytes !== null) {
-          commands.push(encode({ type: "expire", ...of, deadlineRevision: first.revision }));
-          bytesLeft -= bytes;
-        }
-        this.#heapOf(first).move(first, Math.ceil(nowMs + reofferMs) + offsetMs);
+    const round: Round = {
+      scope,
+      nowMs,
+      wallOffsetMs: this.#wallOffsetMs(nowMs),
+      costs,
+      room: () => limit - commands.length - Number(plain.length > 0) - Number(advances()),
+      left: { wakes: wakesMax, bytes: dueBytesMax, writes: Math.max(limit, dueWritesMax) },
+      expirations: [],
+      plain: [],
+      onClock: mayAdvance ? [] : null,
+    };
+    const { expirations: commands, plain, onClock, left } = round;
+    for (const heaps of this.#inOrder) {
+      if (scope === "all") {
+        this.#wake(heaps, round);
+      } else if (!heaps.hasBacklog) {
+        left.writes = heaps.promptWrites;
+        this.#wake(heaps, round);
       }
     }
     if (plain.length > 0) {
@@ -290,6 +322,47 @@ export class Deadlines {
       commands.push(encode(expiryClock.offer(nowMs, onClock ?? []), featureLevels.expiry_clock));
     }
     return commands;
+  }
+
+  /** Adds the commands for the deadlines of some kinds to a round, as far as it has room. */
+  #wake(heaps: KindHeaps, round: Round): void {
+    const { nowMs, wallOffsetMs, costs, left } = round;
+    for (; ; left.wakes--) {
+      const first = this.#firstAwake(heaps, nowMs, wallOffsetMs);
+      heaps.hasBacklog = first !== undefined;
+      if (first === undefined || left.wakes <= 0) {
+        return;
+      }
+      const heap = this.#heapOf(first);
+      const offsetMs = heap === heaps.onWall ? wallOffsetMs : this.#offsetOf(first);
+      const isCheckpoint = nowMs + offsetMs < first.atMs;
+      if (Math.min(left.bytes, left.writes, round.room()) <= 0) {
+        if (round.scope === "prompt" || !isCheckpoint || nowMs < first.wakeMs + overdueMs) {
+          return;
+        }
+        heap.move(first, this.#wakeMs(first));
+      } else if (costs.isMoving?.(Buffer.from(first.name, "latin1")) === true) {
+        heap.move(first, Math.ceil(nowMs + movingWaitMs) + offsetMs);
+      } else if (isCheckpoint) {
+        this.#collect(first, round, round.room() > 1);
+      } else if (nowMs < this.#graceEndMs && first.kind !== "delay") {
+        heap.move(first, Math.ceil(this.#graceEndMs) + offsetMs);
+      } else {
+        this.#expire(first, round);
+        heap.move(first, Math.ceil(nowMs + this.#options.reofferMs) + offsetMs);
+      }
+    }
+  }
+
+  /** Adds the expiration of a deadline to a round, unless its record is damaged. */
+  #expire(deadline: Deadline, { costs, expirations, left }: Round): void {
+    const of = publicId(deadline);
+    const bytes = costs.expiration(of);
+    if (bytes !== null) {
+      expirations.push(encode({ type: "expire", ...of, deadlineRevision: deadline.revision }));
+      left.bytes -= bytes;
+      left.writes -= of.kind === "group" ? 1 + Math.floor(bytes / deletionBytes) : 1;
+    }
   }
 
   /**
@@ -312,11 +385,11 @@ export class Deadlines {
       const { value: each } = this.#unrecorded.next();
       if (each === undefined) {
         this.#unrecorded = null;
-      } else if (each.kind === "delay" && this.#heap.has(each) && each.wakeMs <= nowMs) {
+      } else if (this.#heaps.delay.plain.has(each) && each.wakeMs <= nowMs) {
         const remainingMs = this.#remaining(each, nowMs);
         remaining.push({ ...publicId(each), deadlineRevision: each.revision, remainingMs });
         // A standby has no expiry clock, so a long delay gets its checkpoints less often.
-        this.#heap.move(
+        this.#heaps.delay.plain.move(
           each,
           Math.max(
             each.wakeMs,
@@ -344,13 +417,13 @@ export class Deadlines {
   }
 
   /** Returns the deadline that has waited longest for an action, if any waits. */
-  #firstAwake(nowMs: number, wallOffsetMs: number): Deadline | undefined {
-    const plainMs = this.#heap.first?.wakeMs ?? Infinity;
-    const onClockMs = (this.#onClock.first?.wakeMs ?? Infinity) - this.expiryClock.offsetMs;
-    const onWallMs = (this.#onWall.first?.wakeMs ?? Infinity) - wallOffsetMs;
+  #firstAwake(heaps: KindHeaps, nowMs: number, wallOffsetMs: number): Deadline | undefined {
+    const { plain, onClock, onWall } = heaps;
+    const plainMs = plain.first?.wakeMs ?? Infinity;
+    const onClockMs = (onClock.first?.wakeMs ?? Infinity) - this.expiryClock.offsetMs;
+    const onWallMs = (onWall.first?.wakeMs ?? Infinity) - wallOffsetMs;
     const firstMs = Math.min(plainMs, onClockMs, onWallMs);
-    const heap =
-      firstMs === plainMs ? this.#heap : firstMs === onClockMs ? this.#onClock : this.#onWall;
+    const heap = firstMs === plainMs ? plain : firstMs === onClockMs ? onClock : onWall;
     return firstMs <= nowMs ? heap.first : undefined;
   }
 
@@ -358,10 +431,11 @@ export class Deadlines {
   #collect(deadline: Deadline, round: Round, mayAdd: boolean): void {
     const { checkpointIntervalMs, checkpointRecordsMax } = this.#options;
     const { nowMs, costs } = round;
+    const { plain: heap } = this.#heapsOf(deadline);
     const isLong = deadline.ttlMs > 4 * checkpointIntervalMs && this.#features.has("expiry_clock");
     const list = isLong ? round.onClock : round.plain;
     if (list === null) {
-      this.#heap.move(deadline, Math.min(deadline.atMs, Math.ceil(nowMs + clockBusyMs)));
+      heap.move(deadline, Math.min(deadline.atMs, Math.ceil(nowMs + clockBusyMs)));
       return;
     }
     const hasRoom = mayAdd && list.length < checkpointRecordsMax;
@@ -369,8 +443,10 @@ export class Deadlines {
     if (hasRoom && isAffordable) {
       const remainingMs = this.#remaining(deadline, nowMs);
       list.push({ ...publicId(deadline), deadlineRevision: deadline.revision, remainingMs });
+      // The checkpoints of the other kinds have a rate of their own.
+      round.left.writes -= Number(deadline.kind === "key" || deadline.kind === "delay");
     }
-    this.#heap.move(deadline, this.#wakeMs(deadline, isAffordable ? 1 : skippedStepShare));
+    heap.move(deadline, this.#wakeMs(deadline, isAffordable ? 1 : skippedStepShare));
   }
 
   /**
@@ -413,17 +489,22 @@ export class Deadlines {
       deadline.ttlMs = ttlMs;
       deadline.atMs = atMs;
     }
-    const heap =
-      time.atMs !== undefined ? this.#onWall : clockMs === null ? this.#heap : this.#onClock;
-    deadline.wakeMs = heap === this.#heap ? this.#wakeMs(deadline) : atMs;
+    const { plain, onClock, onWall } = this.#heapsOf(deadline);
+    const heap = time.atMs !== undefined ? onWall : clockMs === null ? plain : onClock;
+    deadline.wakeMs = heap === plain ? this.#wakeMs(deadline) : atMs;
     heap.add(deadline);
   }
 
   #heapOf(deadline: Deadline): DeadlineHeap<Deadline> {
-    if (this.#onWall.has(deadline)) {
-      return this.#onWall;
+    const { plain, onClock, onWall } = this.#heapsOf(deadline);
+    if (onWall.has(deadline)) {
+      return onWall;
     }
-    return this.#onClock.has(deadline) ? this.#onClock : this.#heap;
+    return onClock.has(deadline) ? onClock : plain;
+  }
+
+  #heapsOf({ kind }: Deadline): KindHeaps {
+    return kind === "lock_holder" || kind === "lock_waiter" ? this.#heaps.lock : this.#heaps[kind];
   }
 
   /** Returns the time of day minus the monotonic time. It changes when the clock is set. */
@@ -433,7 +514,7 @@ export class Deadlines {
 
   /** Returns the time of a deadline's clock minus the monotonic time, except for a time of day. */
   #offsetOf(deadline: Deadline): number {
-    return this.#onClock.has(deadline) ? this.expiryClock.offsetMs : 0;
+    return this.#heapsOf(deadline).onClock.has(deadline) ? this.expiryClock.offsetMs : 0;
   }
 
   #find({ kind, key, owner }: DeadlineId): Deadline | undefined {
@@ -455,7 +536,7 @@ export class Deadlines {
 
   /** Returns the remaining milliseconds, rounded up so that nothing expires early. */
   #remaining(deadline: Deadline, nowMs: number): number {
-    if (this.#onWall.has(deadline)) {
+    if (this.#heapsOf(deadline).onWall.has(deadline)) {
       return Math.max(0, deadline.atMs - this.#wallOffsetMs(nowMs) - Math.ceil(nowMs));
     }
     const leftMs = Math.ceil(deadline.atMs - this.#offsetOf(deadline) - nowMs);

@@ -1,4 +1,5 @@
 import { unlessDamaged } from "../../cluster/multiraft/state/confined-damage.ts";
+import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
 import type { ArcSteps } from "../arcs/steps.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
@@ -7,7 +8,7 @@ import type { StoredFeed } from "../feed/feed.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
-import type { Deadlines } from "./deadlines.ts";
+import type { DeadlineCosts, Deadlines } from "./deadlines.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { checkpointBytesOf, expirationBytesOf } from "./stored-bytes.ts";
 
@@ -37,17 +38,17 @@ export class DueCommands {
   }
 
   /** Returns the encoded commands that are due now. Expirations fill what is left of `limit`. */
-  take(limit: number): readonly Uint8Array[] {
+  take(limit: number, scope: DueScope): readonly Uint8Array[] {
     const { store, features, deadlines, idempotency, arcs, arcSteps, feed } = this.#parts;
     const trim = feed.needsEntry(this.#options.stamp) ? idle : null;
     const own = [idempotency.due(), arcSteps.due(), trim].filter((command) => command !== null);
     const first = [...this.#raise(), ...own.map((command) => encode(command, features.level))];
-    const due = deadlines.due(limit - first.length, {
+    const costs: DeadlineCosts = {
       expiration: (of) => unlessDamaged(() => expirationBytesOf(of, store)),
       checkpoint: (of) => unlessDamaged(() => checkpointBytesOf(of, store)),
       isMoving: arcs.transfer === null ? undefined : (name) => !arcs.mayChange(name),
-    });
-    return [...first, ...due];
+    };
+    return [...first, ...deadlines.due(limit - first.length, costs, scope)];
   }
 
   /** Returns the commands of a standby: kept answers expire there, and delays run. */

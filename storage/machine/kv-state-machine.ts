@@ -1,10 +1,11 @@
 import { type FeatureLevel, featureLevels } from "../../cluster/feature-level.ts";
 import type {
+  DueScope,
   FailedCommand,
   SnapshotReader,
   StateMachine,
 } from "../../cluster/multiraft/state-machine.ts";
-import type { Configuration, Entry, ShardId } from "../../cluster/types.ts";
+import type { Configuration, Entry, ShardId, Term } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Ownership } from "../arcs/ownership.ts";
 import { CommandRunner } from "./command-runner.ts";
@@ -274,7 +275,11 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     this.#restoreDeadlines();
   }
 
-  dueCommands(limit: number): readonly Uint8Array[] {
+  get hasBacklog(): boolean {
+    return this.#tables.deadlines.hasBacklog;
+  }
+
+  dueCommands(limit: number, _term?: Term, scope: DueScope = "all"): readonly Uint8Array[] {
     if (this.#restoreFailure !== null) {
       throw this.#restoreFailure;
     }
@@ -282,7 +287,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     if (this.isLoading || isClosed || this.#options.isTimeStopped?.() === true) {
       return this.#options.isStandby?.() === true ? this.#due.ofStandby() : [];
     }
-    return this.#due.take(limit);
+    return this.#due.take(limit, scope);
   }
 
   snapshot(): SnapshotReader {

@@ -7,7 +7,7 @@ import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pendin
 import { stateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import type { DeadlineId } from "./deadlines.ts";
+import { type DeadlineId, deletionBytes } from "./deadlines.ts";
 import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from "./ttl-groups.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
 import { storedBytesOfChunk } from "../large/chunks.ts";
@@ -179,9 +179,6 @@ function growthsOf(operation: KeyOperation): readonly Growth[] {
   }
   return growths;
 }
-
-/** Estimated cost of deleting a key in bytes, in addition to the size of its value. */
-const deletionBytes = 1024;
 
 /**
  * Estimates the size of the records that are read and written when a key, a lock or a TTL group

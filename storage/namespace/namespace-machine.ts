@@ -1,5 +1,6 @@
 import type {
   AppliedResult,
+  DueScope,
   FailedCommand,
   SnapshotReader,
   StateMachine,
@@ -238,7 +239,11 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     }
   }
 
-  dueCommands(limit: number, term: Term): readonly Uint8Array[] {
+  get hasBacklog(): boolean {
+    return this.#upkeep.hasBacklog;
+  }
+
+  dueCommands(limit: number, term: Term, scope: DueScope = "all"): readonly Uint8Array[] {
     const { history, leases, gate } = this.#tables;
     if (leases.failure !== null) {
       throw leases.failure;
@@ -249,7 +254,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       leases.renewAll();
     }
     this.#wasTimeStopped = isStopped;
-    const due = isStopped && !this.isBusy ? [] : this.#upkeep.due(limit, this.appliedIndex);
+    const due = isStopped && !this.isBusy ? [] : this.#upkeep.due(limit, this.appliedIndex, scope);
     const commands = due.length === 0 && this.feed.needsEntry(this.#options.stamp) ? [idle] : due;
     return commands.map((command) => encodeWith(envelopeField.write, { request: null, command }));
   }

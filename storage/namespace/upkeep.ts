@@ -1,6 +1,6 @@
+import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import type { NamespaceCommand } from "./messages.ts";
-import { namespaceLimits } from "./requests.ts";
 import { hasSweep } from "./sweep.ts";
 
 /** The clock and the settings that `NamespaceUpkeep` follows. */
@@ -21,6 +21,8 @@ interface Sample {
 const reofferMs = 2000;
 /** Time between a compaction and its sweep, in which reads that have begun can end. */
 const sweepDelayMs = 1000;
+/** Number of leases and keys after which one call of `due` ends no further lease. */
+const writesMax = { prompt: 16, all: 128 };
 /** Number of samples of the revision within the age of the history. */
 const samplesPerHistory = 10;
 
@@ -29,6 +31,8 @@ export const idle: NamespaceCommand = { type: "renew", id: 0n };
 
 /** Finds the commands that the leader of a namespace proposes by itself. */
 export class NamespaceUpkeep {
+  /** Whether `due` may have left leases that it ends only with the scope `all`. */
+  hasBacklog = false;
   readonly #tables: NamespaceTables;
   readonly #options: UpkeepOptions;
   /** Every replica takes samples, so that a change of the leader does not delay compactions. */
@@ -62,7 +66,7 @@ export class NamespaceUpkeep {
   }
 
   /** Returns at most `limit` commands. `index` is that of the last applied entry. */
-  due(limit: number, index: number): readonly NamespaceCommand[] {
+  due(limit: number, index: number, scope: DueScope): readonly NamespaceCommand[] {
     const nowMs = this.#options.clock();
     const mayOffer = index !== this.#offered.index || nowMs - this.#offered.atMs >= reofferMs;
     // Any entry continues a long deletion, which would refuse the other commands.
@@ -71,7 +75,8 @@ export class NamespaceUpkeep {
     if (commands.length > 0) {
       this.#offered = { atMs: nowMs, index };
     }
-    const expirations = isDeleting ? [] : this.#expirations(limit - commands.length);
+    const mayExpire = !isDeleting && (scope === "all" || !this.hasBacklog);
+    const expirations = mayExpire ? this.#expirations(limit - commands.length, scope) : [];
     return [...commands, ...expirations].slice(0, limit);
   }
 
@@ -92,14 +97,16 @@ export class NamespaceUpkeep {
     return commands;
   }
 
-  #expirations(limit: number): readonly NamespaceCommand[] {
+  #expirations(limit: number, scope: DueScope): readonly NamespaceCommand[] {
     const { history, leases } = this.#tables;
     const commands: NamespaceCommand[] = [];
-    let keysLeft = namespaceLimits.touchedKeys / 5;
+    let writesLeft = writesMax[scope];
+    this.hasBacklog = false;
     for (const { id, index } of leases.takeEnded()) {
       commands.push({ type: "expire", id, index });
-      keysLeft -= history.countOfLease(id);
-      if (commands.length >= limit || keysLeft <= 0) {
+      writesLeft -= 1 + history.countOfLease(id);
+      if (commands.length >= limit || writesLeft <= 0) {
+        this.hasBacklog = true;
         break;
       }
     }

@@ -86,6 +86,7 @@ export class LoneGroups {
       clock: () => this.nowMs,
       wallClock: () => this.nowMs,
       schedule: (run) => this.#turns.push(run),
+      inBackground: (begin) => this.#turns.push(() => begin(() => {})),
       after: (_delayMs, run) => {
         this.#planned.add(run);
         return { cancel: () => this.#planned.delete(run) };

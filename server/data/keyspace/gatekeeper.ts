@@ -57,6 +57,8 @@ export type Coordinated = (
 
 /** The dependencies of a `Gatekeeper`. */
 export interface GatekeeperOptions extends BulkPaceOptions {
+  /** The pace that the keyspace shares with the node's own work. By default, it has its own. */
+  readonly bulk?: BulkPace;
   readonly router: ShardMap & Pick<Router, "hasTable" | "execute" | "query" | "queryShard">;
   /**
    * Returns the function that runs a command over several shards, or null if the command goes to
@@ -116,7 +118,7 @@ export class Gatekeeper {
   constructor(options: GatekeeperOptions) {
     this.#options = options;
     this.map = options.router;
-    this.bulk = new BulkPace(options);
+    this.bulk = options.bulk ?? new BulkPace(options);
     this.#rightsWait = new RefusalWait(options.access, "rights");
   }
 

@@ -72,6 +72,7 @@ export interface LocalReplicasOptions {
   readonly clock: () => number;
   readonly wallClock: () => number;
   readonly schedule: (run: () => void) => void;
+  readonly inBackground: MultiRaftOptions["inBackground"];
   readonly after: MultiRaftOptions["after"];
   readonly random: () => number;
   readonly loadOf: MultiRaftOptions["loadOf"];
@@ -145,6 +146,7 @@ export class LocalReplicas implements Replicas {
         encodeEntryPayload(floor, commands, this.stamps.of(shard)),
       clock,
       schedule,
+      inBackground: options.inBackground,
       after,
       random,
       loadOf,

@@ -1,0 +1,122 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { newestFeatureLevel } from "../../cluster/feature-level.ts";
+import { ShardId, Term } from "../../cluster/types.ts";
+import {
+  decodeCommandEnvelope,
+  encodeCommandEnvelope,
+} from "../../storage/commands/command-codec.ts";
+import type { Command } from "../../storage/commands/commands.ts";
+import { newJob } from "../../storage/commands/job-state.ts";
+import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";
+import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
+import { NamespaceHarness } from "./namespace/harness.ts";
+
+const withDeadline: Record<string, (name: string, ttlMs: number) => Command> = {
+  key: (name, ttlMs) => make.put(name, "v", { ttlMs }),
+  lock_holder: (name, ttlMs) => make.acquire(name, "owner", { ttlMs }),
+  group: (name, ttlMs) => ({ type: "group_keep", group: bytes(name), ttlMs }),
+  delay: (name, delayMs) => make.put(name, "v", { job: { ...newJob, delayMs } }),
+};
+
+function kindsOf(due: readonly Uint8Array[]): readonly string[] {
+  const commands = due.map((each) => decodeCommandEnvelope(each).command);
+  return commands.flatMap((command) => (command.type === "expire" ? [command.kind] : []));
+}
+
+for (const [crowd, commandOf] of Object.entries(withDeadline)) {
+  test(`other deadlines do not wait behind a backlog of the kind ${crowd}`, async () => {
+    const harness = await ShardHarness.create();
+    harness.clusterLevel = newestFeatureLevel;
+    harness.lead(1000);
+    const others = Object.keys(withDeadline).filter((kind) => kind !== crowd);
+    harness.apply(Array.from({ length: 1000 }, (_, at) => plain(commandOf(`many/${at}`, 100))));
+    harness.run(...others.map((kind) => withDeadline[kind]?.(kind, 200) ?? assert.fail()));
+    const tick = () => {
+      harness.nowMs += 100;
+      return kindsOf(harness.machine.dueCommands(256, Term(1), "prompt"));
+    };
+    const first = tick().length;
+    assert.ok(first > 0 && first <= 64, `${first} in one tick`);
+    assert.deepEqual([...tick()].sort(), others.sort());
+    let count = first;
+    while (harness.machine.hasBacklog) {
+      count += kindsOf(harness.machine.dueCommands(256)).length;
+    }
+    assert.equal(count, 1000);
+  });
+}
+
+test("the keys of a TTL group count toward the size of a piece", async () => {
+  const harness = await ShardHarness.create();
+  harness.lead(1000);
+  for (let at = 0; at < 10; at++) {
+    const group = bytes(`group-${at}`);
+    harness.run({ type: "group_keep", group, ttlMs: 100 });
+    const puts = Array.from({ length: 100 }, (_, key) => `${at}/${key}`);
+    harness.apply(puts.map((key) => plain(make.put(key, "v", { ttlMs: { group } }))));
+  }
+  harness.nowMs += 100;
+  assert.equal(harness.machine.dueCommands(256, Term(1), "prompt").length, 1);
+  assert.equal(harness.machine.dueCommands(256).length, 3);
+});
+
+test("checkpoints are bulk work, too, and hold up an expiration for a second at most", async () => {
+  const harness = await ShardHarness.create();
+  harness.lead(1000);
+  const puts = Array.from({ length: 2000 }, (_, at) => make.put(`${at}`, "v", { ttlMs: 20_000 }));
+  harness.apply([...puts, make.put("short", "v", { ttlMs: 5050 })].map(plain));
+  harness.lead(5900);
+  const recordsOf = (scope: "prompt" | "all") =>
+    harness.machine
+      .dueCommands(256, Term(1), scope)
+      .map((each) => decodeCommandEnvelope(each).command)
+      .map((command) =>
+        command.type === "ttl_checkpoint" ? command.remaining.length : command.type,
+      );
+  harness.nowMs += 200;
+  assert.deepEqual([recordsOf("prompt"), recordsOf("all")], [[16], [256]]);
+  harness.nowMs += 1000;
+  assert.deepEqual([recordsOf("all"), recordsOf("all")], [[256], ["expire"]]);
+});
+
+test("many leases that end together are a backlog", async () => {
+  const harness = await NamespaceHarness.create();
+  harness.lead(100);
+  for (let id = 1n; id <= 172n; id++) {
+    harness.send({ type: "grant", id, ttlSeconds: 2, quotaBytes: 2 ** 30 });
+  }
+  harness.lead(1900);
+  harness.nowMs += 200;
+  const counts = (["prompt", "prompt", "all", "all"] as const).map(
+    (scope) => harness.machine.dueCommands(256, Term(harness.term), scope).length,
+  );
+  assert.deepEqual([counts, harness.machine.hasBacklog], [[16, 0, 128, 28], false]);
+});
+
+test("a leader has one piece of a backlog under way, and the next follows it", async () => {
+  const shard = ShardId(1);
+  const lone = await LoneGroups.open(shard, votersOf(n1, n2));
+  await lone.lead(shard);
+  const { multiRaft } = lone.groups;
+  for (let at = 0; at < 2000; at++) {
+    const put = make.put(`many/${at}`, "v", { ttlMs: 900 });
+    multiRaft.propose(shard, encodeCommandEnvelope(plain(put)), () => {});
+  }
+  await lone.answer([n2], 2);
+  const machine = lone.groups.machine(shard) ?? assert.fail();
+  const dueCommands = machine.dueCommands.bind(machine);
+  let proposed = 0;
+  machine.dueCommands = (...args) => {
+    const due = dueCommands(...args);
+    proposed += kindsOf(due).length;
+    return due;
+  };
+  lone.nowMs += 1000;
+  // The follower does not answer, so nothing is committed.
+  await lone.tick(8);
+  assert.equal(proposed, 16 + 128);
+  await lone.answer([n2], 1);
+  assert.equal(proposed, 2000);
+  assert.equal(machine.get(bytes("many/1999")), null);
+});
