@@ -42,7 +42,7 @@ export class PeerInbox {
   }
 
   onFrame(from: NodeId, frame: Frame): void {
-    const { options, state, byShard, digests, freshness } = this.#host;
+    const { options, state, byShard, turn, digests, freshness } = this.#host;
     if (state.isHeld) {
       return;
     }
@@ -54,10 +54,13 @@ export class PeerInbox {
     if (frame.leads.length > 0) {
       options.events.onPeerLeads(from, frame.leads);
     }
-    for (const { shard, message } of frame.messages) {
+    for (const { shard, message, awaitsCommit = false } of frame.messages) {
       const replica = byShard.get(shard);
       if (replica !== undefined && !mustDrop(this.#host, replica, message, frame.epoch)) {
         this.#deliver(from, replica, message);
+        if (message.type === "AppendEntriesResponse") {
+          turn.notices.heard(replica, from, awaitsCommit);
+        }
       }
     }
     freshness.heard(from, frame, nowMs);

@@ -63,6 +63,8 @@ export interface MultiRaftOptions {
    * for a lock, or to a trace.
    */
   readonly isWatched: () => boolean;
+  /** Returns whether a watch or a wait needs the next change of a shard from this node. */
+  readonly isAwaited: (shard: ShardId) => boolean;
   readonly events: MultiRaftEvents;
 }
 

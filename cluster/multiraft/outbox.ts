@@ -48,10 +48,14 @@ export class Outbox {
   confirmedMs = Infinity;
   /** Returns `Frame.mayPause` for a peer. */
   letsPause: (peer: NodeId) => boolean = () => false;
+  /** Returns `ShardMessage.awaitsCommit` for a shard. */
+  awaitsCommit: (shard: ShardId) => boolean = () => false;
   readonly #boxes = new Map<NodeId, PeerBox>();
 
   addMessage(shard: ShardId, message: Message): void {
-    this.#box(message.to).messages.push({ shard, message });
+    const awaitsCommit = message.type === "AppendEntriesResponse" && this.awaitsCommit(shard);
+    const { messages } = this.#box(message.to);
+    messages.push(awaitsCommit ? { shard, message, awaitsCommit } : { shard, message });
   }
 
   addRequest(to: NodeId, request: ForwardRequest): void {

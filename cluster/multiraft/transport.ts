@@ -308,6 +308,8 @@ export interface Frame {
 export interface ShardMessage {
   readonly shard: ShardId;
   readonly message: Message;
+  /** With an `AppendEntriesResponse`: true if the sender needs the commit index at once. */
+  readonly awaitsCommit?: boolean;
 }
 
 /** A shard that the sender leads, and its term. */

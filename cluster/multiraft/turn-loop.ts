@@ -38,7 +38,7 @@ export interface TurnHost {
 export class TurnLoop {
   readonly outbox = new Outbox();
   readonly #host: TurnHost;
-  readonly #notices: CommitNotices;
+  readonly notices: CommitNotices;
   readonly #states: StateWriter;
   readonly #dirty = new Set<Replica>();
   /**
@@ -83,7 +83,7 @@ export class TurnLoop {
       written: (replicas) => this.#resume(replicas),
       failed: (error) => this.fail(error),
     });
-    this.#notices = new CommitNotices({
+    this.notices = new CommitNotices({
       outbox: this.outbox,
       after: host.options.after,
       schedule: () => this.schedule(),
@@ -174,7 +174,7 @@ export class TurnLoop {
     this.#unhurried.delete(replica);
     this.#flushing.delete(replica);
     this.#states.remove(replica);
-    this.#notices.remove(replica);
+    this.notices.remove(replica);
     this.#removing.push(replica.shard);
     this.schedule();
   }
@@ -198,7 +198,7 @@ export class TurnLoop {
     this.#isStopped = true;
     this.#restTimer?.cancel();
     this.#writeWait?.cancel();
-    this.#notices.stop();
+    this.notices.stop();
   }
 
   #runOrFail(): void {
@@ -229,7 +229,7 @@ export class TurnLoop {
       }
     }
     const replicas = this.#removing.length === 0 ? marked : marked.filter((it) => !it.isStopped);
-    this.#notices.collect(mayWrite);
+    this.notices.collect(mayWrite);
     // Messages are sent before the local write starts, so that followers write at the same time.
     this.flush();
     if (mayWrite) {
@@ -327,7 +327,7 @@ export class TurnLoop {
     this.raiseFloor(replica.machine.revision);
     if (result.didWork) {
       this.#host.pumped(replica);
-      this.#notices.pumped(replica);
+      this.notices.pumped(replica);
       if (mayWrite && replica.raft.hasReady && !replica.ahead.isWaiting) {
         this.mark(replica);
       }

@@ -106,6 +106,7 @@ function partsForLinks(
     },
   });
   turn.outbox.letsPause = links.letsPause;
+  turn.outbox.awaitsCommit = options.isAwaited;
   const heartbeats = new Heartbeats({
     ...base,
     peers: () => peers.ids,

@@ -157,7 +157,8 @@ export function decodeFrame(bytes: Buffer, route: Route): Received {
       largeBytes > 0 && mayKeepFrame(bytes.buffer.byteLength, largeBytes, largeBytesOf(each));
     const message = toMessage(each, route, keepsFrame);
     if (message !== null) {
-      messages.push({ shard: each.shard, message });
+      const { shard, awaitsCommit } = each;
+      messages.push(awaitsCommit ? { shard, message, awaitsCommit } : { shard, message });
     }
   }
   const frame: { -readonly [Field in keyof Frame]: Frame[Field] } = {

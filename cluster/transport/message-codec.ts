@@ -55,7 +55,10 @@ interface WireEntry {
 }
 
 /** A decoded `ShardMessage`. */
-export type WireShardMessage = { shard: ShardId; term: Uint64 } & OneOf<"body", WireBodies>;
+export type WireShardMessage = { shard: ShardId; term: Uint64; awaitsCommit: boolean } & OneOf<
+  "body",
+  WireBodies
+>;
 
 /** A decoded `SnapshotMetadata`. */
 export type WireSnapshot = Decoded<Omit<SnapshotMetadata, "configuration">> & {
@@ -82,7 +85,8 @@ const bodyFields = {
 const entryTypes = ["command", "noop", "config"] as const satisfies readonly EntryType[];
 
 /** Returns the fields of a `ShardMessage`. Most Raft messages are their own body. */
-export function fromShardMessage({ shard, message }: ShardMessage, route: Route): object {
+export function fromShardMessage(sent: ShardMessage, route: Route): object {
+  const { shard, message, awaitsCommit } = sent;
   assert(message.from === route.from, "a message leaves the node that it is from");
   assert(message.to === route.to, "a message goes to the node that it is for");
   const { term } = message;
@@ -90,7 +94,8 @@ export function fromShardMessage({ shard, message }: ShardMessage, route: Route)
     return { shard, term, appendEntries: fromAppendEntries(message) };
   }
   if (message.type === "AppendEntriesResponse") {
-    return { shard, term, appendEntriesResponse: { [message.result.type]: message.result } };
+    const appendEntriesResponse = { [message.result.type]: message.result };
+    return { shard, term, appendEntriesResponse, awaitsCommit };
   }
   return { shard, term, [bodyFields[message.type]]: message };
 }

@@ -62,6 +62,7 @@ export function fullFrame(from: NodeId, to: NodeId): Frame {
     messages: allMessages(from, to).map((message, position): ShardMessage => ({
       shard: ShardId(position * 97),
       message,
+      ...(message.type === "AppendEntriesResponse" && position % 2 === 0 && { awaitsCommit: true }),
     })),
     requests: someRequests(),
     responses: allResponses(),

@@ -54,6 +54,11 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     return this.#waiters.size > 0;
   }
 
+  /** Returns whether a question waits for the next revision of a namespace. */
+  isAwaited(shard: ShardId): boolean {
+    return this.#waiters.size > 0 && [...this.#waiters].some((each) => each.shard === shard);
+  }
+
   /** Must be called when a replica has reached a revision. */
   reached(shard: ShardId, revision: number): void {
     for (const waiter of this.#waiters) {

@@ -3,6 +3,7 @@ import type { HeldPart, WatchPosition, WatchPositions } from "../../base/api/ser
 import type { KeyPlaces, WatchAccess } from "./access.ts";
 import type { ChangeChunk, Wanted } from "./changes.ts";
 import { exactKeysOf } from "./filter.ts";
+import type { WatchHub } from "./hub.ts";
 import { lastMoveOf, remembersSince, type WatchedMove } from "./moves.ts";
 import { positionAt } from "./positions.ts";
 import { type FeedReading, ShardFeed } from "./shard-feed.ts";
@@ -10,6 +11,7 @@ import { type FeedReading, ShardFeed } from "./shard-feed.ts";
 /** The dependencies of the feeds of one watch. */
 export interface FeedSetOptions {
   readonly access: WatchAccess;
+  readonly hub: Pick<WatchHub, "awaitShard">;
   readonly wanted: Wanted;
   /** Called when `take` or `follow` may get further. */
   readonly wake: () => void;
@@ -50,6 +52,8 @@ export class FeedSet {
   #followed: KeyPlaces | null = null;
   /** The feed of the next move's taker, until the position of its activation is known. */
   #joining: ShardFeed | null = null;
+  /** The results of `WatchHub.awaitShard` for the shards with a feed. */
+  readonly #awaited = new Map<ShardId, () => void>();
   /** The positions of a resumed watch in shards that have been deleted. */
   readonly #deleted = new Map<ShardId, WatchPosition>();
   #isClosed = false;
@@ -203,6 +207,7 @@ export class FeedSet {
 
   close(): void {
     this.#isClosed = true;
+    this.#awaited.forEach((leave) => leave());
     this.#joining?.close();
     this.#feeds.forEach((feed) => feed.close());
   }
@@ -309,12 +314,17 @@ export class FeedSet {
   #remove(feed: ShardFeed): void {
     feed.close();
     this.#feeds.delete(feed.shard);
+    this.#awaited.get(feed.shard)?.();
+    this.#awaited.delete(feed.shard);
     this.observer?.onRemoved(feed.shard);
     this.#options.onRegrouped();
   }
 
   #newFeed(shard: ShardId): ShardFeed {
-    const { access, wanted, wake, held } = this.#options;
+    const { access, hub, wanted, wake, held } = this.#options;
+    if (!this.#isClosed && !this.#awaited.has(shard)) {
+      this.#awaited.set(shard, hub.awaitShard(shard));
+    }
     const barrier = (feed: ShardFeed): number => this.#barrierOf(feed);
     return new ShardFeed({ shard, wanted, access, wake, barrier, held: () => held(shard) });
   }

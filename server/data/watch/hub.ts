@@ -55,6 +55,8 @@ export class WatchHub {
   readonly #prefixes = new PrefixTree<Set<ChangeSink>>();
   /** Requests that wait for a lock. The key combines shard, lock and owner. */
   readonly #waiters = new Map<string, Set<LockWaiter>>();
+  /** Number of watches and waits that need the changes of each shard. No count is 0. */
+  readonly #awaited = new Map<ShardId, number>();
 
   get sinkCount(): number {
     return this.#sinks.size;
@@ -63,6 +65,32 @@ export class WatchHub {
   /** Whether there are watches or requests that wait for a lock. */
   get isWatched(): boolean {
     return this.#sinks.size > 0 || this.#waiters.size > 0;
+  }
+
+  /** Returns whether a watch or a wait needs the next change of a shard. */
+  isAwaited(shard: ShardId): boolean {
+    return this.#awaited.has(shard);
+  }
+
+  /** Makes `isAwaited` true for a shard, until the first call of the returned function. */
+  awaitShard(shard: ShardId): () => void {
+    let isCounted = true;
+    this.#countAwaited(shard, 1);
+    return () => {
+      if (isCounted) {
+        isCounted = false;
+        this.#countAwaited(shard, -1);
+      }
+    };
+  }
+
+  #countAwaited(shard: ShardId, change: number): void {
+    const count = (this.#awaited.get(shard) ?? 0) + change;
+    if (count === 0) {
+      this.#awaited.delete(shard);
+    } else {
+      this.#awaited.set(shard, count);
+    }
   }
 
   /**
@@ -133,7 +161,9 @@ export class WatchHub {
     const waiters = this.#waiters.get(place) ?? new Set();
     this.#waiters.set(place, waiters);
     waiters.add(waiter);
+    const leaveShard = this.awaitShard(shard);
     return () => {
+      leaveShard();
       waiters.delete(waiter);
       if (waiters.size === 0 && this.#waiters.get(place) === waiters) {
         this.#waiters.delete(place);

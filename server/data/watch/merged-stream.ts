@@ -14,7 +14,7 @@ import {
 import type { KeyPlaces, WatchAccess } from "./access.ts";
 import { eventBytes, positionAfter, uncountedBytesMax } from "./changes.ts";
 import { FeedSet } from "./feed-set.ts";
-import type { ChangeSink } from "./hub.ts";
+import type { ChangeSink, WatchHub } from "./hub.ts";
 import { comparePositions } from "./positions.ts";
 import type { WatchReserve } from "./reserve.ts";
 import { type FeedReading, type ShardFeed, tail } from "./shard-feed.ts";
@@ -24,6 +24,7 @@ import { StateSender } from "./state-sender.ts";
 export interface MergedStreamOptions {
   readonly request: WatchRequest;
   readonly access: WatchAccess;
+  readonly hub: Pick<WatchHub, "awaitShard">;
   readonly reserve: WatchReserve;
   /** Counts that all watches of a node share. */
   readonly counts: WatchCounts;
@@ -361,9 +362,10 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   #newFeeds(): FeedSet {
-    const { access, request } = this.#options;
+    const { access, hub, request } = this.#options;
     return new FeedSet({
       access,
+      hub,
       wanted: { filter: request.filter, wantPrevious: request.wantPrevious },
       wake: () => this.#wake(),
       held: (shard) => this.#held(shard),

@@ -113,6 +113,7 @@ export class WatchPolls {
       const wake = (): void => {
         timer.cancel();
         leave();
+        leaveShard();
         this.#waiting.delete(wake);
         resolve();
       };
@@ -123,6 +124,7 @@ export class WatchPolls {
       };
       const timer = timers.after(waitMs, wake);
       const leave = hub.add(filter, { onChange: wakeFor, onReplaced: wakeFor });
+      const leaveShard = hub.awaitShard(shard);
       this.#waiting.set(wake, shard);
     });
   }

@@ -75,6 +75,7 @@ export class WatchService {
     const stream = new MergedStream({
       request,
       access,
+      hub,
       reserve: this.#reserve,
       counts: this.#counts,
       onEnd: () => {

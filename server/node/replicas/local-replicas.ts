@@ -81,6 +81,7 @@ export interface LocalReplicasOptions {
   /** Those who wait for the revisions of namespaces. */
   readonly namespaces?: {
     readonly isWatched: boolean;
+    isAwaited(shard: ShardId): boolean;
     reached(shard: ShardId, revision: number): void;
   };
   readonly space: MultiRaftOptions["space"];
@@ -154,10 +155,16 @@ export class LocalReplicas implements Replicas {
         options.hub.isWatched ||
         options.namespaces?.isWatched === true ||
         options.isTraced?.() === true,
+      isAwaited: (shard) => this.#isAwaited(shard),
       space,
       refusesWrites: (shard) => this.refusesWrites(shard),
       events,
     });
+  }
+
+  #isAwaited(shard: ShardId): boolean {
+    const { hub, namespaces } = this.#options;
+    return isNamespace(shard) ? namespaces?.isAwaited(shard) === true : hub.isAwaited(shard);
   }
 
   #raiseOf(shard: ShardId): Raise {
