@@ -95,6 +95,10 @@ export const suites: Readonly<Record<string, Suite>> = {
     about: "a user above its limit, JWTs, and invalid ones [--rounds N --seconds N --limit N]",
     program: "teams.ts",
   },
+  "large-store": {
+    about: "reads as a store grows [--gigabytes LIST --row-bytes N --budget-mib N --data DIR]",
+    program: "large-store.ts",
+  },
   disk: { about: "disk space for each key", program: "disk.ts" },
   start: {
     about: "start, memory and first writes [--release DIR --rounds N --only clone,package,etcd]",

@@ -23,6 +23,8 @@ export interface DataDirectoryOptions {
   /** Block cache and open files of the state; see `LevelDatabaseOptions`. */
   readonly cacheBytes?: number;
   readonly openFilesMax?: number;
+  /** Memory for the copies of indexes and filters; see `TableVerifierOptions`. */
+  readonly verifierBytes?: number;
   readonly payloadLimits?: PayloadLimits;
   /** Called when a directory of an older format has been converted for good. */
   readonly onConverted?: () => void;

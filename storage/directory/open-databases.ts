@@ -24,8 +24,7 @@ export interface OpenState {
   readonly damage: StoreDamage;
 }
 
-/** Memory that the verifier may use for each table that LevelDB may keep open. */
-const verifierBytesPerTable = 8 * 1024;
+const defaultVerifierBytes = 8 * 1024 * 1024;
 /**
  * Files that the verifier may keep open. A process with few files lets LevelDB have 1,000 tables.
  */
@@ -45,7 +44,7 @@ export async function openState(
   const verifier = new TableVerifier({
     store,
     damage,
-    copyBytesMax: verifierBytesPerTable * openFilesMax,
+    copyBytesMax: options.verifierBytes ?? defaultVerifierBytes,
     filesMax: openFilesMax > 1000 ? verifierFiles.many : verifierFiles.few,
     onSplit: (key) => options.onSplit?.(key),
   });

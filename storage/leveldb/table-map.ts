@@ -4,7 +4,7 @@ import type { StoreFailure } from "../disk/failure.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { covers } from "../disk/lost-ranges.ts";
 import { type BlockRecord, recordsOfBlock } from "./level-block.ts";
-import { LittleEndianReader, sequenceBytes } from "./level-encoding.ts";
+import { sequenceBytes } from "./level-encoding.ts";
 import { checksumOf } from "./level-log.ts";
 import { damagedFile, type LiveTable } from "./level-manifest.ts";
 import {
@@ -16,6 +16,7 @@ import {
   rootsOf,
   unpackBlock,
 } from "./table-checker.ts";
+import { TableIndex } from "./table-index.ts";
 
 /** Receives the blocks of all tables, unless they are larger. */
 const scratch = Buffer.allocUnsafeSlow(256 * 1024);
@@ -28,10 +29,8 @@ export class TableMap {
   readonly #table: LiveTable;
   readonly #path: string;
   readonly #malformed: () => StoreFailure;
-  readonly #index: Buffer;
+  readonly #index: TableIndex;
   readonly #filters: Buffer;
-  /** The offset of each block's entry. In an index, each entry is a restart point. */
-  readonly #starts: DataView;
   readonly #indexAt: BlockHandle;
   readonly #filtersAt: BlockHandle;
   /** Number of data blocks. */
@@ -60,34 +59,19 @@ export class TableMap {
     this.#malformed = malformed;
     this.#indexAt = index;
     this.#filtersAt = filters;
-    this.#index = load(index);
+    this.#index = new TableIndex(load(index), malformed);
     this.#filters = load(filters);
-    this.blocks = this.#index.readUInt32LE(this.#index.length - 4);
-    const startsAt = this.#index.length - 4 * (1 + this.blocks);
-    if (startsAt < 0) {
-      throw malformed();
-    }
-    this.#starts = new DataView(this.#index.buffer, startsAt);
+    this.blocks = this.#index.blocks;
   }
 
   /** Memory of the copy. */
   get bytes(): number {
-    return this.#index.length + this.#filters.length;
+    return this.#index.bytes + this.#filters.length;
   }
 
   /** Returns the first block that can have `key` or a higher key, or `blocks` if there is none. */
   find(key: Uint8Array): number {
-    let low = 0;
-    let high = this.blocks;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.#isBelow(middle, key)) {
-        low = middle + 1;
-      } else {
-        high = middle;
-      }
-    }
-    return low;
+    return this.#index.find(key);
   }
 
   /**
@@ -104,7 +88,7 @@ export class TableMap {
     // of the file that each filter describes (doc/table_format.md of LevelDB 1.20).
     const filters = this.#filters;
     const part = Math.floor(
-      this.#handleOf(block).offset / 2 ** filters.readUInt8(filters.length - 1),
+      this.#index.handleOf(block).offset / 2 ** filters.readUInt8(filters.length - 1),
     );
     const at = filters.readUInt32LE(filters.length - 5) + 4 * part;
     const start = filters.readUInt32LE(at);
@@ -122,7 +106,7 @@ export class TableMap {
 
   /** Returns the records of a block. Throws StoreFailure `corrupt` if it is damaged. */
   recordsOf(file: number, block: number): readonly BlockRecord[] {
-    const handle = this.#handleOf(block);
+    const handle = this.#index.handleOf(block);
     const stored = Buffer.from(read(file, handle.offset, handle.size + blockTrailerBytes));
     const content = readBlock(stored, handle, this.#path, handle.offset);
     return [...recordsOfBlock(content, this.#malformed)];
@@ -130,7 +114,7 @@ export class TableMap {
 
   /** Returns whether LevelDB may read a key from a damaged block that does not belong there. */
   hasStrayKeys(file: number, block: number): boolean {
-    const { offset, size } = this.#handleOf(block);
+    const { offset, size } = this.#index.handleOf(block);
     const stored = Buffer.from(read(file, offset, size + blockTrailerBytes));
     const own = this.keysOf(block);
     let content: Uint8Array | null = null;
@@ -156,14 +140,14 @@ export class TableMap {
   }
 
   isBlockIntact(file: number, block: number): boolean {
-    return isIntact(file, this.#handleOf(block));
+    return isIntact(file, this.#index.handleOf(block));
   }
 
   /** Makes the damaged blocks in a copy of the file valid and empty. Returns their keys. */
   emptyDamagedBlocks(content: Buffer): readonly KeyRange[] {
     const lost: KeyRange[] = [];
     for (let block = 0; block < this.blocks; block++) {
-      const { offset, size } = this.#handleOf(block);
+      const { offset, size } = this.#index.handleOf(block);
       const stored = content.subarray(offset, offset + size + blockTrailerBytes);
       if (!matches(stored, size)) {
         // Zeros mean "not compressed" and "no restart points", so LevelDB reads no record.
@@ -178,52 +162,9 @@ export class TableMap {
   keysOf(block: number): KeyRange {
     const { smallest, largest } = this.#table;
     return {
-      gte: block === 0 ? smallest : Buffer.from(this.#boundOf(block - 1)),
-      lt: keyAfter(block === this.blocks - 1 ? largest : this.#boundOf(block)),
+      gte: block === 0 ? smallest : this.#index.boundOf(block - 1),
+      lt: keyAfter(block === this.blocks - 1 ? largest : this.#index.boundOf(block)),
     };
-  }
-
-  #startOf(block: number): number {
-    return this.#starts.getUint32(4 * block, true);
-  }
-
-  /** Returns a key that none of the keys of a block exceeds. */
-  #boundOf(block: number): Uint8Array {
-    const reader = new LittleEndianReader(this.#index, this.#malformed);
-    return reader.take(this.#skipToKey(reader, block)).subarray(0, -sequenceBytes);
-  }
-
-  #handleOf(block: number): BlockHandle {
-    const reader = new LittleEndianReader(this.#index, this.#malformed);
-    reader.skip(this.#skipToKey(reader, block));
-    return reader.handle();
-  }
-
-  /** Moves a reader from the start of the index to the key of an entry. Returns its length. */
-  #skipToKey(reader: LittleEndianReader, block: number): number {
-    reader.skip(this.#startOf(block) + 1);
-    const keyBytes = reader.varint();
-    reader.varint();
-    return keyBytes;
-  }
-
-  /** Compares the key of an entry without allocating, unless it is long. */
-  #isBelow(block: number, key: Uint8Array): boolean {
-    const index = this.#index;
-    const at = this.#startOf(block);
-    const stored = index[at + 1] ?? 0;
-    if (stored >= 0x80) {
-      return Buffer.compare(this.#boundOf(block), key) < 0;
-    }
-    const length = stored - sequenceBytes;
-    const common = Math.min(length, key.length);
-    for (let i = 0; i < common; i++) {
-      const difference = (index[at + 3 + i] ?? 0) - (key[i] ?? 0);
-      if (difference !== 0) {
-        return difference < 0;
-      }
-    }
-    return length < key.length;
   }
 }
 

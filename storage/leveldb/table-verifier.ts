@@ -32,7 +32,7 @@ const copiesIdleMs = 60_000;
 export interface TableVerifierOptions {
   readonly store: string;
   readonly damage: Pick<StoreDamage, "lost" | "copied">;
-  /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 30 KB. */
+  /** Memory for copies of indexes and filters. Each 2 MB of small rows need about 38 KB. */
   readonly copyBytesMax: number;
   /** Number of files that the verifier may keep open. */
   readonly filesMax: number;
@@ -69,6 +69,11 @@ export class TableVerifier implements ReadVerifier {
       onCompacted: (table, keys) => this.#compacted(table, keys),
       onSplit: options.onSplit,
     });
+  }
+
+  /** Memory of the copies of indexes and filters. */
+  get copyBytes(): number {
+    return this.#copyBytes;
   }
 
   /** Call when LevelDB has opened the store. */

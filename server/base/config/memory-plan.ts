@@ -29,6 +29,8 @@ export interface MemoryPlan {
    * its filter. Reading from a closed table takes ten times as long.
    */
   readonly openTablesMax: number;
+  /** Maximum size of the verifier's copies of the indexes and filters of these tables. */
+  readonly verifierBytes: number;
   /**
    * Size of the recent changes that all shards together keep for watches. Without watches, they
    * keep a third of this size.
@@ -80,6 +82,7 @@ export function planMemory(budgetBytes: number): MemoryPlan {
     keyFilterBytes: part(32 * MiB),
     blockCacheBytes: part(8 * MiB),
     openTablesMax: part(3000),
+    verifierBytes: part(112 * MiB),
     watchHistoryBytes: part(32 * MiB),
     logRetainedBytes: part(6 * MiB),
     uncommittedBytesMax: part(16 * MiB, 9 * MiB),

@@ -85,6 +85,7 @@ export async function openParts(
     peers: config.initialCluster.keys(),
     cacheBytes: config.blockCacheBytes,
     openFilesMax: Math.min(config.openTablesMax, planFiles().tablesMax),
+    verifierBytes: config.verifierBytes,
     progress,
     findRunning,
     onMended: (store, keys) =>
