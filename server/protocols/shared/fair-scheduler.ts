@@ -7,6 +7,8 @@ interface Waiting {
   readonly account: Account;
   /** Whether the next piece of work is so short that others can begin together with it. */
   readonly isShort: boolean;
+  /** Whether the next piece of work passes a crowd of the same client, because it cannot wait. */
+  readonly isUrgent?: boolean;
   /** Begins the next piece of work. Returns whether another piece can begin, too. */
   beginNext(): boolean;
 }
@@ -15,6 +17,8 @@ interface Waiting {
 const roundMs = 5;
 /** Maximum number of requests that begin together. */
 const togetherMax = 64;
+/** Number of waiting pieces of one client from which its urgent work passes the rest. */
+const crowdMin = 16;
 
 const schedulers = new WeakMap<Budget, FairScheduler>();
 
@@ -38,6 +42,8 @@ export function schedulerOf(budget: Budget): FairScheduler {
 export class FairScheduler {
   /** Work that can begin. The client whose slice is next comes first. */
   readonly #waiting = new Map<Account, Set<Waiting>>();
+  /** The urgent part of that work, for the clients with a crowd. No set is empty. */
+  readonly #urgent = new Map<Account, Set<Waiting>>();
   /** Whether a round is planned or running. */
   #hasRound = false;
   #roundEndMs = 0;
@@ -97,17 +103,18 @@ export class FairScheduler {
       this.#waiting.set(work.account, new Set([work]));
     } else {
       ofClient.add(work);
+      if (ofClient.size > crowdMin && work.isUrgent === true) {
+        const urgent = this.#urgent.get(work.account) ?? new Set();
+        this.#urgent.set(work.account, urgent.add(work));
+      }
     }
     this.#planRound();
   }
 
   /** Removes work, for example of a connection that has closed. */
   delete(work: Waiting): void {
-    const ofClient = this.#waiting.get(work.account);
-    ofClient?.delete(work);
-    if (ofClient?.size === 0) {
-      this.#waiting.delete(work.account);
-    }
+    deleteFrom(this.#waiting, work);
+    deleteFrom(this.#urgent, work);
   }
 
   /** @param acceptMs how long the round may wait for new connections; see `accepted` */
@@ -163,17 +170,28 @@ export class FairScheduler {
     }
   }
 
-  /** Removes and returns the oldest work of the next client, and moves that client to the end. */
+  /** Removes and returns the next work of the next client, and moves that client to the end. */
   #takeNext(): Waiting | undefined {
     const ofClient = this.#waiting.values().next().value;
-    const work = ofClient?.values().next().value;
-    if (ofClient !== undefined && work !== undefined) {
-      if (this.#waiting.size > 1) {
-        this.#waiting.delete(work.account);
-        this.#waiting.set(work.account, ofClient);
-      }
-      this.delete(work);
+    const oldest = ofClient?.values().next().value;
+    if (ofClient === undefined || oldest === undefined) {
+      return undefined;
     }
+    const { account } = oldest;
+    const work = this.#urgent.get(account)?.values().next().value ?? oldest;
+    if (this.#waiting.size > 1) {
+      this.#waiting.delete(account);
+      this.#waiting.set(account, ofClient);
+    }
+    this.delete(work);
     return work;
+  }
+}
+
+function deleteFrom(byClient: Map<Account, Set<Waiting>>, work: Waiting): void {
+  const ofClient = byClient.get(work.account);
+  ofClient?.delete(work);
+  if (ofClient?.size === 0) {
+    byClient.delete(work.account);
   }
 }

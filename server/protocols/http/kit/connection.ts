@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import type { Account } from "../../../base/budget/budget.ts";
 import type { LastingConnection } from "../../../base/budget/lasting-connection.ts";
 import type { FairScheduler } from "../../shared/fair-scheduler.ts";
+import { admissionKindOf } from "./charges.ts";
 
 /** Maximum number of requests of one connection that are processed at the same time. */
 const underWayMax = 16;
@@ -82,6 +83,12 @@ export class HttpConnection {
   get isShort(): boolean {
     const [oldest] = this.#waiting;
     return oldest === undefined || bufferedBytesOf(oldest.response) === 0;
+  }
+
+  /** Whether the oldest waiting request renews or ends something that its client holds. */
+  get isUrgent(): boolean {
+    const request = this.#waiting[0]?.response.req;
+    return request !== undefined && admissionKindOf(request, request.url ?? "") === "keeping";
   }
 
   /** Makes a request wait for its slice, in which `begin` is called. */
