@@ -319,6 +319,15 @@ export class Caller {
   }
 
   /**
+   * Waits until another stream may be opened on the node that `choose` returns. The caller must
+   * leave the place when the node has answered. Resolves to null if `signal` is aborted first.
+   */
+  placeToOpen(choose: () => Endpoint, signal: AbortSignal): Promise<Place | null> {
+    const applicant = { bytes: 0, isAlone: true, lastStartMs: () => Infinity, signals: [signal] };
+    return this.#gates.enter(choose, { kind: "opening", ...applicant });
+  }
+
+  /**
    * Opens a stream of data from the given node. Rejects if the node does not accept the request.
    * `signal` ends the stream.
    */

@@ -1,6 +1,7 @@
 import { messageOf } from "../cluster/errors.ts";
 import type { Caller } from "./caller.ts";
 import type { LoadOptions } from "./calls/options.ts";
+import type { Place } from "./combining/gate.ts";
 import { checkMs, ConnectionReporter, type ConnectionOptions } from "./connection.ts";
 import { stoppableRuns } from "./calls/ending.ts";
 import { foreignAnswer } from "./calls/miss.ts";
@@ -144,8 +145,7 @@ export function watch(
 }
 
 async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent[]> {
-  const { caller, options, signal, reporter } = watching;
-  const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
+  const { caller, signal, reporter } = watching;
   const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
   /** The most informative failure since the last event. */
@@ -153,10 +153,13 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
   /** Number of nodes in a row that the settings of TLS do not fit. */
   let misfits = 0;
   for (let failures = 0; !isEnded(); failures++) {
-    await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
-    const endpoint = caller.endpoints.choose(key, tried, true);
+    const place = await nextPlace(watching, tried);
+    if (place === null) {
+      continue;
+    }
+    const { endpoint } = place;
     try {
-      for await (const events of receive(watching, endpoint)) {
+      for await (const events of receive(watching, place)) {
         if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
           watching.full = { refusal: null, rounds: 0 };
@@ -210,6 +213,13 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       await sleep(endRound(watching, failures), signal);
     }
   }
+}
+
+/** Chooses the next node, and waits for the watch's turn to connect. Null if the wait has ended. */
+async function nextPlace({ caller, options, signal }: Watching, tried: ReadonlySet<Endpoint>) {
+  const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
+  await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
+  return caller.placeToOpen(() => caller.endpoints.choose(key, tried, true), signal);
 }
 
 /** Ends a round in which all nodes have failed. Returns the pause before the next one. */
@@ -268,8 +278,8 @@ async function* runsOf(watching: Watching, events: readonly ServerSentEvent[]) {
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(watching: Watching, endpoint: Endpoint) {
-  const { caller, options, signal, reporter, position } = watching;
+async function* receive(watching: Watching, { endpoint, leave }: Place) {
+  const { caller, signal, reporter } = watching;
   const connection = new AbortController();
   const end = (): void => {
     timer.cancel();
@@ -315,9 +325,7 @@ async function* receive(watching: Watching, endpoint: Endpoint) {
   let timer = after(checkMs, () => void check());
   signal.addEventListener("abort", end);
   try {
-    signal.throwIfAborted();
-    const path = watchPath(options, position === undefined);
-    const answer = await caller.open(endpoint, path, headersAfter(position), connection.signal);
+    const answer = await open(watching, endpoint, connection.signal).finally(leave);
     isOpen = watching.hasAnswered = true;
     if (answer.header("content-type")?.startsWith("text/event-stream") === false) {
       connection.abort(foreignAnswer(endpoint.url));
@@ -337,9 +345,13 @@ async function* receive(watching: Watching, endpoint: Endpoint) {
   }
 }
 
-function headersAfter(position: string | undefined): Readonly<Record<string, string>> {
+/** Asks a node for the events after the last one. `connection` ends the stream. */
+async function open(watching: Watching, endpoint: Endpoint, connection: AbortSignal) {
+  const { caller, options, signal, position } = watching;
+  signal.throwIfAborted();
   const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
-  return { ...resumed, [headerNames.liveness]: "true" };
+  const headers = { ...resumed, [headerNames.liveness]: "true" };
+  return caller.open(endpoint, watchPath(options, position === undefined), headers, connection);
 }
 
 function recordWorking(watching: Watching): void {

@@ -17,6 +17,8 @@ interface Load {
 const limits = {
   first: { calls: 1280, bytes: 4 * 2 ** 20, requests: 128 },
   repeated: { calls: 512, bytes: 2 * 2 ** 20, requests: 64 },
+  // The watches that a node has not accepted yet. Thousands at once would overflow its backlog.
+  opening: { calls: 32, bytes: Infinity, requests: Infinity },
   urgent: { calls: Infinity, bytes: Infinity, requests: Infinity },
 } as const satisfies Record<string, Load>;
 /** Further connections for combined requests, because one free connection admits many calls. */

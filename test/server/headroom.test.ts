@@ -1,13 +1,16 @@
 import assert from "node:assert/strict";
-import { request } from "node:http";
+import { request, type ServerResponse } from "node:http";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { Rounds } from "../../client/calls/rounds.ts";
 import { Endpoints } from "../../client/endpoints.ts";
 import { now } from "../../client/time.ts";
+import { clientOf } from "../../server/base/api/client-name.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { planFiles } from "../../server/base/budget/open-files.ts";
 import type { Config } from "../../server/base/config/config.ts";
+import { schedulerOf } from "../../server/protocols/shared/fair-scheduler.ts";
+import { startScriptedNode } from "../client/scripted-node.ts";
 import { until } from "../support/eventually.ts";
 import { startServer } from "./support.ts";
 
@@ -146,4 +149,43 @@ test("the pauses of a refused wait grow, and those of a short request do not", (
   assert.ok(Math.max(...pausesOf(new Rounds(endpoints))) <= 500);
   assert.ok(Math.max(...pausesOf(new Rounds(endpoints, now() + 60_000))) >= 4000);
   assert.ok(Math.max(...pausesOf(new Rounds(endpoints, now() + 1000))) <= 1000);
+});
+
+test("a client opens a few watches at a time, and all in the end", async (context) => {
+  const held: ServerResponse[] = [];
+  const node = await startScriptedNode(context, (_, response) => void held.push(response));
+  const client = new Flotilla({ endpoints: node.url });
+  context.after(() => client.close());
+  const firsts = Array.from({ length: 100 }, () => client.watch({ key: "a" }).next());
+  for (const count of [32, 32, 32, 4]) {
+    await until("the watches have arrived", () => held.length >= count);
+    assert.equal(held.length, count);
+    for (const response of held.splice(0)) {
+      response.writeHead(200, { "content-type": "text/event-stream" });
+      response.write("event: progress\nid: 1\ndata: {}\n\n");
+    }
+  }
+  await Promise.all(firsts);
+});
+
+test("a renewal passes the crowd of its own client", async (context) => {
+  const budget = new Budget(ample);
+  const { server, send } = await started(context, budget);
+  await send("POST", "/v1/locks/mine", lockOf("me"));
+  const account = budget.open(clientOf({ remoteAddress: "127.0.0.1" }));
+  // Each piece uses up a round, and takes a place at the end again.
+  let passed = 0;
+  let isCrowded = true;
+  const piece = (): void => {
+    passed += 1;
+    if (isCrowded) {
+      schedulerOf(budget).inSlice(account, 1000, piece);
+    }
+  };
+  Array.from({ length: 500 }, piece);
+  server.app.fastify.server.once("request", () => (passed = 0));
+  const { status } = await send("PUT", "/v1/locks/mine", lockOf("me"));
+  isCrowded = false;
+  assert.equal(status, 200);
+  assert.ok(passed < 250, `${passed} pieces came first`);
 });
