@@ -20,9 +20,11 @@ export interface Answer {
   readonly cancel_reason: string;
   readonly ID: number;
   readonly TTL: number;
+  readonly key: Buffer;
 }
 
-const services = loadSync(fileURLToPath(new URL("../../proto/etcd.proto", import.meta.url)), {
+const services = loadSync("etcd-lock.proto", {
+  includeDirs: [fileURLToPath(new URL("../../proto", import.meta.url))],
   keepCase: true,
   longs: Number,
   defaults: true,
@@ -30,7 +32,8 @@ const services = loadSync(fileURLToPath(new URL("../../proto/etcd.proto", import
 
 function methodOf(name: string): MethodDefinition<object, Answer> {
   const [service, method = ""] = name.split("/");
-  const methods = services[`etcdserverpb.${service}`] as Record<string, unknown>;
+  const group = service === "Lock" ? "v3lockpb" : "etcdserverpb";
+  const methods = services[`${group}.${service}`] as Record<string, unknown>;
   return methods[method] as MethodDefinition<object, Answer>;
 }
 
@@ -75,13 +78,20 @@ export class EtcdClient {
     });
   }
 
-  /** Calls a method such as `KV/Put`. */
-  call(name: string, request: object): Promise<Answer> {
+  /** Calls a method such as `KV/Put`. `signal` cancels the call. */
+  call(name: string, request: object, signal?: AbortSignal): Promise<Answer> {
     const { path, requestSerialize: encode, responseDeserialize: decode } = methodOf(name);
     return new Promise((resolve, reject) => {
-      this.#client.makeUnaryRequest(path, encode, decode, request, (error, answer) =>
-        answer === undefined ? reject(error ?? new Error("no answer")) : resolve(answer),
-      );
+      const cancel = (): void => call.cancel();
+      const call = this.#client.makeUnaryRequest(path, encode, decode, request, (error, answer) => {
+        signal?.removeEventListener("abort", cancel);
+        if (answer === undefined) {
+          reject(error ?? new Error("no answer"));
+        } else {
+          resolve(answer);
+        }
+      });
+      signal?.addEventListener("abort", cancel);
     });
   }
 

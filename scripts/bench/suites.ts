@@ -79,6 +79,11 @@ export const suites: Readonly<Record<string, Suite>> = {
       "loads, lists, counts and deletions [--keys N --rounds N --rows LIST --stores LIST --release DIR --light-seconds N]",
     program: "many-keys.ts",
   },
+  crowds: {
+    about:
+      "tasks that want the same keys or lock [--tasks LIST --rows LIST --seconds N --rounds N --no-etcd --release DIR]",
+    program: "crowds.ts",
+  },
   queues: {
     about:
       "delays, and jobs beside BullMQ; needs redis-server [--delayed N --jobs N --nodes N --release DIR]",
