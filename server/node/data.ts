@@ -74,6 +74,7 @@ export function buildData(
   const transactions = new TransactionCoordinator({
     ...env,
     router,
+    localReads: core.localReads,
     finisher,
     floor: () => multiRaft.floor,
     lossOf: (shard) => lossOf(shard, majorities),

@@ -178,21 +178,33 @@ export class Bank {
     const { random } = teller;
     // Otherwise no client would return to a node that has failed.
     teller.node += random.chance(0.1) ? 1 : 0;
-    const [from = "", to = ""] = random.sample(accounts, 2);
+    const isInCrowd = random.chance(0.2);
+    const [from = "", to = ""] = random.sample(isInCrowd ? accounts.slice(0, 3) : accounts, 2);
     const transfer = { receipt: `receipt/${id}`, from, to, amount: random.between(1, 60) };
-    const json = random.chance(0.7) ? increments(transfer) : await this.#puts(teller, transfer);
+    const isBlind = !isInCrowd && random.chance(0.7);
+    const json = isBlind ? increments(transfer) : await this.#puts(teller, transfer);
     if (json === null) {
       return;
     }
     // Half of the transfers are sent once, which shows whether "not done" is true.
     const isRepeated = random.chance(0.5);
     const headers = isRepeated ? { "idempotency-key": id } : {};
-    let answer = await this.#send(teller, json, headers);
-    while (isRepeated && typeof answer === "string") {
-      answer = await this.#send(teller, json, headers);
+    const send = async (sender: Teller): Promise<Outcome> => {
+      let answer = await this.#send(sender, json, headers);
+      while (isRepeated && typeof answer === "string") {
+        answer = await this.#send(sender, json, headers);
+      }
+      if (typeof answer === "string") {
+        return answer;
+      }
+      return bodyOf(answer).succeeded ? "acknowledged" : "declined";
+    };
+    const outcome = await send(teller);
+    if (isRepeated && isInCrowd) {
+      // Its comparisons are false by now, also if it has committed.
+      const again = await send({ ...teller, node: teller.node + 1 });
+      assert.equal(again, outcome, `the repetition of ${id}`);
     }
-    const outcome =
-      typeof answer === "string" ? answer : bodyOf(answer).succeeded ? "acknowledged" : "declined";
     this.#outcomes.set(transfer, outcome);
     this.counts[outcome] += 1;
   }

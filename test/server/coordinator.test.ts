@@ -136,6 +136,7 @@ test("a client has at most 512 transactions under way, and room again when they 
   const { run } = await start((_shard, _command, apply) => (isHeld ? promise : apply()));
   const codeOf = () => run(puts).catch(({ code }) => code);
   const codes = Array.from({ length: 513 }, codeOf);
+  await setImmediate();
   isHeld = false;
   reject(new ServiceError("overloaded", "nothing was done"));
   assert.equal((await Promise.all(codes)).indexOf("client_limit"), 512);

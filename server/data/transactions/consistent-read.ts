@@ -1,3 +1,4 @@
+import { assert } from "../../../cluster/assert.ts";
 import type { CommandOutcome } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
@@ -6,6 +7,11 @@ import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Part, TransactionPlan } from "./plan.ts";
 
+/** The verdict of a part that has locked nothing. */
+export interface Judged extends Served<QueryResultOf<"txn_judge">> {
+  readonly part: Part;
+}
+
 /**
  * Runs a transaction that only reads, without a log entry. It reads every part, and then asks every
  * shard whether its part has changed. If none has, all were true between the two rounds. Resolves
@@ -13,32 +19,54 @@ import type { Part, TransactionPlan } from "./plan.ts";
  */
 export async function readConsistently(
   router: Pick<Router, "queryShard">,
-  { home, others, layout }: TransactionPlan,
+  plan: TransactionPlan,
   context: RequestContext,
 ): Promise<Served<CommandOutcome> | null> {
-  const ask = <Type extends Query["type"]>({ shard }: Part, query: Query & { type: Type }) =>
-    // A shard answers each query with a result of the same type.
-    router.queryShard(shard, query, { type: "linearizable" }, context) as Promise<
-      Served<QueryResultOf<Type>>
-    >;
-  const judge = async (part: Part) => ({
+  const judged = await judgeParts(router, plan, context);
+  return (await isOneMoment(router, judged, context)) ? answerFrom(plan, judged) : null;
+}
+
+/** Asks each shard what its part would do now. The home comes first. */
+export function judgeParts(
+  router: Pick<Router, "queryShard">,
+  { home, others }: TransactionPlan,
+  context: RequestContext,
+): Promise<readonly Judged[]> {
+  const judge = async (part: Part): Promise<Judged> => ({
     part,
-    ...(await ask(part, { type: "txn_judge", part: part.command })),
+    ...(await ask(router, part, { type: "txn_judge", part: part.command }, context)),
   });
-  const reads = await allOf([home, ...others].map(judge));
-  const [first] = reads;
+  return allOf([home, ...others].map(judge));
+}
+
+/** Resolves to whether there was a moment at which all these verdicts were true. */
+export async function isOneMoment(
+  router: Pick<Router, "queryShard">,
+  judged: readonly Judged[],
+  context: RequestContext,
+): Promise<boolean> {
   // One state of one shard is one moment, unless a transaction is about to change it.
-  if (others.length > 0 || first?.value.isLocked === true) {
+  if (judged.length > 1 || judged[0]?.value.isLocked === true) {
     const checks = await allOf(
-      reads.map(({ part, value: { marks, appliedIndex: since } }) =>
-        ask(part, { type: "txn_recheck", part: part.command, marks, since }),
+      judged.map(({ part, value: { marks, appliedIndex: since } }) =>
+        ask(router, part, { type: "txn_recheck", part: part.command, marks, since }, context),
       ),
     );
     if (!checks.every(({ value }) => value.isUnchanged)) {
-      return null;
+      return false;
     }
   }
-  const verdicts = reads.map(({ value }) => value.verdict);
+  return true;
+}
+
+/** Returns the answer to a transaction whose verdicts choose a branch without writes. */
+export function answerFrom(
+  { home, layout }: TransactionPlan,
+  judged: readonly Judged[],
+): Served<CommandOutcome> {
+  const [first] = judged;
+  assert(first !== undefined, "a transaction has a home");
+  const verdicts = judged.map(({ value }) => value.verdict);
   const revision = newestOf(verdicts);
   const succeeded = branchOf(layout, verdicts, stateLimits.transactionAnswerBytesMax);
   const result =
@@ -50,9 +78,18 @@ export async function readConsistently(
         )
       : succeeded;
   const value = { result, revision, replayed: false, isAbridged: false };
-  return first === undefined
-    ? null
-    : { value, shard: home.shard, servedBy: first.servedBy, stalenessMs: 0 };
+  return { value, shard: home.shard, servedBy: first.servedBy, stalenessMs: 0 };
+}
+
+function ask<Type extends Query["type"]>(
+  router: Pick<Router, "queryShard">,
+  { shard }: Part,
+  query: Query & { type: Type },
+  context: RequestContext,
+): Promise<Served<QueryResultOf<Type>>> {
+  const served = router.queryShard(shard, query, { type: "linearizable" }, context);
+  // A shard answers each query with a result of the same type.
+  return served as Promise<Served<QueryResultOf<Type>>>;
 }
 
 /** Like `Promise.all`, but rejects only when nothing is left running. */

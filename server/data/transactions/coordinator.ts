@@ -9,18 +9,23 @@ import type {
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
-import { isKeyMoving, lockWaitMs } from "../../routing/failures.ts";
+import type { Timers } from "../../base/runtime/timers.ts";
+import { isKeyMoving, keyLocked, lockWaitMs } from "../../routing/failures.ts";
+import type { LocalReads } from "../../routing/local-reads.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Coordinated } from "../keyspace/gatekeeper.ts";
 import { requireFeature, type ShardMap } from "../keyspace/shard-rules.ts";
-import { readConsistently } from "./consistent-read.ts";
+import { answerFrom, readConsistently } from "./consistent-read.ts";
+import { proveFailure, seemsToFail } from "./early-failure.ts";
 import type { Finisher } from "./finisher.ts";
 import { onlyReads, type TransactionPlan, planOf, type Spread } from "./plan.ts";
+import { Rivals, stakesOf } from "./rivals.ts";
 import { Conflict, TwoPhaseCommit } from "./two-phase-commit.ts";
 
 /** The dependencies of a `TransactionCoordinator`. */
 export interface TransactionCoordinatorOptions {
   readonly router: ShardMap & Pick<Router, "executeShard" | "queryShard">;
+  readonly localReads: Pick<LocalReads, "hosts" | "read">;
   readonly finisher: Pick<Finisher, "finish" | "inquire">;
   /** `nodeId/incarnation/instanceId` of this process. */
   readonly origin: string;
@@ -29,6 +34,7 @@ export interface TransactionCoordinatorOptions {
   /** Returns the error for a shard that has lost its majority, otherwise null. */
   readonly lossOf: (shard: ShardId) => ServiceError | null;
   readonly clock: () => number;
+  readonly timers: Timers;
   readonly work: Pick<
     WorkObserver,
     "onKey" | "onOperation" | "onTransaction" | "onConflict"
@@ -42,23 +48,27 @@ const openAttemptsMax = 2048;
 /** Maximum number of transactions with locks that one client runs on a node. */
 const clientTransactionsMax = 512;
 /** Number of times that a transaction without writes tries to read without locks. */
-const unlockedReadsMax = 2;
+const unlockedReadsMax = 4;
 /** Time that must be left for another attempt. */
 const attemptMsMin = 200;
 /** Maximum number of attempts. A leader with full queues refuses each of them at once. */
 const attemptsMax = 16;
+/** Number of checks without a proof of failure, after which a transaction takes locks anyway. */
+const checksMax = 4;
 
 /** Runs transactions over several shards, on the node that the client has asked. */
 export class TransactionCoordinator {
   readonly #options: TransactionCoordinatorOptions;
   /** The number of transactions in progress of each client. */
   readonly #running = new Map<string, number>();
+  readonly #rivals: Rivals;
   #open = 0;
   #attempts = 0;
   #horizon = Revision(0);
 
   constructor(options: TransactionCoordinatorOptions) {
     this.#options = options;
+    this.#rivals = new Rivals(options.timers);
   }
 
   /** See `GatekeeperOptions.coordinate`. */
@@ -150,7 +160,7 @@ export class TransactionCoordinator {
     }
     this.#running.set(client, running + 1);
     try {
-      return await this.#commit(plan, context, idempotency);
+      return await this.#failOrCommit(plan, context, idempotency);
     } finally {
       const left = (this.#running.get(client) ?? 1) - 1;
       if (left === 0) {
@@ -161,17 +171,55 @@ export class TransactionCoordinator {
     }
   }
 
-  /** Makes attempts until one ends without a conflict, or the time is over. */
-  async #commit(
+  /** Takes key locks only if no rival is running, and nothing proves that the transaction fails. */
+  async #failOrCommit(
     plan: TransactionPlan,
     context: RequestContext,
     idempotency: IdempotencyKey | null,
+  ): Promise<Served<CommandOutcome>> {
+    const { router, localReads, clock } = this.#options;
+    const patientUntilMs = clock() + lockWaitMs(context.deadlineMs - clock());
+    const stakes = stakesOf(plan);
+    let isInDoubt = await seemsToFail(localReads, plan, context);
+    for (let checks = 0; checks < checksMax;) {
+      const rival = isInDoubt ? null : this.#rivals.wait(stakes);
+      if (!isInDoubt && rival === null) {
+        break;
+      }
+      if (rival !== null && (clock() >= patientUntilMs || context.signal?.aborted === true)) {
+        throw keyLocked(plan.home.shard, null);
+      }
+      // A rival that hangs does not count, or a slow cluster would let a whole crowd take locks.
+      if (rival === null || (await rival)) {
+        checks += 1;
+      }
+      const proof = await proveFailure(router, plan, context);
+      if (typeof proof !== "string") {
+        return idempotency === null
+          ? answerFrom(plan, proof)
+          : this.#attempt(plan, context, (commit) => commit.keepFailure(proof, idempotency));
+      }
+      isInDoubt = proof === "changed";
+    }
+    const remove = this.#rivals.add(stakes);
+    try {
+      return await this.#attempt(plan, context, (it, inOrder) => it.run(inOrder, idempotency));
+    } finally {
+      remove();
+    }
+  }
+
+  /** Makes attempts until one ends without a conflict, or the time is over. */
+  async #attempt(
+    plan: TransactionPlan,
+    context: RequestContext,
+    run: (commit: TwoPhaseCommit, inOrder: boolean) => Promise<Served<CommandOutcome> | Conflict>,
   ): Promise<Served<CommandOutcome>> {
     const { clock, work } = this.#options;
     for (let attempts = 1; ; attempts++) {
       const inOrder = attempts > 1;
       const commit = this.#begin(plan, context);
-      const ended = await commit.run(inOrder, idempotency).finally(() => {
+      const ended = await run(commit, inOrder).finally(() => {
         void commit.finished.then(() => (this.#open -= 1));
       });
       if (!(ended instanceof Conflict)) {

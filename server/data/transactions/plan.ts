@@ -27,6 +27,8 @@ export interface TransactionPlan {
   readonly others: readonly Part[];
   readonly layout: Layout;
   readonly resource: Uint8Array;
+  /** Whether the transaction changes keys even if a comparison is false. */
+  readonly writesOnFailure: boolean;
 }
 
 /** Maximum number of shards of one transaction. */
@@ -75,13 +77,18 @@ export function planOf(spread: Spread, map: ShardMap): TransactionPlan {
       { extra: { shards: [...drafts.keys()].sort((a, b) => a - b) } },
     );
   }
-  return { home, others, layout, resource: resourceOf(spread) };
+  const writesOnFailure = !whole.failure.every(reads);
+  return { home, others, layout, resource: resourceOf(spread), writesOnFailure };
 }
 
-/** Returns whether a command changes no key. Its fence is carried by a deletion without effect. */
+/** Returns whether a command changes no key. */
 export function onlyReads({ success, failure }: TransactionCommand): boolean {
-  const reads = ({ type, key }: TransactionOperation) => type === "get" || key.length === 0;
   return success.every(reads) && failure.every(reads);
+}
+
+/** A branch without writes carries its fence in a deletion without effect. */
+function reads({ type, key }: TransactionOperation): boolean {
+  return type === "get" || key.length === 0;
 }
 
 /** An operation for one shard, and the name that decides the shard. */

@@ -5,6 +5,7 @@ import type {
   Attempt,
   Commit,
   DecideCommand,
+  Place,
   Trial,
   PartVerdict,
 } from "../../../storage/commands/step-commands.ts";
@@ -14,7 +15,7 @@ import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import { noLeader, tooManyTransactions, tooMuchQueued } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
-import { allOf } from "./consistent-read.ts";
+import { allOf, type Judged } from "./consistent-read.ts";
 import type { Finisher } from "./finisher.ts";
 import type { Part, TransactionPlan } from "./plan.ts";
 
@@ -100,6 +101,35 @@ export class TwoPhaseCommit {
         const verdict = verdicts.get(part);
         return verdict === undefined ? [] : { shard: part.shard, verdict };
       }),
+      isAbridged: false,
+    };
+    return this.#decide(command, idempotency);
+  }
+
+  /**
+   * Lets the home keep the answer to a transaction that has failed without locks, or return the
+   * answer that it has kept already. The decision has an empty part, and takes the home's verdict
+   * like that of another shard. So it waits for no key, and can change none.
+   */
+  keepFailure(
+    judged: readonly Judged[],
+    idempotency: IdempotencyKey,
+  ): Promise<Served<CommandOutcome> | Conflict> {
+    const { layout, resource } = this.#plan;
+    const shifted = (place: Place): Place => ({ ...place, part: place.part + 1 });
+    const command: DecideCommand = {
+      type: "txn_decide",
+      attempt: this.#attempt,
+      part: { type: "transaction", compares: [], success: [], failure: [] },
+      waits: false,
+      resource,
+      layout: {
+        ...layout,
+        compares: layout.compares.map((part) => part + 1),
+        success: layout.success.map(shifted),
+        failure: layout.failure.map(shifted),
+      },
+      others: judged.map(({ part, value }) => ({ shard: part.shard, verdict: value.verdict })),
       isAbridged: false,
     };
     return this.#decide(command, idempotency);

@@ -13,6 +13,22 @@ interface Written {
   readonly home: number | undefined;
 }
 
+/** A comparison is false only if a list has grown, by a transaction that had begun by then. */
+function checkDeclined({ declined, history }: Clients, lists: Lists): void {
+  const calls = new Map(
+    history.flatMap(({ call, steps }) =>
+      steps.flatMap((step) => (step.type === "append" ? [[step.element, call] as const] : [])),
+    ),
+  );
+  for (const { name, compared, return: returned } of declined) {
+    const hasRival = compared.some((step) => {
+      const next = step.type === "read" ? lists.get(step.key)?.[step.list.length] : undefined;
+      return (calls.get(next ?? "") ?? Infinity) < returned;
+    });
+    check(hasRival, "answers are true", () => `${name} has failed without a rival`);
+  }
+}
+
 /** Observes all replicas, and compares their changes with the answers that clients have got. */
 export class Checks {
   /** By element. */
@@ -44,6 +60,7 @@ export class Checks {
   checkHistory(clients: Clients, lists: Lists, jobs: Lists): void {
     const problems = checkSerializable(clients.history, lists);
     check(problems.length === 0, "strictly serializable", () => problems.join("; "));
+    checkDeclined(clients, lists);
     this.#checkEvents(clients);
     for (const [job, results] of clients.jobs) {
       const { length } = results.filter((element) => this.#written.has(element));

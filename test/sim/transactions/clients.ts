@@ -48,6 +48,8 @@ export class Clients {
   readonly history: ListTransaction[] = [];
   /** By element. */
   readonly appends = new Map<string, Appended>();
+  /** The transactions that were told that a comparison is false. */
+  readonly declined: { name: string; compared: readonly ListStep[]; return: number }[] = [];
   /** The tokens that each lock has given out. */
   readonly tokens = new Map<string, number[]>();
   /** For each job that was added, the elements that workers have sent as its result. */
@@ -79,6 +81,7 @@ export class Clients {
       () => this.#move(),
       () => this.#useMortal(),
       () => this.#doJob(),
+      () => this.#crowd(),
     ];
     return this.#options.random.pick([...often, ...often, () => this.#mix(), ...rarely])();
   }
@@ -104,9 +107,9 @@ export class Clients {
   }
 
   /** Runs a transaction. Its comparisons hold exactly if the lists are still as `compared`. */
-  async transact(request: TransactionRequest, compared: readonly ListStep[] = []) {
+  async transact(request: TransactionRequest, compared: readonly ListStep[] = [], isTwice = false) {
     const call = ++this.#ticks;
-    const ending = await this.#write(request);
+    const ending = await this.#write(request, isTwice);
     const answer = ending.type === "done" ? ending.value : null;
     this.#record(call, request, ending.type, answer, compared);
     return answer;
@@ -127,15 +130,27 @@ export class Clients {
   async #update(): Promise<void> {
     const keys = this.#some(1, 3);
     const seen = [...((await this.read(keys)) ?? [])];
-    const compares = seen.map(
-      ([key, list]) =>
-        ({ key: bytes(key), target: "version", operator: "equal", operand: list.length }) as const,
-    );
+    const compares = seen.map(([key, list]) => unchanged(key, list));
     const success = [this.append(this.#options.random.pick([...keys, ...this.#some(1, 1)]))];
     await this.transact(
       transaction(success, { compares, failure: keys.map(get) }),
       seen.map(([key, list]) => ({ type: "read", key, list })),
     );
+  }
+
+  /** Lets rivals append to lists that all have read alike. Each sends two copies at once. */
+  async #crowd(): Promise<void> {
+    const { random } = this.#options;
+    const keys = this.#some(2, 3);
+    const seen = [...((await this.read(keys)) ?? [])];
+    const compared = seen.map(([key, list]) => ({ type: "read", key, list }) as const);
+    const rivals = Array.from({ length: random.between(2, 5) }, () => {
+      const compares = random.sample(seen, seen.length).map(([key, list]) => unchanged(key, list));
+      const writes = random.sample(keys, 2).map((key) => this.append(key));
+      const failure = random.chance(0.3) ? keys.map(get) : [];
+      return this.transact(transaction(writes, { compares, failure }), compared, true);
+    });
+    await Promise.all(rivals);
   }
 
   async #readOne(key: string): Promise<void> {
@@ -258,6 +273,9 @@ export class Clients {
     const { lists, note } = this.#options;
     const name = `t${call}`;
     const succeeded = answer?.succeeded ?? true;
+    if (!succeeded && compared.length > 0) {
+      this.declined.push({ name, compared, return: this.#ticks + 1 });
+    }
     const steps = (succeeded ? success : failure).flatMap((operation, at): readonly ListStep[] => {
       const key = text(operation.key);
       const result = answer?.results[at];
@@ -283,24 +301,29 @@ export class Clients {
     note(`${name} is ${outcome} at ${answer?.revision}: ${told.join(" ")}`);
   }
 
-  /** Sends a write. One with an Idempotency-Key is repeated, sometimes even after success. */
+  /**
+   * Sends a write. One with an Idempotency-Key is repeated, sometimes even after success. With
+   * `isTwice`, the second copy does not wait for the answer to the first.
+   */
   async #write<
     Request extends TransactionRequest | (Omit<Append, "fence"> & { fence: Fence | null }),
-  >(request: Request): Promise<Ending<SuccessOf<Request["type"]>>> {
-    const { random, count } = this.#options;
-    const key = random.chance(0.3)
-      ? { key: `i${++this.#names}`, fingerprint: "f", client: "c" }
-      : null;
+  >(request: Request, isTwice = false): Promise<Ending<SuccessOf<Request["type"]>>> {
+    const { random, count, time } = this.#options;
+    const key =
+      isTwice || random.chance(0.3)
+        ? { key: `i${++this.#names}`, fingerprint: "f", client: "c" }
+        : null;
     const send = () =>
       this.#ask(
         true,
         async (keyspace, call) => (await keyspace.execute(request, call, key)).value.result,
       );
+    const copy = isTwice ? time.pause(random.next() * 12).then(send) : null;
     const first = await send();
-    if (key === null || (first.type === "done" && random.chance(0.7))) {
+    if (key === null || (copy === null && first.type === "done" && random.chance(0.7))) {
       return first;
     }
-    const second = await send();
+    const second = await (copy ?? send());
     count("retries with Idempotency-Key", `${first.type} then ${second.type}`);
     if (first.type === "done" && second.type === "done") {
       const [a, b] = [first, second].map(({ value }) => JSON.stringify(comparable(value), sorted));
@@ -327,6 +350,10 @@ export class Clients {
     }
     return ending;
   }
+}
+
+function unchanged(key: string, list: readonly string[]) {
+  return { key: bytes(key), target: "version", operator: "equal", operand: list.length } as const;
 }
 
 /** Sorts the fields of an object, and leaves out one that does not travel between nodes. */

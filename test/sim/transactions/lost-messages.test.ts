@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ShardId } from "../../../cluster/types.ts";
+import { bytes } from "../node/simulated-door.ts";
 import { append, transaction } from "./requests.ts";
 import { codeOf, done, Scene } from "./scene.ts";
 
@@ -18,12 +19,10 @@ for (const ending of ["an abort", "a commit", "a commit that the home has forgot
     const isAborted = ending === "an abort";
     const keepsDecision = ending === "a commit";
     scene.delayMs = ({ command }) => (keepsDecision && command.type === "txn_forget" ? 20_000 : 0);
-    const first = {
-      ...append(a, "1"),
-      condition: { type: isAborted ? "present" : "absent" },
-    } as const;
+    // A false condition would be found before any prepare.
+    const first = append(a, "1", isAborted ? { group: bytes(a) } : null);
     const answer = await scene.end(scene.send("n1", transaction([first, append(b, "2")])));
-    assert.equal(codeOf(answer), isAborted ? "precondition_failed" : "ok");
+    assert.equal(codeOf(answer), isAborted ? "no_ttl_group" : "ok");
     await scene.cluster.pass(500);
     assert.equal(
       scene.ledgers.some(({ decisions }) => decisions.size > 0),
