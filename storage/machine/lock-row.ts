@@ -1,32 +1,8 @@
-import { Revision } from "../../cluster/types.ts";
-import { bool, nullable, optional, revision, struct, text } from "../codec/fields.ts";
-import {
-  ByteReader,
-  type ByteWriter,
-  CodecError,
-  decodeWith,
-  readList,
-  writeList,
-} from "../codec/wire-codec.ts";
-import type { LockParty } from "../commands/commands.ts";
-import type { StoredTime } from "../state/expiry-clock.ts";
+import type { Revision } from "../../cluster/types.ts";
+import { bool, optional, revision, struct, text } from "../codec/fields.ts";
+import { ByteReader, type ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
 import { policyField, type RetryPolicy } from "../commands/job-state.ts";
-
-/** The stored record of a lock's holder or of a waiting client. */
-export interface StoredParty extends LockParty, StoredTime {
-  /**
-   * Revision at which an acquire request created this record. The request uses this revision as its
-   * token while it waits, and to claim the lock.
-   */
-  readonly asked: Revision;
-  /**
-   * The node on which a request waits for the lock. Empty if no request waits, or if the request
-   * has claimed the lock.
-   */
-  readonly servedBy: string;
-  /** Revision of the command that last restarted the time to live. */
-  readonly deadlineRevision: Revision;
-}
+import { LockQueue, type PartyForm, partyForms, type StoredParty } from "./lock-queue.ts";
 
 /** The stored record of a lock that is held. A free lock has no row. */
 export interface StoredLock {
@@ -40,6 +16,9 @@ export interface StoredLock {
   /** Present while the taker holds a claim that was made with the feature `job_states`. */
   readonly terms?: ClaimTerms | undefined;
 }
+
+/** A lock whose queue is not decoded, so that a change costs little more than a copy of its row. */
+export type OpenLock = Omit<StoredLock, "waiters"> & { readonly waiters: LockQueue };
 
 /** The terms on which a key was taken. */
 export interface ClaimTerms {
@@ -76,25 +55,23 @@ const laneField = struct({ lane: optional(text), isPostponed: bool });
  * owner, value, ttl, token, deadline revision and remaining milliseconds. Version 2 adds `asked`
  * and `servedBy`, and version 4 adds `clockMs`.
  */
-export function writeStoredLock(
+export function writeOpenLock(
   writer: ByteWriter,
-  { lock, version }: { readonly lock: StoredLock; readonly version: LockRowVersion },
+  { lock, version }: { readonly lock: OpenLock; readonly version: LockRowVersion },
 ): void {
   const { terms } = lock;
-  const hasClock =
-    terms !== undefined || [lock.holder, ...lock.waiters].some(({ clockMs }) => clockMs !== null);
-  const writePlain = version === 1 && !lock.isClaim ? writeFirstParty : writeStoredParty;
-  const writeParty = hasClock ? writeClockParty : writePlain;
+  const hasClock = terms !== undefined || lock.holder.clockMs !== null || lock.waiters.hasClock();
   const isLatest = terms?.lane !== undefined || terms?.isPostponed === true;
+  let written: number = lock.isClaim ? claimVersion : version;
   if (isLatest) {
-    writer.u8(laneVersion);
+    written = laneVersion;
   } else if (hasClock) {
-    writer.u8(terms ? termsVersion : lock.isClaim ? clockClaimVersion : clockVersion);
-  } else {
-    writer.u8(lock.isClaim ? claimVersion : version);
+    written = terms ? termsVersion : lock.isClaim ? clockClaimVersion : clockVersion;
   }
-  writeParty(writer, lock.holder);
-  writeList(writer, lock.waiters, writeParty);
+  const form = formOf(written);
+  writer.u8(written);
+  form.write(writer, lock.holder);
+  lock.waiters.write(writer, form);
   if (terms !== undefined) {
     termsField.write(writer, terms);
   }
@@ -103,13 +80,23 @@ export function writeStoredLock(
   }
 }
 
-/** Decodes a row of the table of locks. Values are views of `body`. */
-export function decodeStoredLock(body: Uint8Array): StoredLock {
+/** Like `writeOpenLock`. */
+export function writeStoredLock(
+  writer: ByteWriter,
+  { lock, version }: { readonly lock: StoredLock; readonly version: LockRowVersion },
+): void {
+  writeOpenLock(writer, { lock: { ...lock, waiters: LockQueue.of(lock.waiters) }, version });
+}
+
+/** Decodes a row of the table of locks, except for its queue. Values are views of `body`. */
+export function openLock(body: Uint8Array): OpenLock {
   return decodeWith((reader) => {
     const version = reader.u8();
-    const readParty = partyReader(version);
+    const form = formOf(version);
     const isClaim = version === claimVersion || version >= clockClaimVersion;
-    const lock = { holder: readParty(reader), waiters: readList(reader, readParty), isClaim };
+    const holder = form.read(reader);
+    const waiters = LockQueue.read(reader, form, version < termsVersion);
+    const lock = { holder, waiters, isClaim };
     if (version < termsVersion) {
       return lock;
     }
@@ -122,79 +109,31 @@ export function decodeStoredLock(body: Uint8Array): StoredLock {
   }, body);
 }
 
+/** Decodes a whole row of the table of locks. Values are views of `body`. */
+export function decodeStoredLock(body: Uint8Array): StoredLock {
+  const lock = openLock(body);
+  return { ...lock, waiters: lock.waiters.all() };
+}
+
 /** Decodes only the holder. The cost does not depend on the length of the queue. */
 export function decodeHolder(body: Uint8Array): StoredParty {
   const reader = new ByteReader(body);
-  return partyReader(reader.u8())(reader);
+  return formOf(reader.u8()).read(reader);
 }
 
-function partyReader(version: number): (reader: ByteReader) => StoredParty {
+function formOf(version: number): PartyForm {
   switch (version) {
     case 1:
-      return readFirstParty;
+      return partyForms.first;
     case 2:
     case claimVersion:
-      return readStoredParty;
+      return partyForms.plain;
     case clockVersion:
     case clockClaimVersion:
     case termsVersion:
     case laneVersion:
-      return readClockParty;
+      return partyForms.clock;
     default:
       throw new CodecError("unsupported_version", `the record of a lock has version ${version}`);
   }
-}
-
-function writeFirstParty(writer: ByteWriter, party: StoredParty): void {
-  writer.string(party.owner);
-  writer.bytes(party.value);
-  writer.varuint(party.ttlMs);
-  writer.varuint(party.token);
-  writer.varuint(party.deadlineRevision);
-  writer.varuint(party.remainingMs);
-}
-
-/**
- * Reads the fields of version 1, which has no `asked`. There, a waiting request is identified by
- * its deadline revision.
- */
-function readFirstParty(reader: ByteReader): StoredParty {
-  const owner = reader.string();
-  const value = reader.bytes();
-  const ttlMs = reader.varuint();
-  const token = Revision(reader.varuint());
-  const deadlineRevision = Revision(reader.varuint());
-  const remainingMs = reader.varuint();
-  const asked = token === 0 ? deadlineRevision : token;
-  return {
-    owner,
-    value,
-    ttlMs,
-    token,
-    deadlineRevision,
-    remainingMs,
-    clockMs: null,
-    asked,
-    servedBy: "",
-  };
-}
-
-function writeStoredParty(writer: ByteWriter, party: StoredParty): void {
-  writeFirstParty(writer, party);
-  writer.varuint(party.asked);
-  writer.string(party.servedBy);
-}
-
-function readStoredParty(reader: ByteReader): StoredParty {
-  const party = readFirstParty(reader);
-  return { ...party, asked: Revision(reader.varuint()), servedBy: reader.string() };
-}
-
-function writeClockParty(writer: ByteWriter, party: StoredParty): void {
-  writeStoredParty(writer, party);
-  nullable.write(writer, party.clockMs);
-}
-
-function readClockParty(reader: ByteReader): StoredParty {
-  return { ...readStoredParty(reader), clockMs: nullable.read(reader) };
 }

@@ -13,14 +13,15 @@ import type { MovedLock } from "../commands/moved-locks.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
 import type { Deadlines } from "./deadlines.ts";
+import { LockQueue, type QueuePlace, type StoredParty } from "./lock-queue.ts";
 import {
   type ClaimTerms,
   decodeHolder,
-  decodeStoredLock,
   type LockRowVersion,
+  type OpenLock,
+  openLock,
   type StoredLock,
-  type StoredParty,
-  writeStoredLock,
+  writeOpenLock,
 } from "./lock-row.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -45,7 +46,7 @@ export const lockClaimMs = 5000;
 interface FoundLock {
   readonly name: Uint8Array;
   readonly row: FoundRow;
-  readonly lock: StoredLock | null;
+  readonly lock: OpenLock | null;
 }
 
 /** The parts of a shard's state machine that locks need. */
@@ -132,7 +133,7 @@ export class LockTable {
     const party = { owner, value, ttlMs, token, asked: token, servedBy: "" };
     const revision = this.#options.nextRevision();
     const holder = this.#started(name, "lock_holder", party, revision, remainingMs);
-    this.#put(this.#find(name), { holder, waiters: [], isClaim, terms });
+    this.#put(this.#find(name), { ...noQueue, holder, isClaim, terms });
   }
 
   /** Returns the terms of the claim of a key, or undefined without one. */
@@ -147,7 +148,7 @@ export class LockTable {
       return lock?.terms;
     }
     const body = this.#options.store.body(row);
-    return body === null ? undefined : decodeStoredLock(body).terms;
+    return body === null ? undefined : openLock(body).terms;
   }
 
   /**
@@ -205,15 +206,15 @@ export class LockTable {
       return { type: "lock_held", token: holder.token, ttlMs };
     }
     const place = this.#placeOf(lock, owner, token);
-    const waiter = lock.waiters[place];
-    if (waiter === undefined) {
+    if (place === null) {
       return lost(lock);
     }
+    const waiter = place.party;
     if (waiter.servedBy === "") {
       const kept = this.#renewed(found.name, "lock_waiter", { ...waiter, ttlMs });
       this.#put(found, { ...lock, waiters: lock.waiters.with(place, kept) });
     }
-    return { type: "lock_queued", position: place + 1, holder: viewOf(lock.holder) };
+    return { type: "lock_queued", position: place.index + 1, holder: viewOf(lock.holder) };
   }
 
   release(command: LockReleaseCommand): ResultOf<"lock_release"> {
@@ -225,7 +226,7 @@ export class LockTable {
     }
     if (token === null ? lock.holder.owner === owner : this.#isHolder(lock, owner, token)) {
       this.#nextHolder(found, lock);
-    } else if (token === null || this.#placeOf(lock, owner, token) >= 0) {
+    } else if (token === null || this.#placeOf(lock, owner, token) !== null) {
       this.#leaveQueue(found, lock, owner);
     } else {
       return lost(lock);
@@ -281,7 +282,7 @@ export class LockTable {
     const next =
       kind === "lock_holder"
         ? { ...lock, holder: changed }
-        : { ...lock, waiters: lock.waiters.map((waiter) => (waiter === party ? changed : waiter)) };
+        : { ...lock, waiters: lock.waiters.with(lock.waiters.find(owner), changed) };
     this.#put(found, next);
     this.#options.deadlines.checkpoint({ kind, key: name, owner }, party.ttlMs, time, revision);
   }
@@ -316,7 +317,8 @@ export class LockTable {
   }
 
   view(name: Uint8Array): LockView {
-    return lockView(this.#find(name).lock);
+    const { lock } = this.#find(name);
+    return lockView(lock && { ...lock, waiters: lock.waiters.all() });
   }
 
   /** Writes the rows of the locks that have changed. */
@@ -345,12 +347,12 @@ export class LockTable {
     const { store } = this.#options;
     const row = store.find(stateTable.locks, name);
     const body = store.body(row);
-    const lock = body === null ? null : decodeStoredLock(body);
+    const lock = body === null ? null : openLock(body);
     return { name, row, lock: lock === null || this.ended.has(lock.holder) ? null : lock };
   }
 
   /** Stores a changed lock. If `lock` is null, the lock is free and its row is deleted. */
-  #put(found: FoundLock, lock: StoredLock | null): void {
+  #put(found: FoundLock, lock: OpenLock | null): void {
     if (this.#hasClaims) {
       this.#changed.set(latin1Of(found.name), { ...found, lock });
     } else {
@@ -358,27 +360,23 @@ export class LockTable {
     }
   }
 
-  #write(row: FoundRow, lock: StoredLock | null, version: LockRowVersion): void {
+  #write(row: FoundRow, lock: OpenLock | null, version: LockRowVersion): void {
     const { store } = this.#options;
     if (lock === null) {
       store.delete(row);
     } else {
-      store.put(row, writeStoredLock, { lock, version });
+      store.put(row, writeOpenLock, { lock, version });
     }
   }
 
   /** Adds the owner to the queue of a lock that another owner holds. */
-  #queue(
-    found: FoundLock,
-    lock: StoredLock,
-    command: LockAcquireCommand,
-  ): ResultOf<"lock_acquire"> {
+  #queue(found: FoundLock, lock: OpenLock, command: LockAcquireCommand): ResultOf<"lock_acquire"> {
     const { owner, value, ttlMs, wait, served } = command;
-    const place = lock.waiters.findIndex((waiter) => waiter.owner === owner);
-    const mayQueue = wait || (place >= 0 && !this.#hasClaims);
+    const place = lock.waiters.find(owner);
+    const mayQueue = wait || (place !== null && !this.#hasClaims);
     const isFull =
-      (place < 0 && lock.waiters.length >= lockWaitersMax) ||
-      (this.#hasClaims && queueBytes(lock, command) > lockQueueBytesMax);
+      (place === null && lock.waiters.length >= lockWaitersMax) ||
+      (this.#hasClaims && exceedsBytes(lock, command));
     if (!mayQueue || isFull) {
       return { type: "lock_busy", holder: viewOf(lock.holder), waiters: lock.waiters.length };
     }
@@ -393,14 +391,14 @@ export class LockTable {
     };
     const forMs = served?.forMs ?? ttlMs;
     const waiter = this.#started(found.name, "lock_waiter", party, revision, forMs);
-    const waiters = place < 0 ? [...lock.waiters, waiter] : lock.waiters.with(place, waiter);
+    const waiters = lock.waiters.with(place, waiter);
     this.#put(found, { ...lock, waiters });
-    if (place >= 0) {
+    if (place !== null) {
       // The new request has replaced an earlier request of the same owner. Notify the earlier
       // request, so that it ends.
       this.#options.onWakeup(found.name, owner);
     }
-    const position = place < 0 ? waiters.length : place + 1;
+    const position = place === null ? waiters.length : place.index + 1;
     return { type: "lock_queued", position, holder: viewOf(lock.holder) };
   }
 
@@ -432,19 +430,21 @@ export class LockTable {
   }
 
   /** Passes the lock to the next client in the queue, or frees it. */
-  #nextHolder(found: FoundLock, lock: StoredLock): void {
+  #nextHolder(found: FoundLock, lock: OpenLock): void {
     const { deadlines, nextRevision, onWakeup } = this.#options;
     const { name } = found;
     deadlines.remove({ kind: "lock_holder", key: name, owner: lock.holder.owner });
     const token = nextRevision();
-    const [next, ...waiters] = lock.waiters;
-    if (next === undefined) {
+    const place = lock.waiters.first();
+    if (place === null) {
       this.#put(found, null);
       if (lock.isClaim) {
         this.#options.onClaimLost(name);
       }
       return;
     }
+    const next = place.party;
+    const waiters = lock.waiters.without(place);
     deadlines.remove({ kind: "lock_waiter", key: name, owner: next.owner });
     const { ttlMs, servedBy } = next;
     const forMs = servedBy === "" ? ttlMs : Math.min(ttlMs, lockClaimMs);
@@ -457,22 +457,23 @@ export class LockTable {
    * If a waiting request has not claimed the lock in time, removes all requests of its node from
    * the queue.
    */
-  #withoutSilent(name: Uint8Array, lock: StoredLock): StoredLock {
+  #withoutSilent(name: Uint8Array, lock: OpenLock): OpenLock {
     const { servedBy } = lock.holder;
     if (servedBy === "") {
       return lock;
     }
     const isSilent = (waiter: StoredParty): boolean => waiter.servedBy === servedBy;
-    lock.waiters.filter(isSilent).forEach(({ owner }) => this.#lostPlace(name, owner));
-    return { ...lock, waiters: lock.waiters.filter((waiter) => !isSilent(waiter)) };
+    const waiters = lock.waiters.all();
+    waiters.filter(isSilent).forEach(({ owner }) => this.#lostPlace(name, owner));
+    return { ...lock, waiters: LockQueue.of(waiters.filter((waiter) => !isSilent(waiter))) };
   }
 
-  #leaveQueue(found: FoundLock, lock: StoredLock, owner: string): void {
-    const waiters = lock.waiters.filter((waiter) => waiter.owner !== owner);
-    if (waiters.length < lock.waiters.length) {
+  #leaveQueue(found: FoundLock, lock: OpenLock, owner: string): void {
+    const place = lock.waiters.find(owner);
+    if (place !== null) {
       this.#options.nextRevision();
       this.#lostPlace(found.name, owner);
-      this.#put(found, { ...lock, waiters });
+      this.#put(found, { ...lock, waiters: lock.waiters.without(place) });
     }
   }
 
@@ -481,46 +482,42 @@ export class LockTable {
     this.#options.onWakeup(name, owner);
   }
 
-  #isHolder({ holder }: StoredLock, owner: string, token: Revision): boolean {
+  #isHolder({ holder }: OpenLock, owner: string, token: Revision): boolean {
     const isAsked = this.#hasClaims && holder.asked === token;
     return holder.owner === owner && (holder.token === token || isAsked);
   }
 
-  /** Returns the index of the owner's request that joined the queue at revision `asked`, or -1. */
-  #placeOf({ waiters }: StoredLock, owner: string, asked: Revision): number {
-    return this.#hasClaims
-      ? waiters.findIndex((waiter) => waiter.owner === owner && waiter.asked === asked)
-      : -1;
+  /** Returns the place of the owner's request that joined the queue at revision `asked`. */
+  #placeOf({ waiters }: OpenLock, owner: string, asked: Revision): QueuePlace | null {
+    const place = this.#hasClaims ? waiters.find(owner) : null;
+    return place?.party.asked === asked ? place : null;
   }
 }
 
-/** Returns the total length of the owners and values in the queue, including the new request. */
-function queueBytes({ waiters }: StoredLock, { owner, value }: LockAcquireCommand): number {
-  return waiters.reduce(
-    (sum, waiter) =>
-      waiter.owner === owner ? sum : sum + waiter.owner.length + waiter.value.length,
-    owner.length + value.length,
-  );
+/** Returns whether the queue would be above `lockQueueBytesMax` with the new request. */
+function exceedsBytes({ waiters }: OpenLock, { owner, value }: LockAcquireCommand): boolean {
+  const roomBytes = lockQueueBytesMax - owner.length - value.length;
+  return waiters.byteLength > roomBytes && waiters.contentLength(owner) > roomBytes;
 }
 
 type PartyKind = "lock_holder" | "lock_waiter";
 
 const noToken = Revision(0);
 const noValue = new Uint8Array(0);
-const noQueue = { waiters: [], isClaim: false } as const;
+const noQueue = { waiters: LockQueue.empty, isClaim: false } as const;
 
-function lost(lock: StoredLock | null): Result<"lock_lost"> {
+function lost(lock: OpenLock | null): Result<"lock_lost"> {
   return { type: "lock_lost", holder: lock === null ? null : viewOf(lock.holder) };
 }
 
-function partyOf(lock: StoredLock | null, kind: PartyKind, owner: string): StoredParty | null {
+function partyOf(lock: OpenLock | null, kind: PartyKind, owner: string): StoredParty | null {
   if (lock === null) {
     return null;
   }
   if (kind === "lock_holder") {
     return lock.holder.owner === owner ? lock.holder : null;
   }
-  return lock.waiters.find((waiter) => waiter.owner === owner) ?? null;
+  return lock.waiters.find(owner)?.party ?? null;
 }
 
 function viewOf({ owner, value, ttlMs, token }: LockParty): LockParty {

@@ -30,7 +30,8 @@ import {
   writeKeyDeadline,
   writeStoredRecord,
 } from "./key-table.ts";
-import { decodeHolder, decodeStoredLock, type StoredParty, writeStoredLock } from "./lock-row.ts";
+import type { StoredParty } from "./lock-queue.ts";
+import { decodeHolder, decodeStoredLock, writeStoredLock } from "./lock-row.ts";
 import type { LockTable } from "./lock-table.ts";
 import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./ttl-groups.ts";
 import { uploadOfRow } from "../large/rows.ts";

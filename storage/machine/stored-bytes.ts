@@ -30,6 +30,8 @@ export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () =>
 
 /** Cost of searching a row, relative to writing it. */
 const searchShare = 1 / 4;
+/** Cost of changing the row of a lock that another command writes in any case. */
+const sharedLockShare = 1 / 32;
 
 /** Size from which a put covers the read of the old value. */
 const coveringBytesMin = 1024;
@@ -45,6 +47,8 @@ export class StoredBytes {
   readonly #store: StateStore;
   readonly #groups: TtlGroups;
   readonly #pending = new PendingGrowth();
+  /** The rows of locks for which a waiting command pays. */
+  readonly #paidLocks = new Set<string>();
 
   constructor(store: StateStore, groups: TtlGroups) {
     this.#store = store;
@@ -52,7 +56,7 @@ export class StoredBytes {
   }
 
   estimate(command: Command): Estimate {
-    const tally = new Tally(this.#store, this.#groups, this.#pending);
+    const tally = new Tally(this.#store, this.#groups, this.#pending, this.#paidLocks);
     const storedBytes = bytesReadBy(command, tally);
     return { storedBytes, sharedBytes: tally.sharedBytes, end: () => tally.end() };
   }
@@ -64,18 +68,27 @@ class Tally implements RowSizes {
   readonly #store: StateStore;
   readonly #groups: TtlGroups;
   readonly #pending: PendingGrowth;
+  readonly #paidLocks: Set<string>;
   readonly #growths: Growth[] = [];
+  readonly #ownLocks: string[] = [];
   /** The TTL groups and locks that are already counted. Null if there are none. */
   #rows: Set<string> | null = null;
 
-  constructor(store: StateStore, groups: TtlGroups, pending: PendingGrowth) {
+  constructor(
+    store: StateStore,
+    groups: TtlGroups,
+    pending: PendingGrowth,
+    paidLocks: Set<string>,
+  ) {
     this.#store = store;
     this.#groups = groups;
     this.#pending = pending;
+    this.#paidLocks = paidLocks;
   }
 
   end(): void {
     this.#growths.forEach((growth) => this.#pending.remove(growth));
+    this.#ownLocks.forEach((row) => this.#paidLocks.delete(row));
   }
 
   ofKey(key: Uint8Array): number {
@@ -86,8 +99,20 @@ class Tally implements RowSizes {
     return storedBytesOfChunk(this.#store, chunkKey);
   }
 
+  /**
+   * The row of a lock is only searched and copied, and a turn writes it once. If each command paid
+   * for all of it, a long queue would leave no memory for the release of its lock.
+   */
   ofLock(lock: Uint8Array): number {
-    return this.#store.lengthOf(stateTable.locks, lock);
+    const bytes = this.#store.lengthOf(stateTable.locks, lock);
+    const row = rowOf(stateTable.locks, lock);
+    if (this.#paidLocks.has(row)) {
+      this.sharedBytes += sharedLockShare * bytes;
+      return 0;
+    }
+    this.#paidLocks.add(row);
+    this.#ownLocks.push(row);
+    return Math.ceil(searchShare * bytes);
   }
 
   ofGroup(name: Uint8Array): number {
@@ -95,7 +120,9 @@ class Tally implements RowSizes {
   }
 
   ofEnd(kind: "lock_holder" | "group", key: Uint8Array): number {
-    return bytesEndedWith({ kind, key }, this.#store);
+    return kind === "group"
+      ? bytesEndedWith({ kind, key }, this.#store)
+      : this.ofLock(key) + this.#store.lengthOf(stateTable.keys, key);
   }
 
   ofOperations(operations: readonly KeyOperation[]): number {
@@ -113,7 +140,7 @@ class Tally implements RowSizes {
         this.#countGroup(this.#groups.groupOf(key));
       }
       if (fence !== null && this.#isFirstUse(rowOf(stateTable.locks, fence.lock))) {
-        this.sharedBytes += searchShare * this.ofLock(fence.lock);
+        this.sharedBytes += searchShare * this.#store.lengthOf(stateTable.locks, fence.lock);
       }
       for (const growth of growthsOf(operation)) {
         this.#pending.add(growth);

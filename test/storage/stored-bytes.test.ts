@@ -74,6 +74,23 @@ test("an estimate includes the lock of a fence, but not as memory", async () => 
   assert.deepEqual([storedBytes, Math.floor(sharedBytes / KiB)], [0, 50]);
 });
 
+test("of the waiting commands of one lock, only one needs memory for its queue", async () => {
+  const { machine } = await withLargeLocks(2);
+  const release = { type: "lock_release", lock: bytes("0"), owner: "o", token: null };
+  const commands = [
+    make.acquire("0", "a"),
+    make.acquire("0", "b"),
+    release,
+    make.acquire("1", "a"),
+  ];
+  for (let round = 0; round < 2; round++) {
+    const estimates = commands.map((command) => machine.storedBytes.estimate(command));
+    const sizes = estimates.map(({ storedBytes }) => Math.floor(storedBytes / KiB));
+    assert.deepEqual(sizes, [50, 0, 0, 50]);
+    estimates.forEach(({ end }) => end());
+  }
+});
+
 test("checkpoints rewrite only a few large locks at a time", async () => {
   const commands = (await withLargeLocks(20)).lead(10_500);
   const { length } = commands.flatMap((each) =>
