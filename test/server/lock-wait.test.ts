@@ -146,6 +146,20 @@ describe("a request that waits for a lock", () => {
     assert.equal((await acquire("w")).statusCode, 200);
   });
 
+  test("sends nothing while it stays for a few times to live, and keeps its place", async () => {
+    await acquire("holder");
+    const gate = new Gate("by-w", "lock_keep_alive");
+    gate.open();
+    server.service.intercept = gate.intercept;
+    const answer = acquire("w", "?wait=300ms&stay=true", "100ms");
+    await isQueued("w");
+    server.service.advance(350);
+    assert.equal((await answer).json<{ position: number }>().position, 1);
+    assert.deepEqual([gate.isReached, await owners()], [false, ["holder", "w"]]);
+    server.service.advance(400);
+    assert.deepEqual(await owners(), ["holder"]);
+  });
+
   test("renews a place that stays, and leaves it when its client vanishes", wakes, async () => {
     await acquire("holder");
     const gate = new Gate("by-w", "lock_keep_alive");

@@ -35,6 +35,11 @@ const retryMs = 100;
  * time, the request can remove the place itself.
  */
 const placeGraceMs = 5000;
+/**
+ * A place that stays is first renewed after this multiple of its time to live. That limits how long
+ * it outlasts a client that fails together with its node.
+ */
+const unrenewedTtlsMax = 10;
 
 /**
  * Acquires locks for clients.
@@ -102,7 +107,8 @@ async function waitInQueue(
   const over = AbortSignal.any([request.gone, request.closing]);
   let latest = first;
   for (;;) {
-    const waitMs = Math.min(endMs - clock(), commands.renewMs);
+    // A timer may fire a moment early, and that would cost a claim.
+    const waitMs = Math.min(Math.ceil(endMs - clock()) + 1, commands.renewMs + 1);
     await node.watches.wakeups.wait(commands.place, waitMs, over);
     if (over.aborted || clock() >= endMs) {
       return commands.leave(latest);
@@ -128,6 +134,8 @@ class LockCommands {
    * Revision of the request's `lock_acquire`. Later commands identify the place or the lock by it.
    */
   #asked = Revision(0);
+  /** Whether a claim was sent. One that comes too early cuts a kept place to its time to live. */
+  #hasClaimed = false;
   /** The error of a claim that may have been applied, until a later one has an answer. */
   #doubt: ServiceError | null = null;
 
@@ -144,12 +152,15 @@ class LockCommands {
   }
 
   /**
-   * Interval at which the request must renew its place in the queue. Infinity if `acquire` has set
-   * `served`, because such a place needs no renewal.
+   * Time after which the request must renew its place in the queue. A served place needs no
+   * renewal, and one that stays seldom does. In a long queue, they would crowd out the holders.
    */
   get renewMs(): number {
     const { ttlMs, stays } = this.request;
-    return stays || !this.#hasClaims ? ttlMs / 3 : Infinity;
+    if (!this.#hasClaims || (stays && this.#hasClaimed)) {
+      return ttlMs / 3;
+    }
+    return stays ? unrenewedTtlsMax * ttlMs : Infinity;
   }
 
   get #hasClaims(): boolean {
@@ -160,7 +171,10 @@ class LockCommands {
     const { lock, owner, value, ttlMs, token, stays } = this.request;
     const { nodeId, incarnation } = this.#options.identity;
     const waitMs = this.request.waitMs ?? 0;
-    const isServed = waitMs > 0 && !stays && this.#hasClaims;
+    // A place that the client keeps belongs to no node, and outlasts the wait by its time to live.
+    const served = stays
+      ? { by: "", forMs: Math.min(waitMs, unrenewedTtlsMax * ttlMs) + ttlMs }
+      : { by: `${nodeId}/${incarnation}`, forMs: waitMs + placeGraceMs };
     const acquired = await this.#win({
       type: "lock_acquire",
       lock,
@@ -169,7 +183,7 @@ class LockCommands {
       ttlMs,
       wait: stays || waitMs > 0,
       token: this.#hasClaims ? token : null,
-      served: isServed ? { by: `${nodeId}/${incarnation}`, forMs: waitMs + placeGraceMs } : null,
+      served: waitMs > 0 && this.#hasClaims ? served : null,
     });
     this.#asked = acquired.value.revision;
     return acquired;
@@ -181,6 +195,7 @@ class LockCommands {
    */
   async claim(): Promise<Outcome | null> {
     const { lock, owner, ttlMs } = this.request;
+    this.#hasClaimed = true;
     try {
       const claimed = this.#hasClaims
         ? await this.#win({ type: "lock_keep_alive", lock, owner, token: this.#asked, ttlMs })
