@@ -16,6 +16,7 @@ import {
   type FailureDetails,
 } from "./errors.ts";
 import { limit, milliseconds, now, unlessAborted, type Duration } from "./time.ts";
+import { TurnQueues } from "./transactions/turns.ts";
 import type { HttpAnswer, Transport } from "./transport.ts";
 import {
   answerNames,
@@ -165,6 +166,7 @@ const unsent: FailureDetails = {
 export class Caller {
   readonly endpoints: Endpoints;
   readonly transport: NoticingTransport;
+  readonly turns = new TurnQueues();
   readonly largeBytesMax: number;
   /** Whether concurrent calls may share requests. */
   readonly combines: boolean;

@@ -72,6 +72,9 @@ export const answerMsMax = 10_000;
 export const leaveMsMin = 2000;
 /** Shortest pause between two attempts while no node can be reached. */
 export const pauseMsMin = 100;
+/** Limits of the random pauses while the queue of a lock is full. A full one takes seconds. */
+const fullPauseMsMin = 2000;
+const fullPauseMsMax = 16_000;
 /** Shortest time after which a renewal without an answer is sent to another node. */
 const renewalAttemptMsMin = 250;
 
@@ -172,6 +175,8 @@ async function askUntilGranted<Result extends ClaimGrant>(
   /** The most informative failure since a node has last served the request. */
   let best: FlotillaError | null = null;
   let failures = 0;
+  /** Number of requests in a row for which the queue of a lock has had no room. */
+  let refusals = 0;
   for (;;) {
     const sentMs = now();
     // If no node has answered yet, ask without waiting, so that a wrong address fails in time.
@@ -212,9 +217,14 @@ async function askUntilGranted<Result extends ClaimGrant>(
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
-      const pauseMs = isTemporary
-        ? pauseAfter(error, failures - 1, now() - sentMs)
-        : Number(isEarly) * pauseMsMin;
+      const hasNoPlace = hasCode(error, "locked") && error.problem["position"] === undefined;
+      refusals = waitMs > 0 && hasNoPlace ? refusals + 1 : 0;
+      let pauseMs = isEarly ? pauseMsMin : 0;
+      if (isTemporary) {
+        pauseMs = pauseAfter(error, failures - 1, now() - sentMs);
+      } else if (refusals > 0) {
+        pauseMs = Math.min(fullPauseMsMax, fullPauseMsMin * 2 ** refusals) * Math.random();
+      }
       await pause(Math.max(0, Math.min(pauseMs, endMs - now())), [signal, caller.closing]);
     }
   }

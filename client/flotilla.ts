@@ -52,7 +52,6 @@ import { TerraformStates } from "./calls/terraform.ts";
 import { stoppable, stoppableRuns } from "./calls/ending.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { JsonUpdates, parseEntry, replacementOf, type JsonChange } from "./json.ts";
-import { signalsOf } from "./large/attempts.ts";
 import { download, type Download, type DownloadOptions } from "./large/download.ts";
 import { getEntry } from "./large/load.ts";
 import type { StreamedValue } from "./large/source.ts";
@@ -79,9 +78,10 @@ import type {
   Ttl,
 } from "./operations.ts";
 import { wholeEntry } from "./scope.ts";
-import { milliseconds, now, unlessAborted, type Duration } from "./time.ts";
+import type { Duration } from "./time.ts";
 import type { OpenTransaction } from "./transactions/attempt.ts";
 import { Transact } from "./transactions/transact.ts";
+import { untilSwapped } from "./transactions/update.ts";
 import { Entry, fixedKey, jsonOf, jsonType, keyBytes, type Key, type Value } from "./values.ts";
 import { PrefixView, type View } from "./view.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
@@ -202,22 +202,12 @@ export class FlotillaClient implements AsyncDisposable {
     const options = checkOptions("update", given);
     const { largeBytesMax } = options;
     const fixed = fixedKey(key);
-    const deadlineMs = now() + milliseconds(options.timeout ?? Infinity);
-    const signals = signalsOf(this.#caller, options);
-    for (;;) {
-      const entry = await this.get(fixed, { ...callOptionsOf(options), largeBytesMax });
-      const value = await unlessAborted(Promise.resolve(change(entry)), signals);
-      const [next, kept] = replacementOf(entry, value, options);
-      const result = await this.cas(fixed, entry?.revision ?? null, next, kept);
-      if (result.swapped) {
-        const { swapped: _, ...stored } = result;
-        return stored;
-      }
-      if (now() >= deadlineMs) {
-        const message = "others have changed the key until the time was over; nothing was done";
-        throw new NotDoneError({ code: "conflict", message });
-      }
-    }
+    return untilSwapped(this.#caller, fixed, options, {
+      read: () => this.get(fixed, { ...callOptionsOf(options), largeBytesMax }),
+      change,
+      swap: (entry, value) =>
+        this.cas(fixed, entry?.revision ?? null, ...replacementOf(entry, value, options)),
+    });
   }
 
   /**

@@ -53,6 +53,8 @@ export interface Footprint {
   /** Whether one request has read all keys, so that they are known to be from one moment. */
   readonly isOneMoment: boolean;
   readonly writes: readonly Document[];
+  /** The keys that were read and written, by `nameOf`. Rivals for these keys take turns. */
+  readonly contested: readonly string[];
   readonly fence: Fence | undefined;
   readonly job: Job | null;
 }
@@ -158,6 +160,7 @@ export class TransactionRun implements OpenTransaction {
       compare: [...this.#compare],
       isOneMoment: this.#answers <= 1,
       writes: this.#writes,
+      contested: [...this.#drafts.keys()].filter((name) => this.#entries.has(name)),
       fence: this.#fence,
       job: this.#job,
     };
@@ -212,7 +215,7 @@ export class TransactionRun implements OpenTransaction {
 }
 
 /** Returns the same text for a key as a string and as bytes. */
-function nameOf(key: Key): string {
+export function nameOf(key: Key): string {
   return toBase64(keyBytes(key), "base64url");
 }
 

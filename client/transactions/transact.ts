@@ -8,10 +8,14 @@ import type { Scope } from "../scope.ts";
 import { after, milliseconds, now, onAbort } from "../time.ts";
 import type { Entry, Key } from "../values.ts";
 import { transactionJson } from "../wire.ts";
+import { AnswerTimes } from "./answer-times.ts";
 import { TransactionRun, type Footprint, type OpenTransaction } from "./attempt.ts";
+import { CallTurn } from "./turns.ts";
 
 /** Time that a commit gets even after the deadline, so that its outcome is known. */
 const commitMsMin = 2000;
+/** On a busy cluster, that time is this multiple of the slowest answer so far. */
+const commitAnswersMin = 4;
 /** Time by which the function may pass the deadline, so that a failed read can name its cause. */
 const graceMs = 100;
 
@@ -24,8 +28,12 @@ export class Transact<Result> {
   readonly #timeoutMs: number;
   readonly #deadlineMs: number;
   readonly #signal: AbortSignal;
+  readonly #turn: CallTurn;
   /** The errors of reads. They do not depend on values, so another attempt would not help. */
   readonly #readErrors = new Set<unknown>();
+  /** See `Footprint.contested`. It is that of the last attempt. */
+  #contested: readonly string[] = [];
+  readonly #answers = new AnswerTimes();
 
   constructor(
     caller: Caller,
@@ -43,10 +51,19 @@ export class Transact<Result> {
     this.#timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
     this.#deadlineMs = now() + this.#timeoutMs;
     this.#signal = options.signal ?? new AbortController().signal;
+    this.#turn = new CallTurn(caller.turns, this.#timeoutMs, [this.#signal, caller.closing]);
   }
 
   /** Resolves to the value of the attempt that has committed. */
   async run(): Promise<Result> {
+    try {
+      return await this.#repeat();
+    } finally {
+      this.#turn.end();
+    }
+  }
+
+  async #repeat(): Promise<Result> {
     for (let conflicts = 0; ;) {
       const startedMs = now();
       const done = await this.#attempt().catch((error: unknown) => {
@@ -64,7 +81,12 @@ export class Transact<Result> {
       if (leftMs <= attemptMs) {
         throw gaveUp(conflicts);
       }
-      await this.#limit(Math.random() * pauseLimitMs({ conflicts, attemptMs, leftMs })).over;
+      const contention = { conflicts, attemptMs, leftMs, overloadMs: this.#answers.overloadMs };
+      const pauseMs = Math.random() * pauseLimitMs(contention);
+      if (!(await this.#turn.wait(this.#contested, pauseMs))) {
+        this.#throwIfAborted();
+        throw gaveUp(conflicts);
+      }
     }
   }
 
@@ -81,23 +103,29 @@ export class Transact<Result> {
     return this.run();
   }
 
-  /** Resolves to null after a conflict. */
+  /** Resolves to null after a conflict, and if rivals of this client must go first. */
   async #attempt(): Promise<{ readonly value: Result } | null> {
     this.#throwIfAborted();
     const attempt = new TransactionRun(
-      (keys) => this.#read(keys),
+      (keys) => this.#answers.ofRead(this.#read(keys)),
       this.#options.fence,
       this.#scope,
     );
     const time = this.#limit(this.#deadlineMs + graceMs - now());
     const running = async () => ({ value: await this.#body(attempt) });
-    const ended = await Promise.race([running().catch((error: unknown) => ({ error })), time.over]);
+    const ended = await this.#turn.during(() =>
+      Promise.race([running().catch((error: unknown) => ({ error })), time.over]),
+    );
     const footprint = attempt.end();
+    this.#contested = footprint.contested;
     time.end();
     this.#throwIfAborted();
     if (ended === null) {
       const message = `the function of the transaction has not ended within ${this.#timeoutMs} ms; nothing was done`;
       throw new NotDoneError({ code: "timeout", message });
+    }
+    if ("value" in ended && !this.#turn.mayWrite(footprint.contested)) {
+      return null;
     }
     if ("value" in ended) {
       return (await this.#commit(footprint)) ? ended : null;
@@ -143,11 +171,12 @@ export class Transact<Result> {
       return true;
     }
     const json = { ...transactionJson({ compare, success: [] }), success: writes };
-    const call = this.#callOptions(Math.min(commitMsMin, this.#timeoutMs));
+    const commitMs = Math.max(commitMsMin, commitAnswersMin * this.#answers.slowestMs);
+    const call = this.#callOptions(Math.min(commitMs, this.#timeoutMs));
     const options = { ...call, ...(fence && { fence }) };
-    const request = runTransaction(this.#caller, json, options, job !== null).catch(
-      (error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)),
-    );
+    const request = this.#answers
+      .ofWrite(runTransaction(this.#caller, json, options, job !== null))
+      .catch((error: unknown) => Promise.reject(this.#commitFailureOf(error, hasWrites)));
     const { succeeded } = await (job === null ? request : Job.awaitFinish(job, request));
     if (succeeded && job !== null) {
       Job.markFinished(job);
@@ -207,11 +236,14 @@ interface Contention {
   readonly attemptMs: number;
   /** Time until the deadline. */
   readonly leftMs: number;
+  /** See `AnswerTimes.overloadMs`. */
+  readonly overloadMs?: number;
 }
 
 const pauseMsMax = 2000;
 /** A pause takes at most this share of the time that is left. */
 const leftShareMax = 1 / 4;
+const overloadPauseMsMax = 30_000;
 
 /**
  * Returns the longest pause before the next attempt. The pause itself is a random part of it.
@@ -220,8 +252,14 @@ const leftShareMax = 1 / 4;
  * on a fast cluster as on a busy one. The pause grows fast with each conflict, so that few
  * attempts overlap. But newcomers do not pause, and ever longer pauses would leave the keys to
  * them. So the pause has a limit, which shrinks towards the deadline.
+ *
+ * On an overloaded cluster, a pause may outlast the call. Otherwise the vain attempts of a large
+ * crowd would leave no time for those that can commit.
  */
-export function pauseLimitMs({ conflicts, attemptMs, leftMs }: Contention): number {
+export function pauseLimitMs({ conflicts, attemptMs, leftMs, overloadMs = 0 }: Contention): number {
+  if (overloadMs > 0) {
+    return Math.min(overloadMs * 4 ** conflicts, overloadPauseMsMax);
+  }
   return Math.min(Math.max(1, attemptMs) * 4 ** conflicts, pauseMsMax, leftMs * leftShareMax);
 }
 

@@ -12,6 +12,7 @@ from .errors import Miss
 from .session import Session
 from .steps import Answer, Plan, Send, Sleep, T, Upload
 from .surroundings import chance, monotonic, unique_name, warn
+from .turns import Turns
 from .values import Document, Duration, duration_text, key_bytes, seconds
 
 #: Seconds of silence after which the next node is asked. They double with each round.
@@ -59,6 +60,7 @@ class Cluster:
         #: The processes that are looking for the jobs of these owners.
         self.searches: dict[object, object] = {}
         self.session = Session()
+        self.turns = Turns()
         self.current = chance.randrange(len(urls))
         #: When the cluster has last refused to keep a delay.
         self.keep_refused = -float("inf")

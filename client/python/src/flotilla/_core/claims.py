@@ -22,7 +22,7 @@ from .outages import Outages, logger
 from .releases import LEAVE_SECONDS, Taker, is_gone, leave, leave_later
 from .several import txn
 from .steps import Detach, Plan, Sleep
-from .surroundings import monotonic, unique_name, warn
+from .surroundings import chance, monotonic, unique_name, warn
 from .values import (
     Document,
     Duration,
@@ -49,6 +49,9 @@ _TAKE_SILENCE = 2.0
 #: Keeps a job that has asked in vain to return later, or never, from running in a tight loop.
 _REFUSED_PAUSE = 0.5
 _LIMITED_SECONDS = 0.5
+#: Limits of the random pauses while the queue of a lock is full. A full one takes seconds.
+_FULL_PAUSE_MIN = 4.0
+_FULL_PAUSE_MAX = 16.0
 #: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
 _TRUSTED = 0.9
 _GRANT = ("owner", "token")
@@ -376,6 +379,7 @@ def _obtain(
     is_lock = may_ask_anew = first.path == "/v1/locks"
     is_named = first.idempotency_key is not None and not is_lock
     is_endless = math.isinf(wait) and not is_named
+    full_pause = _FULL_PAUSE_MIN
     while True:
         sent = monotonic()
         left = max(0.0, end - sent)
@@ -383,7 +387,7 @@ def _obtain(
         is_last = step == left
         request = replace(ask(is_last), wait=step, changes=True, final=("locked",), urgent=True)
         doubt.requests += 1
-        is_replayed = False
+        is_replayed = has_no_place = False
         try:
             answer = yield from call(cluster, request)
             claim = _claim_of(answer.json(), ttl, sent)
@@ -399,6 +403,7 @@ def _obtain(
             doubt.may_hold &= error.code != "locked"
             is_busy = error.code in ("locked", "queue_empty", "lock_lost") and not is_replayed
             is_limited = error.code == "rate_limited"
+            has_no_place = error.code == "locked" and "position" not in error.problem
             if may_ask_anew and error.code == "lock_lost":
                 # An attempt whose answer was lost has got the lock, which has expired since.
                 may_ask_anew = False
@@ -411,7 +416,10 @@ def _obtain(
             if is_limited:
                 yield Sleep(min(error.problem.get("retry_after_ms", 0) / 1000, end - monotonic()))
             has_answered = True
-        if monotonic() - sent < step / 2:
+        if step > 0 and has_no_place:
+            yield Sleep(min(chance.uniform(0, full_pause), end - monotonic()))
+            full_pause = min(2 * full_pause, _FULL_PAUSE_MAX)
+        elif monotonic() - sent < step / 2:
             yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.
 
 

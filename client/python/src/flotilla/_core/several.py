@@ -19,11 +19,14 @@ from .operations import (
 )
 from .steps import Plan, Sleep
 from .surroundings import chance, monotonic
+from .turns import Turn
 from .values import Document, Duration, Entry, Fence, Key, key_bytes, write_headers
 
 T = TypeVar("T")
 
 _BATCH_ROUNDS_MAX = 5
+#: A cluster counts as overloaded if a read and the write after it both take so long.
+_OVERLOAD_SECONDS = 0.5
 
 
 def batch(
@@ -149,29 +152,68 @@ def update(
     # A write without time for its answer would turn "not done" into "unknown".
     reserve = min(0.5, limit / 4)
     pause = 0.005
+    overload = 0.0
     has_conflict = False
-    while (left := deadline - monotonic()) > reserve:
-        entries = (yield from txn(cluster, reads, timeout=left)).results
-        if (left := deadline - monotonic()) < reserve:
-            break
-        unchanged = [
-            Compare(read.key, "revision", "=", entry.revision if isinstance(entry, Entry) else 0)
-            for read, entry in zip(reads, entries, strict=True)
-        ]
-        writes = decide(*entries)
-        try:
-            result = yield from txn(cluster, writes, compare=unchanged, fence=fence, timeout=left)
-        except OutcomeUnknownError as error:
-            error.idempotency_key = None  # Another call would read again, and be another request.
-            raise
-        if result.succeeded:
-            return result
-        has_conflict = True
-        pause = min(pause * 3, 1, max(0, deadline - monotonic()) / 4)
-        yield Sleep(chance.uniform(0, pause))
+    turn = Turn(cluster.turns)
+    try:
+        while (left := deadline - monotonic()) > reserve:
+            sent = monotonic()
+            entries = (yield from txn(cluster, reads, timeout=left)).results
+            reading = monotonic() - sent
+            if deadline - monotonic() < reserve:
+                break
+            with turn.in_function():
+                writes = list(decide(*entries))
+            contested = _contested(reads, writes)
+            if turn.may_write(contested):
+                sent = monotonic()
+                unchanged = _unchanged(reads, entries)
+                result = yield from _commit(cluster, writes, unchanged, fence, left - reading)
+                if result.succeeded:
+                    return result
+                writing = monotonic() - sent
+                if min(reading, writing) >= _OVERLOAD_SECONDS:
+                    overload = max(overload, reading + writing)
+            has_conflict = True
+            reserve = max(reserve, min(2 * reading, limit / 4))
+            # On an overloaded cluster, a pause may outlast the call.
+            overload *= 4
+            pause = min(max(pause * 3, 4 * reading), 2, max(0, deadline - monotonic()) / 4)
+            chosen = chance.uniform(0, overload or pause)
+            # The turn must leave time for the read, too.
+            if not (yield from turn.wait(contested, chosen, deadline - 1.5 * reserve)):
+                break
+    finally:
+        turn.end()
     if not has_conflict:
         raise Miss("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")
+
+
+def _contested(reads: Sequence[Get], writes: Sequence[Operation]) -> set[bytes]:
+    written = {key_bytes(each.key) for each in writes if not isinstance(each, Get)}
+    return written & {key_bytes(each.key) for each in reads}
+
+
+def _unchanged(reads: Sequence[Get], entries: Sequence[Result]) -> list[Compare]:
+    return [
+        Compare(read.key, "revision", "=", entry.revision if isinstance(entry, Entry) else 0)
+        for read, entry in zip(reads, entries, strict=True)
+    ]
+
+
+def _commit(
+    cluster: Cluster,
+    writes: Sequence[Operation],
+    compare: Sequence[Compare],
+    fence: Fence | None,
+    timeout: float,
+) -> Plan[TxnResult]:
+    try:
+        return (yield from txn(cluster, writes, compare=compare, fence=fence, timeout=timeout))
+    except OutcomeUnknownError as error:
+        error.idempotency_key = None  # Another call would read again, and be another request.
+        raise
 
 
 def _keeping_delays(

@@ -1,0 +1,73 @@
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+from support import PATIENCE, urls
+
+import flotilla
+from flotilla import Put
+from flotilla._core import claims
+
+
+def counter(key, runs):
+    def decide(entry):
+        runs.append(None)
+        return [Put(key, str(int(entry.text if entry else 0) + 1))]
+
+    return decide
+
+
+def test_the_updates_of_tasks_take_turns(key, observer):
+    runs = []
+
+    async def main():
+        async with flotilla.AsyncClient(timeout=PATIENCE) as client:
+            await asyncio.gather(*(client.update([key], counter(key, runs)) for _ in range(60)))
+
+    asyncio.run(main())
+    assert observer.get(key).text == "60"
+    assert len(runs) <= 150
+
+
+def test_the_updates_of_threads_take_turns(key, observer):
+    runs = []
+    with ThreadPoolExecutor(30) as pool:
+        list(pool.map(lambda _: observer.update([key], counter(key, runs)), range(60)))
+    assert observer.get(key).text == "60"
+    assert len(runs) <= 150
+
+
+def test_a_function_may_hang_or_update_in_its_turn(key, observer):
+    runs = []
+    has_turn, go_on = threading.Event(), threading.Event()
+
+    def decide(entry):
+        if not runs:
+            observer.update([key], counter(key, runs))  # Causes a conflict.
+        elif not has_turn.is_set():
+            observer.update([key], counter(key, runs))
+            has_turn.set()
+            assert go_on.wait(PATIENCE)
+        return counter(key, [])(entry)
+
+    with ThreadPoolExecutor(9) as pool:
+        hanging = pool.submit(observer.update, [key], decide)
+        assert has_turn.wait(PATIENCE)
+        list(pool.map(lambda _: observer.update([key], counter(key, runs)), range(8)))
+        go_on.set()
+        hanging.result()
+    assert observer.get(key).text == "11"
+
+
+def test_a_lock_pauses_while_its_queue_is_full(connect, proxy, key, observer, monkeypatch):
+    monkeypatch.setattr(claims.chance, "uniform", lambda _low, high: high)
+    with observer.lock(key):
+        value = "v" * 4000
+        for at in range(66):
+            body = {"owner": f"owner {at}", "ttl": "60s", "value": value}
+            httpx.post(f"{urls()[0]}/v1/locks/{key}?stay=true", json=body, trust_env=False)
+        with pytest.raises(flotilla.LockedError), connect(proxy.url).lock(key, wait=1, value=value):
+            pass
+    assert sum(each.startswith(b"POST") for each in proxy.requests) <= 3

@@ -1,0 +1,140 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { Flotilla } from "../../../client/index.ts";
+import { pauseLimitMs } from "../../../client/transactions/transact.ts";
+import { startServer } from "../../server/support.ts";
+import { answers, refuses, startScriptedNode } from "../scripted-node.ts";
+
+async function start(context: TestContext) {
+  const server = await startServer();
+  const client = new Flotilla({ endpoints: (await server.listen()).url, timeout: "1m" });
+  context.after(() => client.close().then(() => server.close()));
+  const counts = { runs: 0 };
+  /** Adds 1 to keys. `before` gets the number of the run. */
+  const add = (keys: readonly string[], before = (_run: number): unknown => null, options = {}) => {
+    let run = 0;
+    return client.transaction(async (tx) => {
+      counts.runs++;
+      await before(++run);
+      const entries = await tx.get(keys);
+      keys.forEach((key, at) => tx.put(key, (entries[at]?.json() ?? 0) + 1));
+    }, options);
+  };
+  return { client, counts, add, valueOf: (key: string) => client.getJson(key) };
+}
+
+const times = (length: number, run: (at: number) => Promise<unknown>) =>
+  Promise.all(Array.from({ length }, (_, at) => run(at)));
+
+test("rivals of one client take turns, also if only their last key is the same", async (context) => {
+  const { counts, add, valueOf } = await start(context);
+  await times(100, (at) => add([`{t}own${at}`, "{t}stock"]));
+  assert.equal(await valueOf("{t}stock"), 100);
+  assert.ok(counts.runs <= 230, `${counts.runs} runs`);
+});
+
+test("transactions on different keys run once", async (context) => {
+  const { client, counts, add } = await start(context);
+  await times(20, (at) => add([`{t}own${at}`]));
+  await times(20, (at) =>
+    client.transaction(async (tx) => {
+      counts.runs++;
+      await tx.get("{t}settings");
+      tx.put(`{t}own${at}`, 0);
+      tx.increment("{t}visits");
+    }),
+  );
+  assert.equal(counts.runs, 40);
+});
+
+test("updates of one key take turns", async (context) => {
+  const { client, valueOf } = await start(context);
+  let runs = 0;
+  const change = (entry) => (runs++, (entry?.json() ?? 0) + 1);
+  await times(100, () => client.update("n", change));
+  assert.equal(await valueOf("n"), 100);
+  assert.ok(runs <= 130, `${runs} runs`);
+});
+
+test("a function that hangs in its turn does not block the others", async (context) => {
+  const { client, add, valueOf } = await start(context);
+  const { promise, resolve } = Promise.withResolvers();
+  const hanging = client.update("{t}n", (entry) => promise.then(() => (entry?.json() ?? 0) + 1));
+  await times(10, () => add(["{t}n"]));
+  resolve(null);
+  await hanging;
+  assert.equal(await valueOf("{t}n"), 11);
+});
+
+test("a function may run a transaction on the key whose turn it has", async (context) => {
+  const { counts, add, valueOf } = await start(context);
+  let inner = 0;
+  await times(5, () => add(["{t}n"], (run) => run === 2 && (inner++, add(["{t}n"]))));
+  assert.ok(inner > 0 && counts.runs > 5);
+  assert.equal(await valueOf("{t}n"), 5 + inner);
+});
+
+test("a wait for a turn ends with the call, and leaves no place behind", async (context) => {
+  const { promise, resolve } = Promise.withResolvers();
+  const committed = answers(200, { succeeded: true, revision: "7", results: [] });
+  const isCommitting = Promise.withResolvers();
+  const node = await startScriptedNode(context, (request, response) => {
+    if (request.method === "GET") {
+      return refuses(404, "not_found")(request, response);
+    }
+    isCommitting.resolve(null);
+    void promise.then(() => committed(request, response));
+  });
+  const client = new Flotilla({ endpoints: node.url, timeout: "1m", combine: false });
+  context.after(() => client.close());
+  const add = (options = {}) =>
+    client.transaction(async (tx) => tx.put("n", String(await tx.get("n"))), options);
+  const first = add();
+  await isCommitting.promise;
+  const late = client.update("n", () => 1, { timeout: 500 });
+  const aborted = client.update("n", () => 1, { signal: AbortSignal.timeout(200) });
+  await Promise.all([
+    assert.rejects(late, { code: "conflict", applied: "no" }),
+    assert.rejects(aborted, { name: "TimeoutError" }),
+  ]);
+  resolve(null);
+  await first;
+  await add();
+});
+
+test("an update that waits for its turn notices that its reads fail", async (context) => {
+  let reads = 0;
+  const isChanging = Promise.withResolvers();
+  const node = await startScriptedNode(context, (request, response) => {
+    if (request.method === "GET") {
+      return (++reads <= 2 ? refuses(404, "not_found") : refuses(403, "forbidden"))(
+        request,
+        response,
+      );
+    }
+    isChanging.resolve(null);
+  });
+  const client = new Flotilla({ endpoints: node.url, timeout: 200, combine: false });
+  const first = client.update("n", () => 1, { timeout: "1m" }).catch(() => {});
+  context.after(() => client.close().then(() => first));
+  await isChanging.promise;
+  await assert.rejects(
+    client.update("n", () => 2),
+    { code: "forbidden" },
+  );
+});
+
+test("on an overloaded cluster, a pause may outlast the call", () => {
+  const contention = { conflicts: 1, attemptMs: 3000, leftMs: 7000 };
+  assert.ok(pauseLimitMs(contention) < 7000);
+  assert.ok(pauseLimitMs({ ...contention, overloadMs: 3000 }) > 7000);
+});
+
+test("a client pauses while the queue of a lock is full", async (context) => {
+  context.mock.method(Math, "random", () => 0.5);
+  const node = await startScriptedNode(context, refuses(423, "locked"));
+  const client = new Flotilla({ endpoints: node.url });
+  context.after(() => client.close());
+  await assert.rejects(client.lock("l", { wait: 300 }), { code: "locked" });
+  assert.ok(node.keys.length <= 5, `${node.keys.length} requests`);
+});
