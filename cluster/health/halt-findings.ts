@@ -12,15 +12,16 @@ export const haltRules = {
     meaning: "A log entry has thrown an exception on all voters of a shard",
     alert: "FlotillaReplicaHalted",
     find: (situation) =>
-      situation.halted.flatMap((shard) =>
-        haltsOf(situation)
-          .filter((halt) => halt.shard === shard.id && halt.haltsShard)
-          .slice(0, 1)
-          .map((halt): Words => [
-            `${contentOf([shard])} cannot be used, because shard ${shard.id} has halted at ${haltText(halt)}.`,
+      haltsOf(situation)
+        .filter(({ haltsShard }) => haltsShard)
+        .map((halt): Words => {
+          // A shard that a job still fills is not among those in use.
+          const shard = situation.state.shards.find(({ id }) => id === halt.shard);
+          return [
+            `${contentOf([shard ?? { id: halt.shard }])} cannot be used, because shard ${halt.shard} has halted at ${haltText(halt)}.`,
             `This is a bug in Flotilla. Install a release without it, or run \`flotilla recover plan\`: see ${haltManual}.`,
-          ]),
-      ),
+          ];
+        }),
   },
   replica_halted: {
     level: "problem",
@@ -28,7 +29,9 @@ export const haltRules = {
     alert: "FlotillaReplicaHalted",
     find: (situation) =>
       haltsOf(situation)
-        .filter((halt) => !situation.halted.some(({ id }) => id === halt.shard))
+        .filter(
+          (halt) => !haltsOf(situation).some((it) => it.haltsShard && it.shard === halt.shard),
+        )
         .map((halt): Words => [
           `The replica of shard ${halt.shard} on ${halt.nodeId} has halted at ${haltText(halt)}.`,
           `This is a bug in Flotilla. A replica that has applied the entry replaces this one by itself. \`flotilla status --wait healthy\` waits for that.`,

@@ -18,8 +18,6 @@ export interface Situation extends Evidence {
   readonly waiting: readonly ShardState[];
   /** Shards that have a majority, but no leader. */
   readonly electing: readonly ShardState[];
-  /** Shards that have a leader, but have halted. */
-  readonly halted: readonly ShardState[];
   /** The shards that can be used. */
   readonly working: readonly ShardState[];
   /** Working shards with fewer working voters than `wanted`. */
@@ -70,7 +68,6 @@ export function situationOf(evidence: Evidence): Situation {
     gone: having("gone"),
     waiting: having("waiting"),
     electing: having("electing"),
-    halted: having("halted"),
     working,
     short: working.filter((shard) => copiesOf(shard, nodes) < wanted(shard)),
     wanted,

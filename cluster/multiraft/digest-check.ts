@@ -5,9 +5,10 @@ import { LogIndex, type NodeId, type ShardId } from "../types.ts";
 import type { MultiRaftOptions } from "./options.ts";
 import type { Peers } from "./peers.ts";
 import type { Replica } from "./replica.ts";
+import type { HaltedEntry } from "./state/halted-entry.ts";
 import {
   followingVoters,
-  haltedAfterOf,
+  haltIn,
   hasWrongRows,
   isAcceptedDifference,
   isReport,
@@ -67,7 +68,7 @@ export class DigestCheck {
     for (const replica of this.#host.replicas()) {
       const isWrong = hasWrongRows(replica);
       if (replica.halt !== null) {
-        this.#relieveHalted(replica);
+        this.#relieveHalted(replica, replica.halt);
       } else if (isWrong && isLearner(replica.raft.configuration, replica.raft.id)) {
         this.#replace(replica);
       } else if (
@@ -97,7 +98,7 @@ export class DigestCheck {
     }
   }
 
-  /** Must be called when a replica has halted, so that no member hands over to it. */
+  /** Tells the members at once that a replica has halted, or has fallen too far behind since. */
   halted(replica: Replica): void {
     this.#tell(replica, { tell: reportOf(replica), to: null });
     this.#host.wake(replica);
@@ -107,23 +108,23 @@ export class DigestCheck {
    * Replaces a halted replica, but only if another one has applied its entry. A halted leader hands
    * over to a voter that may have. If there is none, it announces that the shard has halted.
    */
-  #relieveHalted(replica: Replica): void {
+  #relieveHalted(replica: Replica, halt: HaltedEntry): void {
     const { raft, wrongMembers } = replica;
-    if (replica.isOvertaken && (isLearner(raft.configuration, raft.id) || replica.isTooFarBehind)) {
+    if (halt.isOvertaken && isLearner(raft.configuration, raft.id)) {
       this.#replace(replica);
     }
     if (!raft.isLeader) {
-      replica.haltsShard = false;
+      halt.haltsShard = false;
       return;
     }
     const { configuration, progress } = raft.status();
     const mayGoOn = (id: NodeId): boolean =>
       this.#host.isReachable(id) &&
-      wrongMembers.haltedAfter(id) === null &&
+      wrongMembers.haltOf(id) === null &&
       progress.get(id)?.isQuarantined === false;
     const haltsShard = !configuration.voters.some((id) => id !== raft.id && mayGoOn(id));
-    if (haltsShard !== replica.haltsShard) {
-      replica.haltsShard = haltsShard;
+    if (haltsShard !== halt.haltsShard) {
+      halt.haltsShard = haltsShard;
       this.#host.announce(replica);
     }
     if (!haltsShard) {
@@ -167,11 +168,11 @@ export class DigestCheck {
     }
     const { raft, machine, comparison } = replica;
     if (isReport(claim)) {
-      replica.wrongMembers.add(from, haltedAfterOf(claim));
+      replica.wrongMembers.add(from, haltIn(claim));
       return;
     }
     if (!replica.isSuperseded) {
-      replica.heardApplied(claim.index);
+      replica.halt?.heardApplied(claim.index);
     }
     if (!replica.takesPart) {
       return;
@@ -210,8 +211,10 @@ export class DigestCheck {
 
   /** Called when this replica has reached an index for which other members have sent digests. */
   reached(replica: Replica): void {
-    const { voters } = replica.raft.configuration;
-    this.#follow(replica, replica.comparison.reached(claimOf(replica), voters));
+    if (replica.flush()) {
+      const { voters } = replica.raft.configuration;
+      this.#follow(replica, replica.comparison.reached(claimOf(replica), voters));
+    }
   }
 
   /** Deletes the digests that a peer has sent, because the peer may have been restarted. */
@@ -237,7 +240,9 @@ export class DigestCheck {
       return;
     }
     const members = replica.otherMembers();
-    if (raft.isLeader && replica.takesPart && comparison.isDue(machine.appliedIndex, members)) {
+    const isDue =
+      raft.isLeader && replica.takesPart && comparison.isDue(machine.appliedIndex, members);
+    if (isDue && replica.flush()) {
       const { voters } = raft.configuration;
       this.#follow(replica, comparison.ask(claimOf(replica), voters), true);
     }

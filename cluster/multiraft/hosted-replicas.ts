@@ -17,7 +17,7 @@ export interface HostedReplicasHost extends Pick<GroupsHost, "options" | "state"
   closed(replica: Replica): void;
   /** See `ReplicaOptions.onComparable`. */
   comparable(replica: Replica): void;
-  /** Called when a replica has halted. */
+  /** Called when a replica has halted, and when it has fallen too far behind since. */
   halted(replica: Replica): void;
 }
 
@@ -129,6 +129,7 @@ export class HostedReplicas {
         options.events.onHalted?.(halted.shard, halt);
         this.#host.halted(halted);
       },
+      onTooFarBehind: (halted) => this.#host.halted(halted),
       onFailed: (error) => this.#host.turn.fail(error),
       onInstalled: () => options.events.onSnapshot(recovered.shard, "install", null, null),
     });

@@ -11,7 +11,7 @@ import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.t
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
 import { isConfinedDamage } from "./state/confined-damage.ts";
-import { type HaltedEntry, haltedEntryOf, isStoreFailure } from "./state/halted-entry.ts";
+import { HaltedEntry, isStoreFailure } from "./state/halted-entry.ts";
 import { StateProgress } from "./state/state-progress.ts";
 import { WrongMembers } from "./state/wrong-members.ts";
 import { StateComparison } from "./state-comparison.ts";
@@ -54,6 +54,8 @@ export interface ReplicaOptions {
   readonly onInstalled: () => void;
   /** Called when an entry has thrown, and the replica has halted. */
   readonly onHalted: (replica: Replica, halt: HaltedEntry) => void;
+  /** Called when a halted replica has become `isTooFarBehind`. */
+  readonly onTooFarBehind: (replica: Replica) => void;
   /**
    * Called when the store has failed while an entry was applied. The node must then stop.
    * `catchUp` also throws the error, but its caller may handle it and continue.
@@ -98,6 +100,7 @@ export class Replica {
   state: StateProgress;
   readonly #openMachine: ReplicaOptions["openMachine"];
   readonly #onHalted: ReplicaOptions["onHalted"];
+  readonly #onTooFarBehind: ReplicaOptions["onTooFarBehind"];
   readonly #onComparable: ReplicaOptions["onComparable"];
   readonly #onInstalled: ReplicaOptions["onInstalled"];
   readonly #onFailed: (error: unknown) => void;
@@ -120,10 +123,6 @@ export class Replica {
   #halt: HaltedEntry | null = null;
   /** The last entry that this replica may have applied, now or before its start. */
   #maybeAppliedIndex: LogIndex;
-  /** Whether another member has applied the entry at which this replica has halted. */
-  #isOvertaken = false;
-  /** Whether this replica has halted, and no voter that it reaches could go on instead. */
-  haltsShard = false;
   #isOutOfService = false;
   #isStopped = false;
   /** The term in which the queued commands of `proposeDue` were due. */
@@ -176,6 +175,7 @@ export class Replica {
     this.#onInstalled = options.onInstalled;
     this.#openMachine = options.openMachine;
     this.#onHalted = options.onHalted;
+    this.#onTooFarBehind = options.onTooFarBehind;
     this.#onFailed = options.onFailed;
     this.#isWatched = options.isWatched;
     this.#encodePayload = options.encodePayload;
@@ -197,7 +197,11 @@ export class Replica {
     this.state = new StateProgress(this.shard, this.machine, recovered.appliedIndex);
   }
 
-  /** Queues a command for the next turn. See `Proposals.enqueue`. */
+  /**
+   * Queues a command for the next turn. See `Proposals.enqueue`. Refuses it while a halted voter
+   * has no room for it, so that this voter can still acknowledge the changes of members that
+   * replace it.
+   */
   propose(
     command: Uint8Array,
     done: ProposalDone,
@@ -205,7 +209,8 @@ export class Replica {
     weight = command.length,
   ): boolean {
     this.#countRequest();
-    return this.proposals.enqueue(command, done, logged, weight);
+    const hasRoom = !this.wrongMembers.isAnyTooFarBehind(this.raft.configuration.voters);
+    return hasRoom && this.proposals.enqueue(command, done, logged, weight);
   }
 
   /** Queues a command of `dueCommands`. It enters the log in the present term, or never. */
@@ -356,15 +361,26 @@ export class Replica {
   }
 
   #skip({ payload }: Entry): void {
+    const wasTooFarBehind = this.isTooFarBehind;
     this.#skippedBytes += 128 + payload.length;
-    if (this.isTooFarBehind && this.#halt === null) {
+    if (!this.isTooFarBehind || wasTooFarBehind) {
+      return;
+    }
+    if (this.#halt === null) {
       this.#onFailed(new Error(`the damaged replica of shard ${this.shard} is too far behind`));
+    } else {
+      this.#onTooFarBehind(this);
     }
   }
 
   /** Whether the entries that this replica cannot apply take too much memory. */
   get isTooFarBehind(): boolean {
     return this.#skippedBytes > skippedBytesMax;
+  }
+
+  /** Whether it takes no further entry. Only a leader of release 0.6.0 sends so many. */
+  get isFull(): boolean {
+    return this.#skippedBytes > 3 * skippedBytesMax;
   }
 
   #applyEntry(entry: Entry): void {
@@ -389,22 +405,53 @@ export class Replica {
    */
   #attempt(entry: Entry, configuration: Configuration): readonly AppliedResult[] | null {
     try {
-      return this.machine.apply(entry, configuration);
-    } catch (error) {
-      this.state.isTorn = true;
-      if (isConfinedDamage(error)) {
-        this.isDamaged = true;
-        this.leaveService();
-      } else if (isStoreFailure(error)) {
-        throw error;
-      } else {
-        this.#haltAt(entry, haltedEntryOf(entry, error, this.machine));
+      const results = this.machine.apply(entry, configuration);
+      if (entry.index <= this.#maybeAppliedIndex) {
+        // This finds the entry whose deferred work has thrown, before any later one is answered.
+        this.machine.flush?.();
       }
+      return results;
+    } catch (error) {
+      this.#failAt(entry, error);
       return null;
     }
   }
 
-  #haltAt(entry: Entry, halt: HaltedEntry): void {
+  /**
+   * Finishes the work that applied entries have deferred. Must precede each use of the whole state,
+   * such as its digest. Returns false if the state is torn, now or from before.
+   */
+  flush(): boolean {
+    if (this.state.isTorn) {
+      return false;
+    }
+    try {
+      this.machine.flush?.();
+      return true;
+    } catch (error) {
+      const index = this.machine.appliedIndex;
+      const [last] = this.raft.entriesBetween(index, index);
+      if (last === undefined) {
+        throw error;
+      }
+      // The cause may be an earlier entry, at which the replica then halts when it is rebuilt.
+      this.#maybeAppliedIndex = LogIndex(Math.max(this.#maybeAppliedIndex, index));
+      this.#failAt(last, error);
+      return false;
+    }
+  }
+
+  #failAt(entry: Entry, error: unknown): void {
+    this.state.isTorn = true;
+    if (isConfinedDamage(error)) {
+      this.isDamaged = true;
+      this.leaveService();
+      return;
+    }
+    if (isStoreFailure(error)) {
+      throw error;
+    }
+    const halt = new HaltedEntry(entry, error, this.machine, this.terms);
     this.#halt = halt;
     if (entry.index > this.#maybeAppliedIndex) {
       this.#maybeAppliedIndex = LogIndex(entry.index - 1);
@@ -440,30 +487,7 @@ export class Replica {
 
   /** The same, but only if this replica leads, and so knows that the whole shard has halted. */
   get shardHalt(): HaltedEntry | null {
-    return this.haltsShard && this.raft.isLeader ? this.#halt : null;
-  }
-
-  /** Whether another member has applied the entry at which this replica has halted. */
-  get isOvertaken(): boolean {
-    return this.#isOvertaken;
-  }
-
-  /** Records that another member of this era has applied the log up to `index`. */
-  heardApplied(index: LogIndex): void {
-    if (this.#halt !== null && index >= this.#halt.index && !this.#isOvertaken) {
-      this.#isOvertaken = true;
-      this.terms.noteUnapplied(null);
-    }
-  }
-
-  /**
-   * Whether clients may have had answers for the entries from the halted one on: from another
-   * member, or from this replica before a restart or before its state was rebuilt.
-   */
-  get mayHaveAnswered(): boolean {
-    const index = LogIndex(this.keptIndex + 1);
-    const term = this.raft.termAt(index) ?? 0;
-    return this.#halt !== null && !this.terms.isUnapplied({ index, term });
+    return this.#halt?.haltsShard === true && this.raft.isLeader ? this.#halt : null;
   }
 
   /** The last entry that a forced restart keeps. It gives up a halted entry, and all later ones. */
@@ -491,8 +515,6 @@ export class Replica {
   #endHalt(appliedIndex: LogIndex): void {
     this.#halt = null;
     this.#maybeAppliedIndex = appliedIndex;
-    this.#isOvertaken = false;
-    this.haltsShard = false;
     this.#held = [];
     this.#heldBytes = 0;
     this.#skippedBytes = 0;
@@ -746,8 +768,8 @@ const contextStarts = 2 ** 20;
 const contextsPerStart = 2 ** 32;
 
 /**
- * Memory for entries that cannot be applied. Beyond it, a halted replica is replaced at once. A
- * node with a damaged replica stops, and its next start repairs it.
+ * Memory for entries that cannot be applied. Beyond it, the leader of a halted voter refuses
+ * commands. A node with a damaged replica stops, and its next start repairs it.
  */
 const skippedBytesMax = 64 * 1024 * 1024;
 

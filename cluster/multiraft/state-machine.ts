@@ -51,6 +51,11 @@ export interface StateMachine<
   readonly isBusy?: boolean;
   /** Reads the rows of entries before they are applied. Absent if the state is always small. */
   readonly ahead?: EntriesAhead;
+  /**
+   * Writes to the overlay what applied entries have changed only in memory, such as the row of a
+   * busy lock. It finishes their work, so an exception halts the replica like one of `apply`.
+   */
+  flush?(): void;
   /** Adds all changes since the last `stage` to the batch, together with the applied index. */
   stage(batch: StateBatch): void;
   /**

@@ -355,13 +355,14 @@ export class Observation {
     const empty = majorities.empty(id);
     const isEmptyHere =
       replica !== null &&
-      (replica.raft.isQuarantined || replica.isOutOfService || replica.isOvertaken);
+      (replica.raft.isQuarantined || replica.isOutOfService || replica.halt?.isOvertaken === true);
     const emptyVoters = voters.filter((each) =>
       each === config.nodeId ? isEmptyHere : empty.includes(each),
     );
     if (replica === null) {
       return { id, leader, leaderUnknownMs, voters, learners, emptyVoters, local: null };
     }
+    replica.flush();
     const { raft, machine } = replica;
     const status = raft.status();
     const lags = [...status.progress].map(

@@ -1,6 +1,7 @@
 import { Revision } from "../../cluster/types.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
 import { withManifest } from "../commands/manifest.ts";
+import { StoreFailure } from "../disk/failure.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import type { FrozenShard } from "../machine/frozen-shard.ts";
 import {
@@ -51,7 +52,9 @@ export class KeyRecords {
     for await (const rows of intact.of(stateTable.groups, this.#isOwn)) {
       yield rows.map((row) => this.#groupRecord(row));
     }
-    const writes = await intact.attempt(() => DecidedWrites.of(this.#shard, commitOf));
+    const writes = await intact
+      .attempt(() => DecidedWrites.of(this.#shard, commitOf))
+      .catch(unlessStoreFailure);
     if (writes === undefined) {
       intact.lose("the writes of any transactions in progress");
     }
@@ -120,7 +123,13 @@ export class KeyRecords {
   /** Returns the record that `txn_finish` will leave, or null if the key will not exist. */
   #recordAfter(stored: StoredRecord | null, decided: DecidedKey): StoredRecord | null {
     const join = (name: Uint8Array): Revision => this.#groupIds.get(latin1Of(name)) ?? unknownGroup;
-    return recordAfterAll(stored, decided.operations, decided.revision, { join });
+    try {
+      return recordAfterAll(stored, decided.operations, decided.revision, { join });
+    } catch (error) {
+      unlessStoreFailure(error);
+      this.#intact.loseWrite(decided.key);
+      return stored;
+    }
   }
 
   /** Adds a key, unless it is deleted, or its TTL group is gone. It would then never expire. */
@@ -195,5 +204,15 @@ class TimeRows {
     this.#at = 0;
     this.#isDone = done === true;
     return !this.#isDone;
+  }
+}
+
+/**
+ * Throws a failure of the store again. Any other exception of a decided part is a bug, which halts
+ * the shard, too. The backup must then still save the other keys.
+ */
+function unlessStoreFailure(error: unknown): undefined {
+  if (error instanceof StoreFailure) {
+    throw error;
   }
 }

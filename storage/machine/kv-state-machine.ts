@@ -123,7 +123,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   }
 
   get digest(): string {
-    this.#flush();
+    this.flush();
     return this.#state.digest;
   }
 
@@ -242,8 +242,12 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
     };
   }
 
+  flush(): void {
+    this.#state.unlessTorn(() => this.#allTables.flush());
+  }
+
   stage(batch: StateRecords): void {
-    this.#flush();
+    this.flush();
     this.#state.stage(batch);
   }
 
@@ -305,7 +309,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
   freeze(): FrozenShard {
-    this.#flush();
+    this.flush();
     return freezeShard(this.#tables);
   }
 
@@ -379,12 +383,6 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
       this.#state.endCommand();
       return outcome;
     });
-  }
-
-  #flush(): void {
-    if (!this.#state.isTorn) {
-      this.#allTables.flush();
-    }
   }
 
   #restoreDeadlines(): void {

@@ -149,7 +149,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   }
 
   get digest(): string {
-    this.#flush();
+    this.flush();
     return this.#state.digest;
   }
 
@@ -220,8 +220,12 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return answerQuery(this.#tables, query);
   }
 
+  flush(): void {
+    this.#state.unlessTorn(() => this.#flushTables());
+  }
+
   stage(batch: StateRecords): void {
-    this.#flush();
+    this.flush();
     this.#state.stage(batch);
   }
 
@@ -274,7 +278,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
 
   /** Returns all rows as they are now, for a backup. The caller must close the result. */
   freeze(): FrozenNamespace {
-    this.#flush();
+    this.flush();
     return { state: this.#state.freeze(frozenTables), remainder: this.#tables.deletion.remainder };
   }
 
@@ -321,10 +325,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return { type: "done", revision: this.ownRevision, ttlSeconds: 0 };
   }
 
-  #flush(): void {
-    if (this.#state.isTorn) {
-      return;
-    }
+  #flushTables(): void {
     this.#windows.flush();
     this.feed.flush();
     this.#tables.history.flush();

@@ -54,6 +54,13 @@ export class IntactRows {
     this.#losses.push(what);
   }
 
+  /** Adds a key to `loss` that keeps its old value, although a transaction has changed it. */
+  loseWrite(key: Uint8Array): void {
+    if (++this.#keysLeftOut <= namedKeysMax) {
+      this.lose(`the last write of the key ${quoted(key)}`);
+    }
+  }
+
   /** Adds a key to `loss` that is useless without a damaged row. */
   leaveOut(key: Uint8Array): void {
     if (++this.#keysLeftOut <= namedKeysMax) {

@@ -201,6 +201,19 @@ export class StateStore {
     }
   }
 
+  /** Runs `write`, with which tables write their memory to the rows. An exception tears it. */
+  unlessTorn(write: () => void): void {
+    if (this.#isTorn) {
+      return;
+    }
+    try {
+      write();
+    } catch (error) {
+      this.#isTorn = true;
+      throw error;
+    }
+  }
+
   /** Call within `attempt` after each command. */
   endCommand(): void {
     this.#overlay.settle();

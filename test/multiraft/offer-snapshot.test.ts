@@ -68,6 +68,7 @@ function follower(): { replica: Replica; installed: SnapshotWriter[] } {
     onComparable: () => {},
     onInstalled: () => {},
     onHalted: () => {},
+    onTooFarBehind: () => {},
     onFailed: () => {},
     isWatched: () => false,
   });

@@ -1,14 +1,58 @@
 import { asError } from "../../errors.ts";
 import type { Halt } from "../../halt.ts";
-import type { Entry } from "../../types.ts";
+import type { Entry, LogIndex } from "../../types.ts";
 import type { FailedCommand, StateMachine } from "../state-machine.ts";
+import type { EntryId, TermHistory } from "../term-history.ts";
 
-/** The entry at which a replica on this node has halted. */
-export interface HaltedEntry extends Halt {
+/** The entry at which a replica on this node has halted, and what it has learned about it since. */
+export class HaltedEntry implements Halt {
+  readonly index: LogIndex;
+  readonly command: string;
+  readonly error: string;
   /** The calls that have led to the exception, one in each line. */
   readonly stack: string;
   /** See `FailedCommand.transaction`. */
   readonly transaction: string | null;
+  /** Whether the replica leads, and no voter that it reaches could go on instead. */
+  haltsShard = false;
+  readonly #id: EntryId;
+  readonly #terms: TermHistory;
+  #isOvertaken = false;
+
+  /** Describes the exception that `machine` has just thrown for `entry`. */
+  constructor(entry: Entry, thrown: unknown, machine: StateMachine, terms: TermHistory) {
+    const { name, message, stack = "" } = asError(thrown);
+    const failed = machine.failedCommand?.() ?? null;
+    const calls = stack.replace(message, "").split("\n");
+    this.index = entry.index;
+    this.command = failed?.kind ?? "no command";
+    this.error = `${name}: ${withoutData(message, [entry.payload, ...rowsOf(failed)])}`;
+    this.stack = calls.filter((line) => /^\s+at /.test(line)).join("\n");
+    this.transaction = failed?.transaction ?? null;
+    this.#id = { index: entry.index, term: entry.term };
+    this.#terms = terms;
+  }
+
+  /** Whether another member has applied the entry. */
+  get isOvertaken(): boolean {
+    return this.#isOvertaken;
+  }
+
+  /**
+   * Whether clients may have had answers for this entry and later ones: from another member, or
+   * from this replica before a restart or before its state was rebuilt.
+   */
+  get mayHaveAnswered(): boolean {
+    return !this.#terms.isUnapplied(this.#id);
+  }
+
+  /** Records that another member of this era has applied the log up to `index`. */
+  heardApplied(index: LogIndex): void {
+    if (index >= this.index && !this.#isOvertaken) {
+      this.#isOvertaken = true;
+      this.#terms.noteUnapplied(null);
+    }
+  }
 }
 
 const errorLengthMax = 200;
@@ -19,21 +63,6 @@ const hidden = "…";
 /** Returns whether an exception of a state machine comes from the disk, and not from a bug. */
 export function isStoreFailure(error: unknown): boolean {
   return error instanceof Error && (error.name === "StoreFailure" || isStoreFailure(error.cause));
-}
-
-/** Describes the exception that `machine` has just thrown for `entry`. */
-export function haltedEntryOf(entry: Entry, thrown: unknown, machine: StateMachine): HaltedEntry {
-  const { name, message, stack = "" } = asError(thrown);
-  const failed = machine.failedCommand?.() ?? null;
-  const data = [entry.payload, ...rowsOf(failed)];
-  const calls = stack.replace(message, "").split("\n");
-  return {
-    index: entry.index,
-    command: failed?.kind ?? "no command",
-    error: `${name}: ${withoutData(message, data)}`,
-    stack: calls.filter((line) => /^\s+at /.test(line)).join("\n"),
-    transaction: failed?.transaction ?? null,
-  };
 }
 
 function rowsOf(failed: FailedCommand | null): readonly Uint8Array[] {

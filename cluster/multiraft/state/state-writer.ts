@@ -69,7 +69,7 @@ export class StateWriter {
     if (this.#startedMs !== null || (!this.#isHurried && !this.#isWorthIt())) {
       return;
     }
-    const replicas = [...this.#due].filter(({ state }) => state.isDirty);
+    const replicas = [...this.#due].filter((replica) => replica.state.isDirty && replica.flush());
     this.#due.clear();
     this.#isHurried = false;
     if (replicas.length === 0) {

@@ -3,11 +3,18 @@ import type { LogIndex, NodeId } from "../../types.ts";
 /** Number of intervals between comparisons after which a report that was not repeated ends. */
 const reportIntervals = 4;
 
+/** The report of a member that has halted. `Replica` and `HaltedEntry` explain its fields. */
+export interface MemberHalt {
+  readonly appliedIndex: LogIndex;
+  readonly mayHaveAnswered: boolean;
+  readonly isTooFarBehind: boolean;
+}
+
 interface Report {
   /** The number of intervals for which the report still counts. */
   intervals: number;
-  /** The applied index of a member that has halted. Null for one with wrong rows. */
-  readonly haltedAfter: LogIndex | null;
+  /** Null for a member with wrong rows. */
+  readonly halt: MemberHalt | null;
 }
 
 /** The other members of a group that have recently reported wrong rows or a halt. */
@@ -22,18 +29,23 @@ export class WrongMembers {
     return this.#reports.has(member);
   }
 
-  /** Returns the applied index of a member if it has halted, and otherwise null. */
-  haltedAfter(member: NodeId): LogIndex | null {
-    return this.#reports.get(member)?.haltedAfter ?? null;
+  /** Returns the report of a member if it has halted, and otherwise null. */
+  haltOf(member: NodeId): MemberHalt | null {
+    return this.#reports.get(member)?.halt ?? null;
   }
 
-  add(member: NodeId, haltedAfter: LogIndex | null): void {
-    this.#reports.set(member, { intervals: reportIntervals, haltedAfter });
+  /** Returns whether one of these members has halted, and has no room for further entries. */
+  isAnyTooFarBehind(members: readonly NodeId[]): boolean {
+    return !this.isEmpty && members.some((id) => this.haltOf(id)?.isTooFarBehind === true);
+  }
+
+  add(member: NodeId, halt: MemberHalt | null): void {
+    this.#reports.set(member, { intervals: reportIntervals, halt });
   }
 
   /** Forgets the halt of a member, which may have started again with another release. */
   forgetHalt(member: NodeId): void {
-    if (this.haltedAfter(member) !== null) {
+    if (this.haltOf(member) !== null) {
       this.#reports.delete(member);
     }
   }

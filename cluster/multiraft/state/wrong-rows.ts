@@ -1,8 +1,9 @@
 import type { Status } from "../../raft/status.ts";
-import type { LogIndex, NodeId } from "../../types.ts";
+import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../options.ts";
 import type { Replica } from "../replica.ts";
 import type { StateClaim, StateDifference } from "../state-comparison.ts";
+import type { MemberHalt } from "./wrong-members.ts";
 
 /*
  * A replica whose rows do not match its digest must be replaced. But several replicas of a shard
@@ -13,7 +14,11 @@ import type { StateClaim, StateDifference } from "../state-comparison.ts";
  */
 
 const reportPrefix = "wrong rows on ";
-const haltSuffix = ": halted";
+const mark = {
+  halted: ", halted",
+  mayHaveAnswered: ", may have answered",
+  isTooFarBehind: ", too far behind",
+};
 
 /** Returns whether the rows of a replica on this node are known not to match its digest. */
 export function hasWrongRows({ machine }: Replica): boolean {
@@ -24,15 +29,36 @@ export function hasWrongRows({ machine }: Replica): boolean {
  * Returns the report of a wrong or halted replica. Releases up to 0.5.0 take it for a digest that
  * nobody shares, and release 0.6.0 takes a halt for wrong rows.
  */
-export function reportOf({ machine, raft, halt, keptIndex }: Replica): StateClaim {
-  return halt === null
-    ? { index: machine.appliedIndex, digest: reportPrefix + raft.id }
-    : { index: keptIndex, digest: reportPrefix + raft.id + haltSuffix };
+export function reportOf(replica: Replica): StateClaim {
+  const { machine, raft } = replica;
+  if (replica.halt === null) {
+    return { index: machine.appliedIndex, digest: reportPrefix + raft.id };
+  }
+  const doubt = replica.halt.mayHaveAnswered ? mark.mayHaveAnswered : "";
+  const backlog = replica.isTooFarBehind ? mark.isTooFarBehind : "";
+  const digest = reportPrefix + raft.id + mark.halted + doubt + backlog;
+  return { index: replica.keptIndex, digest };
 }
 
-/** Returns the applied index in the report of a halted replica. Returns null for other reports. */
-export function haltedAfterOf({ index, digest }: StateClaim): LogIndex | null {
-  return digest.endsWith(haltSuffix) ? index : null;
+/** Returns the halt in a report, or null if it is about wrong rows. */
+export function haltIn({ index, digest }: StateClaim): MemberHalt | null {
+  if (!digest.includes(mark.halted)) {
+    return null;
+  }
+  return {
+    appliedIndex: index,
+    mayHaveAnswered: digest.includes(mark.mayHaveAnswered),
+    isTooFarBehind: digest.includes(mark.isTooFarBehind),
+  };
+}
+
+/** Returns whether a halted replica knows that no voter has ever applied its entry. */
+export function isUnanswered({ raft, wrongMembers, halt }: Replica): boolean {
+  const others = raft.configuration.voters.filter((id) => id !== raft.id);
+  return (
+    halt?.mayHaveAnswered === false &&
+    others.every((id) => wrongMembers.haltOf(id)?.mayHaveAnswered === false)
+  );
 }
 
 /** Returns whether a claim is such a report. */
@@ -66,16 +92,20 @@ export function withWrongAsLearners(replica: Replica, desired: DesiredReplicas):
   }
   const isVoter = (id: NodeId): boolean => raft.configuration.voters.includes(id);
   const wrong = desired.voters.filter((id) => wrongMembers.has(id));
-  const isBetterThan = (id: NodeId): boolean => {
-    const haltedAfter = wrongMembers.haltedAfter(id);
-    return haltedAfter === null
-      ? machine.rows?.isVerified === true
-      : machine.appliedIndex > haltedAfter && !hasWrongRows(replica);
+  const { voters } = raft.configuration;
+  const isComplete = desired.voters.every(isVoter);
+  const hasSoundMajority = 2 * voters.filter((id) => !wrongMembers.has(id)).length > voters.length;
+  const mayDemote = (id: NodeId): boolean => {
+    const halt = wrongMembers.haltOf(id);
+    if (halt === null) {
+      return isComplete && machine.rows?.isVerified === true;
+    }
+    const isAhead = machine.appliedIndex > halt.appliedIndex && !hasWrongRows(replica);
+    return isAhead && (isComplete || hasSoundMajority);
   };
-  const mayDemote = desired.voters.includes(raft.id) && desired.voters.every(isVoter);
-  const learners = mayDemote
-    ? wrong.filter(isBetterThan).slice(0, 1)
-    : wrong.filter((id) => !isVoter(id));
+  const demoted = wrong.filter((id) => !isVoter(id));
+  const next = desired.voters.includes(raft.id) ? wrong.filter(isVoter).filter(mayDemote) : [];
+  const learners = [...demoted, ...next.slice(0, 1)];
   return {
     ...desired,
     voters: desired.voters.filter((id) => !learners.includes(id)),

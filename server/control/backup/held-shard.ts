@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from "node:util";
 import { assert } from "../../../cluster/assert.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import { isUnanswered } from "../../../cluster/multiraft/state/wrong-rows.ts";
 import type { ShardId, Term } from "../../../cluster/types.ts";
 import type { ShardCut } from "../../../storage/backup/begin-record.ts";
 import {
@@ -54,7 +55,8 @@ export class HeldShard {
     if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#standsStill) {
       await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
     }
-    const { machine } = this.#replica;
+    this.#replica.flush();
+    const { machine, halt } = this.#replica;
     if (!this.#isHeld) {
       return miss("late", this.shard);
     }
@@ -73,7 +75,7 @@ export class HeldShard {
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
     this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits, namespaces) };
-    if (this.#isTornOnlyCopy || this.#replica.mayHaveAnswered) {
+    if (this.#isTornOnlyCopy || (halt !== null && !isUnanswered(this.#replica))) {
       const count = raft.lastIndex - appliedIndex;
       const entries = count === 1 ? "entry" : `${count} entries`;
       this.#frozen.records.lose(`some writes in the last log ${entries} of shard ${this.shard}`);

@@ -27,7 +27,7 @@ export interface ReplicaState {
 
 /** The entry at which a replica has halted, and what depends on it. */
 export interface ReportedHalt extends Halt {
-  /** See `Replica.mayHaveAnswered`. */
+  /** See `HaltedEntry.mayHaveAnswered`. */
   readonly mayHaveAnswered: boolean;
   /** See `FailedCommand.transaction`. */
   readonly transaction: string | null;

@@ -181,7 +181,7 @@ export class Survivor {
 }
 
 function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "transactions"> {
-  const { shard, raft, machine, keptIndex: lastIndex, halt, mayHaveAnswered } = replica;
+  const { shard, raft, machine, keptIndex: lastIndex, halt } = replica;
   const { isLeader, term } = raft;
   const { voters, votersOutgoing } = raft.configuration;
   // A replica with damaged rows is better than none, but must not replace an intact one.
@@ -197,7 +197,7 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
     revision: machine.revision,
     voters,
     votersOutgoing,
-    halt: halt && { ...halt, mayHaveAnswered },
+    halt,
   };
 }
 

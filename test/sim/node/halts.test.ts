@@ -8,6 +8,7 @@ import type { Command } from "../../../storage/commands/commands.ts";
 import { decodeEntryPayload } from "../../../storage/commands/entry-payload.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { put as namespacePut } from "../../storage/namespace/harness.ts";
+import { notInGate } from "../../support/limits.ts";
 import { make } from "../../support/shard-harness.ts";
 import { readBackup } from "../engine/closing.ts";
 import { Operator } from "../recovery/operator.ts";
@@ -192,6 +193,44 @@ for (const [nodes, which, choose] of [
   });
 }
 
+test(
+  "a halted voter that its shard needs keeps its data, and writes wait for its replacement",
+  notInGate,
+  async (context) => {
+    const { cluster, bug, operator, key, poison, whole } = await start(context, 3);
+    bug.nodes = ["n2"];
+    cluster.machine("n3").end("killed");
+    await cluster.pass(3000);
+    await poison();
+    const value = "x".repeat(1024 * 1024);
+    let written = 0;
+    while ((await operator.put("n1", key, value)) !== null) {
+      assert.ok(++written < 70, "the log of the halted voter has a limit");
+    }
+    await cluster.pass(5000);
+    assert.equal(cluster.node("n2").multiRaft.replica(shard)?.raft.isQuarantined, false);
+    assert.equal(await operator.get("n1", key), value);
+    await cluster.machine("n3").start();
+    await whole();
+    assert.notEqual(await operator.put("n1", key, "again"), null);
+  },
+);
+
+test("a row that throws only when it is written after the answer halts the shard, too", async (context) => {
+  const { cluster, bug, operator, key, otherKey, plan, recover, whole } = await start(context, 3);
+  bug.hits = () => false;
+  bug.deferredRow = "poison";
+  assert.notEqual(await operator.lock("n1", key, "poison"), null);
+  await cluster.pass(3000);
+  await restart(cluster, ["n1"]);
+  assert.equal(haltedOn(cluster).length, 3);
+  assert.notEqual(await operator.put("n1", otherKey, "goes on"), null);
+  assert.equal((await plan()).shards[0]?.halt?.losesAcknowledged, true);
+  await recover();
+  await whole();
+  assert.equal(await operator.get("n1", key), "acknowledged");
+});
+
 test("no replica gives up its data while all have halted", async (context) => {
   const { cluster, poison } = await start(context, 3);
   await poison();
@@ -300,6 +339,8 @@ test("the plan names a voter that is away, because it may have applied the entry
   cluster.machine("n3").end("killed");
   await cluster.pass(3000);
   assert.match((await plan()).shards[0]?.mayLose ?? "", /n3 may have applied the entry/);
+  await cluster.pass(3000);
+  await assert.rejects(namespaceValues(cluster), /may lack some writes/);
 });
 
 test("a recovery fails if the shard halts again", async (context) => {

@@ -1,4 +1,5 @@
 import type { TestContext } from "node:test";
+import { inspect } from "node:util";
 import type { Entry, ShardId } from "../../../cluster/types.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../../storage/machine/meta-state-machine.ts";
@@ -10,6 +11,8 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
 export interface PlantedException {
   nodes: readonly string[];
   hits: (entry: Entry, shard: ShardId) => boolean;
+  /** If set, writing the row of a lock with this owner throws, whenever that happens. */
+  deferredRow?: string;
   error: Error;
 }
 
@@ -55,7 +58,10 @@ export function plantException(context: TestContext, cluster: ScriptedCluster): 
     (put) =>
       function (this: unknown, ...given: unknown[]) {
         const size = put.apply(this, given);
-        if (isArmed) {
+        const isDeferred =
+          bug.deferredRow !== undefined &&
+          inspect(given[2], { depth: 4 }).includes(`owner: '${bug.deferredRow}'`);
+        if (isArmed || isDeferred) {
           throw bug.error;
         }
         return size;
