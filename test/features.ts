@@ -52,7 +52,7 @@ export const features: Readonly<Record<string, Feature>> = {
   access: { pattern: /^security\/|access|audit|token|tls|certificate/, gate: ["e2e/access"] },
   command: {
     pattern: /command|^diagnosis\/|transfer|advice|agreement/,
-    gate: ["client/command", "client/agreement/agreement"],
+    gate: ["client/command", "client/agreement/agreement", "sim/commands/commands"],
   },
   adapters: { pattern: /adapters/, gate: ["client/adapters/libraries"] },
   testing: { pattern: /^client\/testing/, gate: ["client/testing"] },

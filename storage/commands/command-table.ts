@@ -40,6 +40,9 @@ const table: Descriptions<Command> = {
   ...gateDescriptions,
 };
 
+/** The type of each row. */
+export const commandTypes = Object.keys(table) as readonly Command["type"][];
+
 /** The binary form of a command, in the log and between nodes. */
 export const commandField: field.Field<Command> = field.union<Command>("command", table);
 

@@ -3,7 +3,7 @@ import { tableOf } from "./engine/coverage.ts";
 import { sweep } from "./sweep.ts";
 import { isWorldName, worldOf, type SeedResult, type WorldName } from "./worlds.ts";
 
-const usage = `npm run simulate -- all|node|recovery|transactions|large|resharding|namespaces|archive|histories|copies|core [options]
+const usage = `npm run simulate -- all|node|recovery|transactions|large|resharding|namespaces|archive|histories|copies|commands|core [options]
 
   all             whole nodes, with a random subset of all workloads, operations and faults
   node            keys, locks and queues under all faults of processes, links and disks
@@ -15,6 +15,7 @@ const usage = `npm run simulate -- all|node|recovery|transactions|large|reshardi
   archive         continuous backup, and lists of one moment
   histories       what commands restore from a target of several clusters, copies and wrong clocks
   copies          nodes that start from copies of their data directories
+  commands        unusual combinations of all commands on six names; 2,000 requests for each seed
   core            only the Raft core
 
   --seeds 1-300      a range of seeds

@@ -14,6 +14,7 @@ const worlds = {
   archive: preset("archive"),
   histories: () => import("./archive/run.ts"),
   copies: () => import("./copies/run.ts"),
+  commands: () => import("./commands/run.ts"),
   large: preset("large"),
   namespaces: preset("namespaces"),
   resharding: preset("resharding"),
