@@ -320,12 +320,10 @@ function declareShards(declare: Declarations<Scraped>) {
     ),
     haltedEntry: declare.computed(
       "replica_halted_entry",
-      "Index of the log entry at which a replica has halted, because it throws an exception. Other replicas have no series.",
+      "Index of the log entry at which a replica has halted, because it throws an exception. The series lasts as long as the halt, and at least five minutes.",
       ["shard", "command", "error"],
-      ({ replicas }) =>
-        replicas.flatMap(({ shard, replica: { halt } }) =>
-          halt === null ? [] : [[shard, halt.command, halt.error, halt.index] as const],
-        ),
+      ({ halts }) =>
+        [...halts].map(([shard, it]) => [shard, it.command, it.error, it.index] as const),
     ),
     shardSpareVoters: perReplica(
       "shard_spare_voters",

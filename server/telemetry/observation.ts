@@ -7,6 +7,7 @@ import { processesFolder } from "../../storage/directory/process-directories.ts"
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../cluster/multiraft/replica.ts";
 import { firstFeatureLevel } from "../../cluster/feature-level.ts";
+import type { Halt } from "../../cluster/halt.ts";
 import type { HaltedReplica } from "../../cluster/health/state.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
@@ -38,6 +39,8 @@ import type { MetaShard } from "../routing/meta-shard.ts";
 const silenceMsMax = 1500;
 /** Number of replicas whose sizes are measured. Their median stands for all shards. */
 const measuredReplicasMax = 64;
+/** Time for which the metrics show a halt that has ended. It may end between two scrapes. */
+const haltShownMs = 5 * 60_000;
 
 /** The dependencies of the observation, from which it reads the state of the node. */
 export interface ObservationOptions {
@@ -65,6 +68,8 @@ export interface NodeSnapshot extends Pick<ObservationOptions, "leaderOf"> {
   /** Role of this node, or null if no cluster map records it yet. */
   readonly role: NodeRole | null;
   readonly replicas: readonly ReplicaSnapshot[];
+  /** The present and recent halts of these replicas. */
+  readonly halts: ReadonlyMap<ShardId, Halt>;
   /** The open namespaces that have a working replica on this node. */
   readonly namespaces: readonly NamespaceSnapshot[];
   /** The connections to all other nodes of the cluster. */
@@ -118,6 +123,7 @@ export class Observation {
   readonly #options: ObservationOptions;
   readonly #roundTripMs = new Map<NodeId, number>();
   readonly #lastHeardMs = new Map<NodeId, number>();
+  readonly #recentHalts = new Map<ShardId, { readonly halt: Halt; readonly atMs: number }>();
   #disk: DiskSnapshot | null = null;
   /** The sizes of some shards, and the last arc move before their measurement. */
   #shardSizes: { readonly bytes: readonly number[]; readonly lastMove: number } | null = null;
@@ -137,6 +143,10 @@ export class Observation {
 
   failed(error: Error): void {
     this.#storeFailure ??= error.message;
+  }
+
+  halted(shard: ShardId, halt: Halt): void {
+    this.#recentHalts.set(shard, { halt, atMs: this.#options.clock() });
   }
 
   heard(peer: NodeId, roundTripMs: number | null): void {
@@ -244,6 +254,7 @@ export class Observation {
       jobs: meta.jobs,
       role: this.#role(),
       replicas: [...multiRaft.replicas()].map((replica) => this.#replica(replica)),
+      halts: this.#halts(),
       namespaces: this.#namespaces(),
       peers: this.#peers(),
       disk: this.disk,
@@ -314,6 +325,16 @@ export class Observation {
           ...(namespace && { namespace: namespace.name, usage: usages.get(namespace.name) }),
         })),
     };
+  }
+
+  #halts(): ReadonlyMap<ShardId, Halt> {
+    const { multiRaft, clock } = this.#options;
+    for (const [shard, { halt, atMs }] of this.#recentHalts) {
+      if (clock() - atMs > haltShownMs && multiRaft.replica(shard)?.halt !== halt) {
+        this.#recentHalts.delete(shard);
+      }
+    }
+    return new Map([...this.#recentHalts].map(([shard, { halt }]) => [shard, halt]));
   }
 
   #role(): NodeRole | null {

@@ -133,6 +133,11 @@ for (const [nodes, options] of [
       await stopWriters();
       await checkKeys();
       assert.equal((await client.get(0, "n")).text, poison);
+      // A scrape may come only after the halt has ended.
+      assert.match(
+        await (await fetch(`${urls[0]}/metrics`)).text(),
+        /^flotilla_replica_halted_entry/m,
+      );
     },
   );
 

@@ -57,7 +57,7 @@ export class HaltedEntry implements Halt {
 
 const errorLengthMax = 200;
 /** Shorter words occur in any binary data by chance. */
-const wordLengthMin = 4;
+const wordLengthMin = 3;
 const hidden = "…";
 
 /** Returns whether an exception of a state machine comes from the disk, and not from a bug. */
@@ -86,6 +86,9 @@ function withoutData(message: string, data: readonly Uint8Array[]): string {
     const word = /^\(?([a-z]+(?:['_][a-z]+)*)[).,:;]*$/i.exec(token)?.[1];
     return word === undefined || isData(word) ? hidden : token;
   };
-  const unquoted = message.replace(/(?<![a-z])["'`{[].*["'`}\]]/is, hidden);
+  const unquoted = message
+    .replace(/(?<![a-z])["'`{[].*["'`}\]]/is, hidden)
+    // V8 shows this value without quotes.
+    .replace(/(?<=^Cannot convert ).*(?= to a BigInt$)/s, hidden);
   return unquoted.slice(0, errorLengthMax).trim().split(/\s+/).map(shown).join(" ");
 }

@@ -55,6 +55,7 @@ export function telemetryEventsOf(
       }
     },
     onOldEntries: (entries, bytes) => groups.onOldEntries(entries, bytes),
+    onHalted: (shard, halt) => built().observation.halted(shard, halt),
     onExpired: () => groups.onExpired(),
     onRefused: (code) => instruments.httpRejected.inc({ code }, 1),
     onDamaged: () => groups.onDamaged(),

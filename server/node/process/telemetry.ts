@@ -131,7 +131,11 @@ function examinerOf(
     service: clusterServiceOf(cluster, () => observation.cluster()),
     ask: () => loads.all(true),
     facts: () => ({
-      incompleteShards: observation.incompleteShards(),
+      // A node of release 0.6.0 knows no halts, and would otherwise call the cluster healthy.
+      incompleteShards: [
+        ...observation.incompleteShards(),
+        ...observation.haltedReplicas().map(({ shard }) => shard),
+      ],
       splitFrom: member.split.otherSide,
       wrongReplicas: cluster.rowScrub.wrongReplicas(),
       haltedReplicas: observation.haltedReplicas(),

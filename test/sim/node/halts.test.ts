@@ -351,17 +351,19 @@ test("a recovery fails if the shard halts again", async (context) => {
 });
 
 test("the report of a halt shows neither keys nor values", async (context) => {
-  const { cluster, bug, operator, key, execute } = await start(context, 1);
+  const { cluster, bug, operator, key, otherKey, execute } = await start(context, 1);
   await operator.put("n1", key, "stored secret");
-  bug.error = new SyntaxError(
-    `Cannot convert secret or poison at ${key}, 4711 or "a b" to a BigInt`,
-  );
+  bug.error = new SyntaxError(`cannot join secret or poison at ${key}, 4711 or "a b"`);
   await execute("n1", make.append(key, "poison"));
   const { error, stack, command } =
     cluster.node("n1").multiRaft.replica(shard)?.halt ?? assert.fail();
   assert.equal(command, "append");
-  assert.equal(error, "SyntaxError: Cannot convert … or … at … … or … to a BigInt");
+  assert.equal(error, "SyntaxError: cannot join … or … at … … or …");
   assert.match(stack, /^( +at .*\n?)+$/);
+  bug.error = new SyntaxError("Cannot convert a value of another row to a BigInt");
+  await execute("n1", make.put(otherKey, "poison"));
+  const second = cluster.node("n1").multiRaft.replica(other)?.halt?.error;
+  assert.equal(second, "SyntaxError: Cannot convert … to a BigInt");
 });
 
 test("a failure of the store still ends the process", async (context) => {
