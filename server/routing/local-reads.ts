@@ -106,12 +106,18 @@ export class LocalReads {
       return false;
     }
     if (replica.halt !== null) {
-      return !replica.state.isTorn;
+      return this.servesHalted(shard);
     }
     return (
       replica.isDamaged &&
       (!replica.hasOtherVoters || (replica.raft.leader === null && !replica.state.isTorn))
     );
+  }
+
+  /** Returns whether the replica on this node has halted, and has the state before that entry. */
+  servesHalted(shard: ShardId): boolean {
+    const replica = this.#options.multiRaft.replica(shard);
+    return replica !== null && replica.halt !== null && !replica.state.isTorn;
   }
 
   /** Returns the term in which this node leads the shard as far as it knows, or null. */

@@ -177,7 +177,22 @@ export class MetaShard {
       }
       await leaders.changed(metaShard, pauseMs);
     }
-    return false;
+    return this.#hasLastState;
+  }
+
+  /**
+   * Whether the meta shard has halted, and this node has the state before that entry. There is no
+   * newer one, as long as the halted leader keeps its majority and repeats that it leads.
+   */
+  get #hasLastState(): boolean {
+    const { replicas, leaders, majorities, localReads } = this.#options;
+    const replica = replicas.multiRaft.replica(metaShard);
+    const halt = majorities.haltOf(metaShard);
+    if (replica === null || halt === null || majorities.lacksMajority(metaShard)) {
+      return false;
+    }
+    const isRecent = replica.raft.isLeader || leaders.ageMs(metaShard) < confirmMs;
+    return isRecent && localReads.servesHalted(metaShard) && replica.keptIndex >= halt.index - 1;
   }
 
   get #machine(): MetaStateMachine | null {

@@ -77,8 +77,8 @@ export class HeldShard {
     this.#frozen = { cut, records: recordsOf(this.#replica, this.#commits, namespaces) };
     if (this.#isTornOnlyCopy || (halt !== null && !isUnanswered(this.#replica))) {
       const count = raft.lastIndex - appliedIndex;
-      const entries = count === 1 ? "entry" : `${count} entries`;
-      this.#frozen.records.lose(`some writes in the last log ${entries} of shard ${this.shard}`);
+      const entries = count === 1 ? "log entry" : `${count} log entries`;
+      this.#frozen.records.lose(`some writes in the last ${entries} of shard ${this.shard}`);
     }
     if (machine instanceof KvStateMachine) {
       const { decisions, parts } = machine.ledger;

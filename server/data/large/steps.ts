@@ -7,6 +7,7 @@ import type { Call } from "../keyspace/call.ts";
 import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
 import type { UploadCleanup } from "./upload-cleanup.ts";
 import type { LargeLimits } from "./large-limits.ts";
+import { isOfHalt } from "../../routing/failures.ts";
 
 /** The dependencies of uploads and downloads. */
 export interface TransferOptions {
@@ -53,7 +54,7 @@ export async function persist<T>(
     try {
       return await step({ ...call.step(), hold: part.hold });
     } catch (error) {
-      const mayPass = error instanceof ServiceError && passing.has(error.code);
+      const mayPass = error instanceof ServiceError && passing.has(error.code) && !isOfHalt(error);
       if (!mayPass || clock() + pauseMs >= endMs || !call.isOpen || call.closing.aborted) {
         throw error;
       }

@@ -21,7 +21,10 @@ import { pause, type Timers } from "../../base/runtime/timers.ts";
 export interface NamespaceReplicasOptions {
   /** Returns the machine of a replica on this node, with all committed entries applied. */
   readonly machine: (shard: ShardId) => NamespaceMachine | null;
-  readonly localReads: () => Pick<LocalReads, "hosts" | "keepsUp" | "confirm" | "ledTerm">;
+  readonly localReads: () => Pick<
+    LocalReads,
+    "hosts" | "keepsUp" | "servesHalted" | "confirm" | "ledTerm"
+  >;
   readonly clock: () => number;
   readonly timers: Timers;
 }
@@ -83,7 +86,7 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     const { clock, localReads, machine } = this.#options;
     const before = localReads().keepsUp(shard) ? machine(shard) : null;
     if (before === null) {
-      return null;
+      return this.#askHalted(shard, question);
     }
     if (query.type === "renew" || query.type === "lease" || query.type === "leases") {
       return this.#askLeader(shard, before, question, deadlineMs);
@@ -100,6 +103,18 @@ export class NamespaceReplicas implements NamespaceAnswerer {
     }
     // The replica may have been replaced by an empty one meanwhile.
     return this.#machine(shard) === before ? this.#counted(answerOf(before, question)) : null;
+  }
+
+  /** Answers a serializable read from a replica that has halted. Returns null in any other case. */
+  #askHalted(shard: ShardId, question: Question): NamespaceAnswer | null {
+    const { localReads, machine } = this.#options;
+    const { query, isConfirmed, revisionMin } = question;
+    const isRead = !isConfirmed && (query.type === "page" || query.type === "verdict");
+    const halted = isRead && localReads().servesHalted(shard) ? machine(shard) : null;
+    if (halted === null || halted.ownRevision < revisionMin) {
+      return null;
+    }
+    return this.#counted(answerOf(halted, question));
   }
 
   /**

@@ -55,7 +55,8 @@ function viewOf(node: ClusterNode, nodeId: NodeId): MemberView {
     map: () => node.meta.newestMap,
     isClosed: node.meta.isClosed,
     isRestoring: () => isRestoring(node.meta.restore),
-    leaderOf: node.leaderOf,
+    // Clients of etcd know no halts. For them, a namespace that has halted has no leader.
+    leaderOf: (shard) => (node.majorities.haltOf(shard) === null ? node.leaderOf(shard) : null),
     termOf: (shard) => node.leaders.term(shard),
     indexesOf: (shard) => {
       const raft = node.multiRaft.replica(shard)?.raft;

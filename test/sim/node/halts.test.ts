@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { metaShard, ShardId } from "../../../cluster/types.ts";
+import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { RecoveryPlan } from "../../../server/base/api/recovery.ts";
 import { decodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
@@ -249,6 +249,15 @@ test("a halted shard 0 leaves the keys alone, and is recovered", async (context)
   assert.equal(haltedOn(cluster, metaShard).length, 5);
   await restart(cluster, ["n2"]);
   assert.notEqual(await operator.put("n2", key, "goes on"), null);
+  // No user can change, so each node that hears the leader has the newest ones.
+  const confirms = (name: string) => on(cluster, name, ({ meta }) => meta.confirm());
+  assert.deepEqual([await confirms("n1"), await confirms("n5")], [true, true]);
+  const others = cluster.machines.map(({ id }) => id).slice(0, -1);
+  operator.part([NodeId("n5")], others);
+  await cluster.pass(3000);
+  assert.equal(await confirms("n5"), false);
+  cluster.network.heal();
+  await cluster.pass(3000);
   assert.deepEqual(await operator.backup("n1"), [`${key}=goes on`]);
   assert.deepEqual(
     (await plan()).shards.map((each) => each.shard),
@@ -272,6 +281,13 @@ test("a halted namespace is saved by a backup, and is recovered", async (context
   await assert.rejects(put("later"), /has halted at entry \d+ \(\w+\).*nothing was done/);
   assert.notEqual(await operator.put("n1", key, "goes on"), null);
   assert.deepEqual(await namespaceValues(cluster), ["acknowledged"]);
+  const request = { type: "txn", compares: [], success: [], failure: [] } as const;
+  const query = { type: "verdict", request } as const;
+  const ask = (isConfirmed: boolean) =>
+    on(cluster, "n2", ({ namespaceReplicas }, { deadlineMs }) =>
+      namespaceReplicas.ask(id, { query, isConfirmed, revisionMin: 0, waitMs: 0 }, deadlineMs),
+    );
+  assert.deepEqual([(await ask(false))?.type, await ask(true)], ["verdict", null]);
   assert.deepEqual(
     (await plan()).shards.map((each) => each.shard),
     [id],
