@@ -13,6 +13,9 @@ export interface Release {
 /** The previous release, 0.6.0. */
 export const previousRelease: Release = { commit: "b9f8ac64", featureLevel: 7 };
 
+/** Release 0.5.0, which can neither name the start of a job nor requeue a single one. */
+export const releaseWithoutJobStarts: Release = { commit: "56d4cbed", featureLevel: 6 };
+
 /** Release 0.4.0, which cannot run with lost keys. */
 export const releaseWithoutSalvage: Release = { commit: "4b5ac6a5", featureLevel: 5 };
 

@@ -4,7 +4,11 @@ import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { pathToFileURL } from "node:url";
 import { Flotilla } from "../../client/index.ts";
-import { previousRelease, unpackRelease } from "../e2e/previous-release.ts";
+import {
+  previousRelease,
+  releaseWithoutJobStarts,
+  unpackRelease,
+} from "../e2e/previous-release.ts";
 import { programsOf } from "../python/support.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -90,15 +94,21 @@ test("Workers and nodes of this version and of the previous release", async (con
   });
 
   await context.test("an earlier node serves the new workers", async (own) => {
-    await new Checkout(release).run(await temporaryDirectory(own), async (url) => {
-      await workOff(own, root, url);
-      // It cannot requeue one job, and must not move all instead.
-      await using client = new Flotilla({ endpoints: [url], timeout: limits.stepMs });
-      await client.put("dead/1", "");
-      await assert.rejects(client.requeue("dead/", "q/", { key: "dead/2" }), {
-        code: "bad_request",
-      });
-      assert.equal(await client.count({ prefix: "dead/" }), 1);
-    });
+    await new Checkout(release).run(await temporaryDirectory(own), (url) =>
+      workOff(own, root, url),
+    );
+  });
+});
+
+test("A node of release 0.5.0 cannot requeue one job, and does not move all instead", async (context) => {
+  const release = await temporaryDirectory(context);
+  if ((await unpackRelease(releaseWithoutJobStarts, release)) === null) {
+    return context.skip(`this copy lacks the commit ${releaseWithoutJobStarts.commit}`);
+  }
+  await new Checkout(release).run(await temporaryDirectory(context), async (url) => {
+    await using client = new Flotilla({ endpoints: [url], timeout: limits.stepMs });
+    await client.put("dead/1", "");
+    await assert.rejects(client.requeue("dead/", "q/", { key: "dead/2" }), { code: "bad_request" });
+    assert.equal(await client.count({ prefix: "dead/" }), 1);
   });
 });
