@@ -59,11 +59,6 @@ export function lossOf(shard: ShardId, majorities: Majorities): ServiceError | n
   return new ServiceError("no_leader", detail, { shard, retryAfterMs, extra: { is_halted: true } });
 }
 
-/** Returns whether an error says that its shard has halted. Waiting does not help then. */
-export function isOfHalt(error: ServiceError): boolean {
-  return error.options.extra?.["is_halted"] === true;
-}
-
 /**
  * Returns the error for a request that was not applied because all members of its shard are
  * stopping, including this node.

@@ -187,3 +187,8 @@ export function idempotencyMismatch(shard: ShardId): ServiceError {
   const detail = "this Idempotency-Key was used with another request; take a new key";
   return new ServiceError("idempotency_mismatch", detail, { shard });
 }
+
+/** Returns whether an error says that its shard has halted. Waiting does not help then. */
+export function isOfHalt(error: ServiceError): boolean {
+  return error.options.extra?.["is_halted"] === true;
+}

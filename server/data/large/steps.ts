@@ -1,4 +1,4 @@
-import { type ErrorCode, ServiceError } from "../../base/api/errors.ts";
+import { type ErrorCode, isOfHalt, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import type { Slots } from "../../base/runtime/slots.ts";
@@ -7,7 +7,6 @@ import type { Call } from "../keyspace/call.ts";
 import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
 import type { UploadCleanup } from "./upload-cleanup.ts";
 import type { LargeLimits } from "./large-limits.ts";
-import { isOfHalt } from "../../routing/failures.ts";
 
 /** The dependencies of uploads and downloads. */
 export interface TransferOptions {

@@ -3,7 +3,7 @@ import {
   type NamespaceRefusal,
   Refused,
 } from "../../../storage/namespace/requests.ts";
-import { type ErrorCode, errorDefinitions, ServiceError } from "../../base/api/errors.ts";
+import { type ErrorCode, errorDefinitions, isOfHalt, ServiceError } from "../../base/api/errors.ts";
 import { notOpenText } from "../../base/api/restores.ts";
 import { closedText } from "../../../storage/commands/closure.ts";
 
@@ -134,7 +134,7 @@ export function etcdErrorOf(thrown: unknown): EtcdError | null {
   if (thrown instanceof EtcdError) {
     return thrown;
   }
-  if (thrown instanceof ServiceError && thrown.options.extra?.["is_halted"] === true) {
+  if (thrown instanceof ServiceError && isOfHalt(thrown)) {
     // The error of etcd would not name the cause.
     return own("Unavailable", thrown.message);
   }
