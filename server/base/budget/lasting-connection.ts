@@ -2,7 +2,7 @@ import type { ServiceError } from "../api/errors.ts";
 import type { Account } from "./budget.ts";
 import type { ConnectionCounts } from "./open-files.ts";
 
-/** What a connection uses of the limits. */
+/** The share of the limits that a connection uses. */
 export interface ConnectionUse {
   readonly account: Account;
   /** The memory that `account` holds for the connection. */
