@@ -5,7 +5,7 @@ import { afterChange, FlotillaError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
 import { milliseconds, type Duration } from "../time.ts";
 import type { Entry } from "../values.ts";
-import { OutageGuard } from "./outage.ts";
+import { CircuitBreaker } from "./outage.ts";
 import {
   checkArguments,
   prefixOf,
@@ -62,7 +62,7 @@ export class KeyvFlotilla {
   namespace: string | undefined = undefined;
   readonly #client: Client;
   readonly #prefix: string;
-  readonly #guard: OutageGuard;
+  readonly #breaker: CircuitBreaker;
   readonly #turns = new Turns<Call, Stored | null>((key, calls) => this.#run(key, calls), keysMax);
   #isKeyv5 = false;
   #getsTimesOfDay = false;
@@ -79,7 +79,7 @@ export class KeyvFlotilla {
     }
     this.#client = client;
     this.#prefix = prefixOf(options, "cache/");
-    this.#guard = new OutageGuard(client, timeoutMs);
+    this.#breaker = new CircuitBreaker(client, timeoutMs);
   }
 
   /**
@@ -175,7 +175,7 @@ export class KeyvFlotilla {
     }
     const scope = this.#scopeOf(this.namespace);
     const clearing = this.#turns.alone(() => this.#client.deletePrefix(scope));
-    await this.#guard.wait(scope, "write", clearing);
+    await this.#breaker.wait(scope, "write", clearing);
   }
 
   /** Yields the keys of this namespace with their values. */
@@ -184,7 +184,7 @@ export class KeyvFlotilla {
     const entries = this.#client.list({ prefix });
     const first = this.#turns.settled().then(() => entries.next());
     try {
-      for (let next = await this.#guard.wait(prefix, "read", first); next.done !== true;) {
+      for (let next = await this.#breaker.wait(prefix, "read", first); next.done !== true;) {
         const stored = storedOf(next.value);
         if (isLive(stored)) {
           yield itemOf(next.value.key.slice(prefix.length), stored) as [string, Awaited<Value>];
@@ -204,7 +204,7 @@ export class KeyvFlotilla {
   /** Resolves to the value that the call has found. */
   #call(key: string, call: Call): Promise<Stored | null> {
     const whole = this.#scopeOf(this.#namespaceOf(String(key))) + segmentOf(String(key));
-    return this.#guard.wait(whole, isRead(call) ? "read" : "write", this.#turns.add(whole, call));
+    return this.#breaker.wait(whole, isRead(call) ? "read" : "write", this.#turns.add(whole, call));
   }
 
   /** Sends only the calls that need the node's value, and the last write. */

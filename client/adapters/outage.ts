@@ -23,7 +23,7 @@ const outageMs = 2000;
  * values and long queues, so a small read decides. The client goes on with a call that has failed
  * here, so a deletion still arrives after a short outage.
  */
-export class OutageGuard {
+export class CircuitBreaker {
   readonly #client: Pick<FlotillaClient, "get">;
   readonly #silenceMs: number | undefined;
   readonly #waits = new Set<Wait>();

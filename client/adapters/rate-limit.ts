@@ -1,7 +1,7 @@
 /** The entry point `flotilla/rate-limit`. */
 import { FlotillaError } from "../errors.ts";
 import type { FlotillaClient } from "../flotilla.ts";
-import { OutageGuard } from "./outage.ts";
+import { CircuitBreaker } from "./outage.ts";
 import {
   checkArguments,
   prefixOf,
@@ -69,7 +69,7 @@ export function rateLimitStore(
   const prefix = prefixOf(options, "rate-limits/");
   const names = new Set<string>();
   const turns = new Turns<Call, Count>((key, calls) => run(client, key, calls));
-  const guard = new OutageGuard(client);
+  const breaker = new CircuitBreaker(client);
   return class Store implements RateLimitStore {
     readonly #settings: Settings;
     readonly #name: string;
@@ -121,7 +121,7 @@ export function rateLimitStore(
       }
       const whole = this.#scope + segmentOf(String(key));
       const result = turns.add(whole, call);
-      return skipOnError ? guard.wait(whole, call === "read" ? "read" : "write", result) : result;
+      return skipOnError ? breaker.wait(whole, call === "read" ? "read" : "write", result) : result;
     }
   };
 }

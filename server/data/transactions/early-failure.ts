@@ -36,7 +36,7 @@ export async function seemsToFail(
     return holds.includes(false) || isEarly(success.refusal?.result);
   };
   const parts = [home, ...others].filter(
-    ({ shard, command }) => !writesOnFailure && isGuarded(command) && localReads.hosts(shard),
+    ({ shard, command }) => !writesOnFailure && isConditional(command) && localReads.hosts(shard),
   );
   return (await allOf(parts.map(fails))).includes(true);
 }
@@ -73,7 +73,7 @@ function isEarly(refusal: KeyRefusal | undefined): boolean {
   return refusal !== undefined && earlyRefusals.includes(refusal.type);
 }
 
-function isGuarded({ compares, success }: TransactionCommand): boolean {
+function isConditional({ compares, success }: TransactionCommand): boolean {
   return (
     compares.length > 0 ||
     success.some((each) => each.type !== "get" && (each.condition !== null || each.fence !== null))

@@ -4,7 +4,7 @@ import type { ServerHttp2Stream } from "node:http2";
 import { ServiceError } from "../../base/api/errors.ts";
 import { schemeOf } from "../../base/config/access.ts";
 import { isAddress } from "../../base/config/addresses.ts";
-import { BrowserGuard } from "../shared/browsers.ts";
+import { BrowserFilter } from "../shared/browsers.ts";
 import { schedulerOf } from "../shared/fair-scheduler.ts";
 import { ClientAccounts } from "../shared/client-accounts.ts";
 import { TrustedProxies } from "../shared/proxies.ts";
@@ -68,7 +68,7 @@ function refusesClient(thrown: unknown): boolean {
 
 /** Takes each request to one port through its checks to its method. */
 export class Dispatcher {
-  readonly guard: BrowserGuard;
+  readonly browsers: BrowserFilter;
   readonly accounts: ClientAccounts;
   readonly #parts: EtcdParts;
   readonly #name: string;
@@ -83,7 +83,7 @@ export class Dispatcher {
   /** `name` is that of the namespace, and `address` returns the `host:port` for clients. */
   constructor(parts: EtcdParts, name: string, address: () => string, closing: AbortSignal) {
     const { config, instruments } = parts;
-    this.guard = new BrowserGuard(config, (code) => instruments.httpRejected.inc({ code }, 1));
+    this.browsers = new BrowserFilter(config, (code) => instruments.httpRejected.inc({ code }, 1));
     this.accounts = new ClientAccounts(parts.budget, new TrustedProxies(config.httpTrustedProxies));
     this.#parts = parts;
     this.#name = name;
@@ -99,7 +99,7 @@ export class Dispatcher {
     this.#idPrefix = `${config.nodeId}-${randomBytes(3).toString("hex")}-`;
   }
 
-  /** Serves a call of gRPC. Web pages cannot make one, so it needs no `BrowserGuard`. */
+  /** Serves a call of gRPC. Web pages cannot make one, so it needs no `BrowserFilter`. */
   grpc(head: RequestHead, stream: ServerHttp2Stream): void {
     const method = grpcMethods.get(head.path);
     const probe = this.#probes.methods.get(head.path);
@@ -122,7 +122,7 @@ export class Dispatcher {
       method?.isStream ?? false,
     );
     this.#begin(head, wire, method, async (rpc) => {
-      const refusal = this.guard.refusal(head);
+      const refusal = this.browsers.refusal(head);
       if (refusal !== null) {
         throw refusal;
       }

@@ -50,7 +50,7 @@ const noWatch = -1;
 const eventType = schema.lookupType("Event");
 /** Upper bound for the bytes of an event besides its keys and values. */
 const eventBytes = 128;
-const frameGuard = {
+const frameChecks = {
   checkSize(bytes: number): void {
     if (bytes >= 2 ** 31) {
       throw own("Unavailable", "a revision exceeds 2 GiB: watch with `fragment`, or no `prev_kv`");
@@ -255,6 +255,6 @@ function inOneMessage(wire: Wire, head: object, read: Read): AsyncIterable<Uint8
   const asBytes = readAs((events) => responseType.encode({ events }).finish());
   const asJson = readAs((events) => events.map((event) => toJson(eventType, event)));
   return wire instanceof GrpcWire
-    ? eventsInFrame(first, asBytes, frameGuard)
+    ? eventsInFrame(first, asBytes, frameChecks)
     : eventsInLine(first, asJson);
 }

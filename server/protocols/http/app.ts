@@ -21,7 +21,7 @@ import { charge, chargeFailure } from "./kit/charges.ts";
 import { isClosedTo, sayClosed, shownError } from "./kit/closed.ts";
 import { Gate } from "./kit/gate.ts";
 import { clusterRefusal } from "./kit/meant-cluster.ts";
-import { BrowserGuard } from "../shared/browsers.ts";
+import { BrowserFilter } from "../shared/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
 import { accessRoutes } from "./access/routes.ts";
 import { scrapeTargetRoutes } from "./node/scrape-targets.ts";
@@ -145,7 +145,7 @@ export async function buildApp(options: AppOptions): Promise<App> {
     advertisedAddress: options.advertisedAddress,
     heartbeats: new StreamHeartbeats(config.watchHeartbeatMs),
   };
-  const guards = { browsers: addFirstHook(app, options, onRefused), gate };
+  const filters = { browsers: addFirstHook(app, options, onRefused), gate };
   const silent = silentConnections(app.server);
   app.addHook("preClose", (done) => {
     closing.abort();
@@ -181,8 +181,8 @@ export async function buildApp(options: AppOptions): Promise<App> {
   };
   const calls = keyspace.listener(config.requestTimeoutMs, closing.signal);
   const exchanges = { ...calls, observer, tracer, brokenRequests, connections, onFree };
-  await addRoutes(app, kit, guards, exchanges, "admitted", work);
-  await addRoutes(app, kit, guards, exchanges, "always", pages);
+  await addRoutes(app, kit, filters, exchanges, "admitted", work);
+  await addRoutes(app, kit, filters, exchanges, "always", pages);
   allowed.addRoutes();
   await app.ready();
   return { fastify: app };
@@ -282,15 +282,15 @@ function answerMethodNotAllowed(app: FastifyInstance): { addRoutes(): void } {
 
 /**
  * Adds the hook that every request passes first, before its body is read. It answers CORS preflight
- * requests from the pages of trusted origins, and refuses unknown paths. Returns the guard with
+ * requests from the pages of trusted origins, and refuses unknown paths. Returns the filter with
  * which routes refuse the requests of untrusted pages.
  */
 function addFirstHook(
   app: FastifyInstance,
   options: AppOptions,
   onRefused: (code: ErrorCode) => void,
-): BrowserGuard {
-  const browsers = new BrowserGuard(options.config, onRefused);
+): BrowserFilter {
+  const browsers = new BrowserFilter(options.config, onRefused);
   app.addHook("onRequest", (request, reply, next) => {
     if (isClosedTo(request, options.service.restores)) {
       sayClosed(reply.raw);
@@ -379,7 +379,7 @@ const noQuery = Object.freeze({});
 async function addRoutes(
   app: FastifyInstance,
   kit: RouteKit,
-  { browsers, gate }: { readonly browsers: BrowserGuard; readonly gate: Gate },
+  { browsers, gate }: { readonly browsers: BrowserFilter; readonly gate: Gate },
   exchanges: ExchangeOptions,
   admittance: "admitted" | "always",
   files: readonly Routes[],

@@ -12,7 +12,7 @@ import { openingLiveness, openingReadiness, openingText } from "../../telemetry/
 import { splitTarget } from "./forms/percent.ts";
 import { problemOf } from "./forms/problem.ts";
 import { refuseAsEvent } from "./kit/event-source.ts";
-import { BrowserGuard } from "../shared/browsers.ts";
+import { BrowserFilter } from "../shared/browsers.ts";
 import { quietMoment } from "./server.ts";
 import { createServer } from "../shared/node-http.ts";
 
@@ -28,14 +28,14 @@ const retryAfterMs = 1000;
 export class OpeningServer {
   readonly #config: Config;
   readonly #progress: CheckProgress;
-  readonly #browsers: BrowserGuard;
+  readonly #browsers: BrowserFilter;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
 
   constructor(config: Config, certificate: LiveCertificate | null, progress: CheckProgress) {
     this.#config = config;
     this.#progress = progress;
-    this.#browsers = new BrowserGuard(config, () => {});
+    this.#browsers = new BrowserFilter(config, () => {});
     const server =
       certificate === null ? createServer() : createTlsServer(certificate.current.context);
     const answer = this.#answer.bind(this);

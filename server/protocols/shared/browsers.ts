@@ -26,7 +26,7 @@ const mediaHeaders = inertHeaders.with(
 const mediaType = /^(audio|video)\/[\w.-]+(;[^,]*)?$/;
 
 /** Returns the `inertHeaders` for a stored value. They let a browser play sound and video. */
-export function valueGuardHeaders(contentType: string): readonly string[] {
+export function inertHeadersFor(contentType: string): readonly string[] {
   return mediaType.test(contentType) ? mediaHeaders : inertHeaders;
 }
 
@@ -37,14 +37,14 @@ const preflightMaxAgeSeconds = 600;
  * Prevents web pages from using this node through the browser of a person who visits them.
  *
  * - A page of another origin can send simple requests to the node. Browsers mark such requests with
- *   `Sec-Fetch-Site` or `Origin`, so the guard can refuse them.
+ *   `Sec-Fetch-Site` or `Origin`, so the filter can refuse them.
  * - An attacker can make a domain name point to this node's address (DNS rebinding). For the
  *   browser, a page under that name then has the same origin as the node. But its requests have
- *   that name in `Host`, so the guard can refuse them.
+ *   that name in `Host`, so the filter can refuse them.
  *
  * Clients that are not browsers send only `Host`.
  */
-export class BrowserGuard {
+export class BrowserFilter {
   /**
    * Names of this node without ports. `.example.com` includes all subdomains, and `*` is every
    * name.

@@ -1,5 +1,5 @@
 /* Writes a message of a watch whose events do not fit in memory. Without events, it is left out. */
-import { type FrameGuard, prefixBytes } from "./grpc-pieces.ts";
+import { type FrameChecks, prefixBytes } from "./grpc-pieces.ts";
 
 /** Yields the encoded events, from the first one on. */
 type Read<Piece> = () => AsyncIterable<Piece>;
@@ -12,12 +12,12 @@ type Read<Piece> = () => AsyncIterable<Piece>;
 export async function* eventsInFrame(
   head: Buffer,
   read: Read<Uint8Array>,
-  guard: FrameGuard,
+  checks: FrameChecks,
 ): AsyncIterable<Uint8Array> {
   let bytesLeft = 0;
   for await (const piece of read()) {
     bytesLeft += piece.length;
-    guard.checkSize(head.length - prefixBytes + bytesLeft);
+    checks.checkSize(head.length - prefixBytes + bytesLeft);
   }
   if (bytesLeft === 0) {
     return;
@@ -31,7 +31,7 @@ export async function* eventsInFrame(
     yield piece;
   }
   if (bytesLeft !== 0) {
-    throw guard.changed();
+    throw checks.changed();
   }
 }
 

@@ -8,7 +8,7 @@ import { hasLongList, isLongList, listLimits } from "./lists.ts";
 export const prefixBytes = 5;
 
 /** The errors of a frame. */
-export interface FrameGuard {
+export interface FrameChecks {
   /** Throws if a message of this size cannot be sent. */
   checkSize(bytes: number): void;
   /** Returns the error for a list that lacks its measured size. */
@@ -59,11 +59,11 @@ export const grpcLists: ListForm = {
 export async function* framePieces(
   type: protobuf.Type,
   message: object,
-  guard: FrameGuard,
+  checks: FrameChecks,
 ): AsyncGenerator<Uint8Array> {
   const parts = partsOf(type, message);
   const bytes = sizeOfParts(parts);
-  guard.checkSize(bytes);
+  checks.checkSize(bytes);
   const prefix = Buffer.alloc(prefixBytes);
   prefix.writeUInt32BE(bytes, 1);
   yield prefix;
@@ -77,7 +77,7 @@ export async function* framePieces(
     try {
       for await (const piece of failures.length === 0 ? part.pieces() : []) {
         if (piece.length > left) {
-          throw guard.changed();
+          throw checks.changed();
         }
         left -= piece.length;
         yield piece;
@@ -86,7 +86,7 @@ export async function* framePieces(
       failures.push(error);
     }
     if (left > 0) {
-      failures.push(guard.changed());
+      failures.push(checks.changed());
       yield* filler(left);
     }
   }

@@ -26,7 +26,7 @@ const unchosenTypes = [/^\/$/, "application/x-www-form-urlencoded", "text/plain"
 /**
  * Makes Fastify read JSON bodies, even if the request has no content type. Pages of other sites can
  * send requests without a JSON content type, and the browser sends no preflight request first. But
- * `BrowserGuard` has already refused these requests.
+ * `BrowserFilter` has already refused these requests.
  *
  * Two kinds of bodies are refused: those that are not valid UTF-8, and those with more structure
  * than `operationsMax` operations need; see `fitsOperations`.

@@ -11,7 +11,7 @@ import { recordHeaders, servedHeaders } from "./answers.ts";
 import { redirectParameter } from "./writes.ts";
 import { problemOf } from "../forms/problem.ts";
 import { durationParameter, queryForm } from "../forms/query.ts";
-import { valueGuardHeaders } from "../../shared/browsers.ts";
+import { inertHeadersFor } from "../../shared/browsers.ts";
 import type { StreamedAnswer } from "../kit/byte-stream.ts";
 import type { HeaderList } from "../kit/responses.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
@@ -157,7 +157,7 @@ function contentHeaders(
       headers.push("Content-Digest", digestField(sha256));
     }
   }
-  headers.push(...valueGuardHeaders(contentType));
+  headers.push(...inertHeadersFor(contentType));
 }
 
 /** Sends an error with the headers that describe the read. */
