@@ -9,7 +9,7 @@ import { describeFailure, Exit, exitCodes, PassingExit } from "./failure.ts";
 import type { Interrupts } from "./watchdog/interrupts.ts";
 import type { RunnerPool } from "./watchdog/runner-pool.ts";
 import type { ProgramEnd, Runner } from "./watchdog/runner.ts";
-import type { SignalWitness } from "./watchdog/witness.ts";
+import type { SignalProbe } from "./watchdog/signal-probe.ts";
 import { keyText, note, timeText } from "./output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 
@@ -21,7 +21,7 @@ export interface CommandContext extends WorkerContext {
   readonly client: FlotillaClient;
   readonly runners: RunnerPool;
   readonly interrupts: Interrupts;
-  readonly witness: SignalWitness;
+  readonly signalProbe: SignalProbe;
   /** Each running command has a listener for signals. */
   readonly listeners: Set<NonNullable<Interrupts["onSignal"]>>;
   readonly hasRetries: boolean;
@@ -125,7 +125,7 @@ async function run(worker: CommandContext, job: Job, runner: Runner): Promise<En
       large?.cancel();
       next = takeRetryFile(path);
     });
-  const mayHaveQuit = wouldNotice && (await worker.witness.wasSignalled());
+  const mayHaveQuit = wouldNotice && (await worker.signalProbe.wasSignalled());
   return { ...outcome, endedBy, mayHaveQuit, next };
 }
 

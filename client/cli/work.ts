@@ -9,7 +9,7 @@ import { Exit, exitCodes } from "./failure.ts";
 import { Interrupts } from "./watchdog/interrupts.ts";
 import { RunnerPool } from "./watchdog/runner-pool.ts";
 import { hasTerminal } from "./watchdog/runner.ts";
-import { SignalWitness } from "./watchdog/witness.ts";
+import { SignalProbe } from "./watchdog/signal-probe.ts";
 import { UsageError, type Input } from "./input.ts";
 import { note, noteConnection } from "./output.ts";
 import type { Connection } from "./settings.ts";
@@ -91,14 +91,14 @@ class Worker {
       listeners,
       interrupts: this.#interrupts,
       runners: new RunnerPool(input),
-      witness: new SignalWitness(!hasTerminal()),
+      signalProbe: new SignalProbe(!hasTerminal()),
       setbacks: new Setbacks("the worker"),
       hasRetries: hasRetries(policy),
     };
   }
 
   run(): Promise<void> {
-    return this.#work().finally(() => this.#context.witness.close());
+    return this.#work().finally(() => this.#context.signalProbe.close());
   }
 
   async #work(): Promise<void> {

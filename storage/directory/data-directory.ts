@@ -9,7 +9,7 @@ import type { TableVerifier } from "../leveldb/table-verifier.ts";
 import type { PayloadStore } from "../payloads/payload-store.ts";
 import type { DataDirectoryOptions } from "./directory-options.ts";
 import { DiskSpace } from "./disk-space.ts";
-import { FileWitness } from "./file-witness.ts";
+import { FileTurnMarker } from "./file-turn-marker.ts";
 import {
   type Identity,
   type Membership,
@@ -53,7 +53,7 @@ export class DataDirectory {
   /** The LevelDBs below `database` and `log`, for work on their files. They hold no payloads. */
   readonly levels: Record<"state" | "log", LevelDatabase>;
   readonly payloads: PayloadStore;
-  readonly witness: FileWitness;
+  readonly turnMarker: FileTurnMarker;
   readonly watermarks: WatermarkFiles;
   readonly terms: TermsFile;
   readonly damage: StoreDamage;
@@ -69,7 +69,7 @@ export class DataDirectory {
     identity: StoredIdentity,
     levels: Record<"state" | "log", LevelDatabase>,
     payloads: PayloadStore,
-    witness: FileWitness,
+    turnMarker: FileTurnMarker,
     { watermarks, terms }: Pick<DataDirectory, "watermarks" | "terms">,
     { damage, verifier }: Pick<DataDirectory, "damage" | "verifier">,
     space: DiskSpace,
@@ -82,7 +82,7 @@ export class DataDirectory {
     this.payloads = payloads;
     this.database = payloads.state;
     this.log = payloads.log;
-    this.witness = witness;
+    this.turnMarker = turnMarker;
     this.watermarks = watermarks;
     this.terms = terms;
     this.damage = damage;
@@ -132,11 +132,11 @@ export class DataDirectory {
       await dropJournal(state);
       const levels = { state, log };
       const payloads = await openPayloads(options, levels, space, damage);
-      const witness = await openWitness(path);
+      const turnMarker = await openTurnMarker(path);
       const watermarks = await WatermarkFiles.open(path);
       const past = { watermarks, terms: await TermsFile.open(path) };
       const checks = { damage, verifier };
-      return new DataDirectory(path, identity, levels, payloads, witness, past, checks, space);
+      return new DataDirectory(path, identity, levels, payloads, turnMarker, past, checks, space);
     } catch (error) {
       await log?.close();
       await state.close();
@@ -177,14 +177,14 @@ export class DataDirectory {
     await this.payloads.close();
     await this.log.close();
     await this.database.close();
-    await this.witness.close();
+    await this.turnMarker.close();
     await Promise.all([this.watermarks.close(), this.terms.close()]);
   }
 }
 
-async function openWitness(path: string): Promise<FileWitness> {
+async function openTurnMarker(path: string): Promise<FileTurnMarker> {
   try {
-    return await FileWitness.open(join(path, "witness"));
+    return await FileTurnMarker.open(join(path, "witness"));
   } catch (error) {
     throw storeFailure(`opening ${join(path, "witness")}`, error);
   }

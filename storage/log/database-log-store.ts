@@ -18,10 +18,10 @@ import type { StoreWriter } from "./store-writer.ts";
 
 /**
  * Remembers, outside of the database, the number of a turn that was durable. If the newest turn in
- * the database has a lower number, the database has lost its newest turns. The witness is a file
- * (storage/directory/file-witness.ts). A database in memory needs none.
+ * the database has a lower number, the database has lost its newest turns. The marker is a file
+ * (storage/directory/file-turn-marker.ts). A database in memory needs none.
  */
-export interface Witness {
+export interface TurnMarker {
   /** Number of the newest turn that is known to be on disk. 0 if none is known. */
   readonly sequence: number;
   /**
@@ -40,7 +40,7 @@ export class DatabaseLogStore implements LogStore {
   readonly longLog: DatabaseLongLog;
   durableTurn = 0;
   readonly #databases: Databases;
-  readonly #witness: Witness | null;
+  readonly #turnMarker: TurnMarker | null;
   readonly #janitor: Janitor;
   readonly #host: BatchContext;
   readonly #journalBytesMax: number;
@@ -61,13 +61,13 @@ export class DatabaseLogStore implements LogStore {
    */
   constructor(
     databases: Databases | Database,
-    witness: Witness | null,
+    turnMarker: TurnMarker | null,
     journalBytesMax: number = journalBytesDefault,
     damage: KnownDamage = noDamage,
     longLogLimits: LongLogLimits = { bytesMax: 0 },
   ) {
     this.#databases = "log" in databases ? databases : { log: databases, state: databases };
-    this.#witness = witness;
+    this.#turnMarker = turnMarker;
     this.#journalBytesMax = journalBytesMax;
     this.#damage = damage;
     this.#journal = new JournalIndex(journalBytesMax);
@@ -90,10 +90,10 @@ export class DatabaseLogStore implements LogStore {
 
   async recover(): Promise<readonly RecoveredShard[]> {
     assert(this.#writer === null, "a store recovers once");
-    const witnessed = this.#witness?.sequence ?? 0;
+    const markedTurn = this.#turnMarker?.sequence ?? 0;
     const recovery = await recoverStore(
       this.#databases,
-      witnessed,
+      markedTurn,
       this.#journalBytesMax,
       this.#damage,
     );
@@ -113,7 +113,7 @@ export class DatabaseLogStore implements LogStore {
       this.#retained.set(shard, ranges);
     }
     this.durableTurn = recovery.writer.turn;
-    this.#witness?.note(recovery.writer.turn);
+    this.#turnMarker?.note(recovery.writer.turn);
     recovery.garbage.forEach((range) => this.#janitor.schedule(range));
     return recovery.shards;
   }
@@ -171,7 +171,7 @@ export class DatabaseLogStore implements LogStore {
     const writer = this.#recovered();
     await writer.writeTurn(changes, intent);
     this.durableTurn = writer.turn;
-    this.#witness?.note(writer.turn);
+    this.#turnMarker?.note(writer.turn);
     garbage.forEach((range) => this.#janitor.schedule(range));
   }
 

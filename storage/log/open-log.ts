@@ -67,12 +67,12 @@ export interface OpenedLog {
  * received a snapshot. If other nodes cannot send a snapshot, the function throws StoreFailure
  * `corrupt` and changes nothing.
  *
- * @param witnessed number of a turn that is known to have been durable
+ * @param markedTurn number of a turn that is known to have been durable
  * @param journalBytesMax see JournalIndex
  */
 export async function recoverStore(
   databases: Databases,
-  witnessed: number,
+  markedTurn: number,
   journalBytesMax: number,
   damage: KnownDamage,
 ): Promise<OpenedLog> {
@@ -84,7 +84,7 @@ export async function recoverStore(
   const isIncomplete =
     found.isBroken ||
     link.isBroken ||
-    found.lastTurn < witnessed ||
+    found.lastTurn < markedTurn ||
     (link.rungs.length === 0 && replicas.size > 0) ||
     damage.keys.some((keys) => holdsNeededTurns(keys, found.firstTurn));
   if (isIncomplete && !damage.isReplicated(null)) {
@@ -120,7 +120,7 @@ export async function recoverStore(
 
   const hasLostTurns = isIncomplete || state.getSync(lostTurnsKey) !== undefined;
   const journal = isIncomplete ? new JournalIndex(journalBytesMax) : found.index;
-  const turn = Math.max(witnessed, link.turn);
+  const turn = Math.max(markedTurn, link.turn);
   const writer = new StoreWriter(databases, journal, { ...link, turn });
   await repair.write(writer, link.rungs, isIncomplete);
   if (isIncomplete) {

@@ -62,7 +62,7 @@ export class LoneGroups {
   constructor(database: Database, changes: Partial<Config>, log: Database) {
     this.groups = new LocalReplicas({
       config: defaultConfig({ nodeId: n1, ...changes }),
-      home: { database, log, witness: null, damage: noDamage },
+      home: { database, log, turnMarker: null, damage: noDamage },
       transport: this.#transport(),
       hub: this.hub,
       events: {

@@ -15,7 +15,7 @@ const directory = await DataDirectory.open({
   nodeId: NodeId("n1"),
   clusterId: null,
 });
-const store = new DatabaseLogStore(directory.databases, directory.witness);
+const store = new DatabaseLogStore(directory.databases, directory.turnMarker);
 await store.recover();
 const batch = store.batch();
 batch.createShard(shard, configuration, false);

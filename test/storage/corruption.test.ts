@@ -140,7 +140,7 @@ async function live(
   const directory = await DataDirectory.open(options);
   const founders = [n1, ...(isAlone ? [] : ["n2", "n3"].map(NodeId))];
   await directory.remember({ clusterId: "blue", founders: instancesOf(founders) });
-  const store = new DatabaseLogStore(directory.databases, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.turnMarker);
   await store.recover();
   const actor = new Actor(directory.database, store);
   for (const turn of turns) {
@@ -162,11 +162,11 @@ async function outcome(
     return refusal(error);
   }
   try {
-    const { database, databases, witness, damage } = directory;
+    const { database, databases, turnMarker, damage } = directory;
     for (const { gte } of damage.lost.all) {
       assert.throws(() => database.getSync(gte), { code: "corrupt" });
     }
-    const store = new DatabaseLogStore(databases, witness, undefined, {
+    const store = new DatabaseLogStore(databases, turnMarker, undefined, {
       keys: damage.keys,
       isReplicated: () => !isAlone,
       settled: () => damage.settled(),

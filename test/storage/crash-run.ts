@@ -46,7 +46,7 @@ export async function judge(order: CrashOrder, acknowledged: number): Promise<vo
     clusterId: null,
   });
   try {
-    const store = new DatabaseLogStore(directory.databases, directory.witness);
+    const store = new DatabaseLogStore(directory.databases, directory.turnMarker);
     const recovered = await store.recover();
     const found = await dump(directory.database, recovered);
     assert.ok(

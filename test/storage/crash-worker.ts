@@ -122,7 +122,7 @@ if (reach("after", "open")) {
 }
 const database = withCrashPoints(directory.database);
 const log = withCrashPoints(directory.log);
-const store = new DatabaseLogStore({ log, state: database }, directory.witness);
+const store = new DatabaseLogStore({ log, state: database }, directory.turnMarker);
 await store.recover();
 const actor = new Actor(database, store, (entered) => (phase = entered));
 let done = 0;

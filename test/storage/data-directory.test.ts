@@ -168,7 +168,10 @@ test("a directory whose creation was interrupted at any point is created again",
       await rm(join(options.path, "witness"));
     }
     const directory = await DataDirectory.open(options);
-    const recovered = await new DatabaseLogStore(directory.databases, directory.witness).recover();
+    const recovered = await new DatabaseLogStore(
+      directory.databases,
+      directory.turnMarker,
+    ).recover();
     assert.deepEqual(recovered, []);
     await directory.close();
   }
@@ -219,11 +222,11 @@ test("the directory lost+found of a new file system is ignored", async (context)
   await (await DataDirectory.open(options)).close();
 });
 
-test("the witness is correct after a close, and has no effect when it is damaged or missing", async (context) => {
+test("the marker is correct after a close, and has no effect when it is damaged or missing", async (context) => {
   const options = await optionsFor(context);
   const turns = generateTurns(3, 30);
   const directory = await DataDirectory.open(options);
-  const store = new DatabaseLogStore(directory.databases, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.turnMarker);
   await store.recover();
   const actor = new Actor(directory.database, store);
   for (const turn of turns) {
@@ -237,9 +240,9 @@ test("the witness is correct after a close, and has no effect when it is damaged
   ]) {
     await damage();
     const again = await DataDirectory.open(options);
-    const recovered = await new DatabaseLogStore(again.databases, again.witness).recover();
+    const recovered = await new DatabaseLogStore(again.databases, again.turnMarker).recover();
     assert.equal(await dump(again.database, recovered), turns.at(-1)?.expected);
-    assert.ok(again.witness.sequence > turns.length);
+    assert.ok(again.turnMarker.sequence > turns.length);
     await again.close();
   }
 });

@@ -292,7 +292,7 @@ async function openStore(path: string, writeBufferBytes = 64 * 1024 * 1024): Pro
     clusterId: null,
     writeBufferBytes,
   });
-  const store = new DatabaseLogStore(directory.databases, directory.witness);
+  const store = new DatabaseLogStore(directory.databases, directory.turnMarker);
   return { directory, store, recovered: await store.recover() };
 }
 

@@ -9,5 +9,5 @@ flushCompileCache();
 // Opens and recovers the directory in the first argument, as the node in the second argument.
 const [path = "", node = ""] = process.argv.slice(2);
 const directory = await DataDirectory.open({ path, nodeId: NodeId(node), clusterId: null });
-await new DatabaseLogStore(directory.databases, directory.witness).recover();
+await new DatabaseLogStore(directory.databases, directory.turnMarker).recover();
 await directory.close();

@@ -141,8 +141,8 @@ async function open(path: string): Promise<DataDirectory> {
 async function contentsOf(path: string): Promise<object> {
   const directory = await open(path);
   try {
-    const { database, databases, witness, damage } = directory;
-    const shards = await new DatabaseLogStore(databases, witness, undefined, damage).recover();
+    const { database, databases, turnMarker, damage } = directory;
+    const shards = await new DatabaseLogStore(databases, turnMarker, undefined, damage).recover();
     const journal = await recordsOf(database, journalRange);
     return { journal, states: await recordsOf(database, states), shards };
   } finally {

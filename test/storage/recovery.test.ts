@@ -16,7 +16,7 @@ import {
   stateKey,
   statePrefix,
 } from "../../storage/disk/keys.ts";
-import type { Witness } from "../../storage/log/database-log-store.ts";
+import type { TurnMarker } from "../../storage/log/database-log-store.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { noDamage } from "../../storage/log/known-damage.ts";
@@ -31,7 +31,7 @@ import { configuration, generateTurns } from "./workload.ts";
 const one = ShardId(1);
 const two = ShardId(2);
 
-class NotedWitness implements Witness {
+class NotedTurnMarker implements TurnMarker {
   sequence: number;
 
   constructor(sequence: number) {
@@ -124,7 +124,7 @@ for (const [what, damage] of [
   test(`${what} is found, and quarantines all replicas, because any of them may have lost data`, async () => {
     const database = await twoReplicas();
     await damage(database);
-    for (const replica of await new DatabaseLogStore(database, new NotedWitness(4)).recover()) {
+    for (const replica of await new DatabaseLogStore(database, new NotedTurnMarker(4)).recover()) {
       assert.equal(replica.verdict.type, "hole");
       assert.equal(replica.isQuarantined, true);
       assert.deepEqual(replica.entries, []);
@@ -184,17 +184,17 @@ test(`a missing turn in the middle is always detected, whatever it changed (seed
   }
 });
 
-test(`missing turns at the end are detected only with a witness (seed ${seed})`, async () => {
+test(`missing turns at the end are detected only with a marker (seed ${seed})`, async () => {
   const random = new Prng(seed);
   for (let run = 0; run < 50; run++) {
     const turns = generateTurns(random.range(0, 2 ** 31), 20);
     const lostFrom = random.range(4, 20);
     const lossy = new LossyDatabase((write) => write >= lostFrom + 1);
-    const unwitnessed = await lossy.run(turns);
-    const unaware = await recover(unwitnessed);
-    assert.equal(await dump(unwitnessed, unaware), turns[lostFrom - 1]?.expected);
-    const witness = new NotedWitness(turns.length + 1);
-    const aware = await new DatabaseLogStore(await lossy.run(turns), witness).recover();
+    const unmarked = await lossy.run(turns);
+    const unaware = await recover(unmarked);
+    assert.equal(await dump(unmarked, unaware), turns[lostFrom - 1]?.expected);
+    const turnMarker = new NotedTurnMarker(turns.length + 1);
+    const aware = await new DatabaseLogStore(await lossy.run(turns), turnMarker).recover();
     assert.ok(
       aware.every(({ isQuarantined, verdict }) => isQuarantined && verdict.type === "hole"),
     );
@@ -250,13 +250,13 @@ test("a store that has lost turns creates only quarantined replicas, even after 
 
 test("a store that has lost all records of its replicas is refused when other nodes cannot restore them", async () => {
   const database = new MemoryDatabase();
-  const witness = new NotedWitness(5);
+  const turnMarker = new NotedTurnMarker(5);
   const alone = { ...noDamage, isReplicated: () => false };
   for (let opening = 0; opening < 2; opening++) {
-    const store = new DatabaseLogStore(database, witness, undefined, alone);
+    const store = new DatabaseLogStore(database, turnMarker, undefined, alone);
     await assert.rejects(store.recover(), /restore a backup into a new cluster/);
   }
-  const replicated = new DatabaseLogStore(database, witness);
+  const replicated = new DatabaseLogStore(database, turnMarker);
   assert.deepEqual(await replicated.recover(), []);
   assert.equal(replicated.hasLostTurns, true);
 });

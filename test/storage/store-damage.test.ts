@@ -87,7 +87,7 @@ test("a store that cannot be opened is replaced by an empty one, which creates n
   assert.equal(directory.damage.isOpen, true);
   const log = new DatabaseLogStore(
     directory.databases,
-    directory.witness,
+    directory.turnMarker,
     undefined,
     directory.damage,
   );
@@ -476,8 +476,8 @@ async function writtenDirectory(
   const options = { path, nodeId: NodeId("n1"), clusterId: null, writeBufferBytes: 1024 * 1024 };
   const directory = await DataDirectory.open(options);
   await directory.remember({ clusterId: "blue", founders: instancesOf(founders) });
-  const { database, databases, witness } = directory;
-  const store = new DatabaseLogStore(databases, witness);
+  const { database, databases, turnMarker } = directory;
+  const store = new DatabaseLogStore(databases, turnMarker);
   await store.recover();
   const batch = store.batch();
   for (const shard of shards) {
@@ -535,9 +535,9 @@ async function openAndClose(options: DataDirectoryOptions): Promise<DataDirector
 
 async function recover(options: DataDirectoryOptions): Promise<readonly RecoveredShard[]> {
   const directory = await DataDirectory.open(options);
-  const { databases, witness, damage } = directory;
+  const { databases, turnMarker, damage } = directory;
   try {
-    return await new DatabaseLogStore(databases, witness, undefined, damage).recover();
+    return await new DatabaseLogStore(databases, turnMarker, undefined, damage).recover();
   } finally {
     await directory.close();
   }

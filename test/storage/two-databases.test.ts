@@ -17,7 +17,7 @@ const term = Term(1);
 
 for (const folder of ["log", "store"]) {
   for (const fate of ["lost", "older"]) {
-    test(`a folder ${folder}/ that is ${fate} is noticed, even without the witness`, async (context) => {
+    test(`a folder ${folder}/ that is ${fate} is noticed, even without the marker`, async (context) => {
       const parent = await temporaryDirectory(context);
       const [path, older] = [join(parent, "data"), join(parent, "older")];
       await withStore(path, true, create);
@@ -160,8 +160,8 @@ async function withStore(
   });
   try {
     await directory.remember({ clusterId: "blue" });
-    const { databases, witness, damage } = directory;
-    const store = new DatabaseLogStore(databases, witness, undefined, damage);
+    const { databases, turnMarker, damage } = directory;
+    const store = new DatabaseLogStore(databases, turnMarker, undefined, damage);
     await store.recover();
     await use(store, databases.state);
   } finally {

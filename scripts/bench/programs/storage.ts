@@ -115,7 +115,7 @@ async function benchState(parent: string): Promise<void> {
 
   const started = performance.now();
   const opened = await DataDirectory.open(options);
-  const store = new DatabaseLogStore(opened.databases, opened.witness);
+  const store = new DatabaseLogStore(opened.databases, opened.turnMarker);
   await store.recover();
   limit(
     `open ${keyCount} keys of ${valueBytes} B, every table verified`,
@@ -130,8 +130,8 @@ async function benchState(parent: string): Promise<void> {
   await benchSnapshot(options, parent);
 }
 
-async function fill({ database, databases, witness }: DataDirectory): Promise<void> {
-  const store = new DatabaseLogStore(databases, witness);
+async function fill({ database, databases, turnMarker }: DataDirectory): Promise<void> {
+  const store = new DatabaseLogStore(databases, turnMarker);
   await store.recover();
   const founding = store.batch();
   founding.createShard(shard, configuration, false);
@@ -250,7 +250,7 @@ async function benchSnapshot(
   parent: string,
 ): Promise<void> {
   const source = await DataDirectory.open(options);
-  await new DatabaseLogStore(source.databases, source.witness).recover();
+  await new DatabaseLogStore(source.databases, source.turnMarker).recover();
   const rates: number[] = [];
   const rawRates: number[] = [];
   for (let round = 0; round < 5; round++) {
@@ -271,7 +271,7 @@ async function benchSnapshot(
   );
 
   const target = await DataDirectory.open({ ...options, path: join(parent, "target") });
-  const store = new DatabaseLogStore(target.databases, target.witness);
+  const store = new DatabaseLogStore(target.databases, target.turnMarker);
   await store.recover();
   const started = performance.now();
   const reader = createSnapshotReader(source.database, shard);

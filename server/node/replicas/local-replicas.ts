@@ -25,7 +25,7 @@ import type { CommandEnvelope } from "../../../storage/commands/commands.ts";
 import { hasRecords, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import type { KeyLock } from "../../../storage/transactions/key-locks.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
-import { DatabaseLogStore, type Witness } from "../../../storage/log/database-log-store.ts";
+import { DatabaseLogStore, type TurnMarker } from "../../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../../storage/log/known-damage.ts";
 import { MetaStateMachine } from "../../../storage/machine/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
@@ -47,7 +47,7 @@ export interface ReplicasHome {
   readonly database: Database;
   /** The database of the Raft logs. By default, they are in `database`, too. */
   readonly log?: Database;
-  readonly witness: Witness | null;
+  readonly turnMarker: TurnMarker | null;
   readonly terms?: TermStore;
   readonly identity?: { readonly featureLevel: FeatureLevel };
   readonly damage: KnownDamage & { readonly isFound?: boolean };
@@ -111,9 +111,9 @@ export class LocalReplicas implements Replicas {
     const isHosted = (shard: ShardId): boolean => Boolean(this.multiRaft.replica(shard));
     this.#filters = new FilterPool(options.config.keyFilterBytes, isHosted);
     this.#rowCache = new RowCache(options.config.rowCacheBytes);
-    const { database: state, log = state, witness, damage } = options.home;
+    const { database: state, log = state, turnMarker, damage } = options.home;
     const journalBytesMax = journalPerRetainedLog * options.config.logRetainedBytes;
-    this.store = new DatabaseLogStore({ log, state }, witness, journalBytesMax, damage, {
+    this.store = new DatabaseLogStore({ log, state }, turnMarker, journalBytesMax, damage, {
       bytesMax: options.config.logDiskBytes,
       roomBytes: () => options.home.space?.longLogBytes ?? Infinity,
     });

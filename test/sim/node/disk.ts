@@ -21,7 +21,7 @@ import {
   statePrefix,
   statePrefixBytes,
 } from "../../../storage/disk/keys.ts";
-import type { Witness } from "../../../storage/log/database-log-store.ts";
+import type { TurnMarker } from "../../../storage/log/database-log-store.ts";
 import { noDamage } from "../../../storage/log/known-damage.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
 import { type FrozenMap, OrderedMap } from "../../storage/ordered-map.ts";
@@ -80,8 +80,8 @@ export class Disk {
   /** Writes that are not completed yet. They may be lost when the process ends. */
   readonly #inFlight = new Set<Changes>();
   #identity: Identity | null = null;
-  #witness = 0;
-  #witnessCached = 0;
+  #turnMarker = 0;
+  #turnMarkerCached = 0;
   #wipes = 0;
   /** The content of the files `starts` and `seen`. */
   starts: Starts | null = null;
@@ -199,9 +199,9 @@ export class Disk {
       this.#payloads.losePower(random);
     }
     if (kind === "power" && random.chance(0.5)) {
-      this.#witnessCached = this.#witness;
+      this.#turnMarkerCached = this.#turnMarker;
     }
-    this.#witness = this.#witnessCached;
+    this.#turnMarker = this.#turnMarkerCached;
   }
 
   /**
@@ -221,8 +221,8 @@ export class Disk {
     copy.hasRotted = this.hasRotted;
     copy.incarnationStep = this.incarnationStep + 1;
     copy.#damagedKeys = this.#damagedKeys;
-    copy.#witness = this.#witness;
-    copy.#witnessCached = this.#witness;
+    copy.#turnMarker = this.#turnMarker;
+    copy.#turnMarkerCached = this.#turnMarker;
     return copy;
   }
 
@@ -231,8 +231,8 @@ export class Disk {
     this.#image = copy.#image;
     this.#payloads = copy.#payloads;
     this.#identity = copy.#identity;
-    this.#witness = copy.#witness;
-    this.#witnessCached = copy.#witness;
+    this.#turnMarker = copy.#turnMarker;
+    this.#turnMarkerCached = copy.#turnMarker;
     this.starts = copy.starts;
     this.seen = copy.seen;
     this.#damagedKeys = copy.#damagedKeys;
@@ -265,8 +265,8 @@ export class Disk {
     this.seen = new Map();
     this.terms = new Map();
     this.#rewindsBefore = -1;
-    this.#witness = 0;
-    this.#witnessCached = 0;
+    this.#turnMarker = 0;
+    this.#turnMarkerCached = 0;
     this.#damagedKeys = [];
     this.#wipes += 1;
     this.hasRotted = false;
@@ -299,8 +299,8 @@ export class Disk {
       return;
     }
     const [key, value] = random.pick(turns);
-    // The loss of a turn that the witness does not know yet looks like an interrupted write.
-    if (random.chance(0.5) && turnOf(key) <= this.#witness) {
+    // The loss of a turn that the marker does not know yet looks like an interrupted write.
+    if (random.chance(0.5) && turnOf(key) <= this.#turnMarker) {
       this.#image.delete(key);
     } else {
       const damaged = Buffer.from(value);
@@ -369,8 +369,8 @@ export class Disk {
   /** Replaces one database by its copy from the last start. The node must detect that itself. */
   #restoreOlder(folder: Folder): void {
     const [newest] = recordsOf(this.#older, "log").at(-1) ?? [];
-    // The loss of turns that the witness does not know yet cannot be detected.
-    if (newest !== undefined && turnOf(newest) < this.#witness) {
+    // The loss of turns that the marker does not know yet cannot be detected.
+    if (newest !== undefined && turnOf(newest) < this.#turnMarker) {
       this.#empty(folder);
       this.#keep(recordsOf(this.#older, folder));
     }
@@ -444,7 +444,7 @@ export class Disk {
       this.#cached[folder].push(changes);
       if (sync) {
         this.#cached[folder].splice(0).forEach((each) => this.#keep(each));
-        this.#witness = this.#witnessCached;
+        this.#turnMarker = this.#turnMarkerCached;
       }
       loop.enter("io", () => done(null));
     });
@@ -486,12 +486,12 @@ export class Disk {
     return this.#payloads.bytes;
   }
 
-  get witness(): number {
-    return this.#witnessCached;
+  get turnMarker(): number {
+    return this.#turnMarkerCached;
   }
 
-  noteWitness(sequence: number): void {
-    this.#witnessCached = sequence;
+  noteTurnMarker(sequence: number): void {
+    this.#turnMarkerCached = sequence;
   }
 
   #keep(changes: Changes): void {
@@ -518,7 +518,7 @@ export class SimulatedHome implements NodeHome {
   readonly database: Database;
   readonly log: Database;
   readonly payloads: PayloadStore;
-  readonly witness: Witness;
+  readonly turnMarker: TurnMarker;
   readonly watermarks: Watermarks;
   readonly terms: TermStore;
   readonly damage: HomeDamage;
@@ -533,9 +533,9 @@ export class SimulatedHome implements NodeHome {
     this.payloads = disk.openStore(loop);
     this.database = this.payloads.state;
     this.log = this.payloads.log;
-    this.witness = {
-      sequence: disk.witness,
-      note: (sequence) => disk.noteWitness(sequence),
+    this.turnMarker = {
+      sequence: disk.turnMarker,
+      note: (sequence) => disk.noteTurnMarker(sequence),
     };
     const { starts, seen, terms } = disk;
     this.terms = {

@@ -91,8 +91,8 @@ async function filled(context: TestContext, place: "rows" | "entries", voters = 
   const start = async (peers = [n2, n3]) => {
     const options = { path, nodeId: n1, clusterId: null, peers, payloadLimits: smallLimits };
     const directory = await DataDirectory.open(options);
-    const { databases, witness, damage, payloads } = directory;
-    const store = new DatabaseLogStore(databases, witness, undefined, damage);
+    const { databases, turnMarker, damage, payloads } = directory;
+    const store = new DatabaseLogStore(databases, turnMarker, undefined, damage);
     const close = () => store.collectGarbage().then(() => directory.close());
     const [replica] = await store.recover().catch(async (error: unknown) => {
       await directory.close();

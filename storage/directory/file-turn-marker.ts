@@ -2,10 +2,10 @@ import type { FileHandle } from "node:fs/promises";
 import { open } from "node:fs/promises";
 import { isSealed, sealBytes, sealInPlace } from "../disk/checksum.ts";
 import { readU64, writeU64 } from "../disk/keys.ts";
-import type { Witness } from "../log/database-log-store.ts";
+import type { TurnMarker } from "../log/database-log-store.ts";
 
 /**
- * Witness in a small file next to the database. The file is overwritten shortly after a turn has
+ * Marker in a small file next to the database. The file is overwritten shortly after a turn has
  * become durable, and is synced only when it is closed. Any number that survives a crash belongs to
  * a turn that was durable. So if the database ends with an earlier turn, its end was lost.
  *
@@ -13,7 +13,7 @@ import type { Witness } from "../log/database-log-store.ts";
  * node's processor time under load. So the turns of the last `noteDelayMs` before a crash are not
  * recorded.
  */
-export class FileWitness implements Witness {
+export class FileTurnMarker implements TurnMarker {
   readonly #file: FileHandle;
   #sequence: number;
   #written: number;
@@ -30,14 +30,14 @@ export class FileWitness implements Witness {
    * Opens the file or creates it. A new or damaged file counts as turn 0, so it cannot reveal lost
    * turns.
    */
-  static async open(path: string): Promise<FileWitness> {
+  static async open(path: string): Promise<FileTurnMarker> {
     const file = await open(path, "a+").then(async (created) => {
       await created.close();
       return open(path, "r+");
     });
     const record = Buffer.alloc(recordBytes);
     await file.read(record, 0, recordBytes, 0);
-    return new FileWitness(file, isSealed(sealKey, record) ? readU64(record, 0) : 0);
+    return new FileTurnMarker(file, isSealed(sealKey, record) ? readU64(record, 0) : 0);
   }
 
   get sequence(): number {

@@ -2,9 +2,9 @@ import { spawn, type ChildProcess } from "node:child_process";
 
 /**
  * Tells whether a signal for `flotilla` has reached its programs, too, as one from Ctrl-C or from
- * systemd does. The witness is a process that is started like them, and that such a signal ends.
+ * systemd does. The probe is a process that is started like them, and that such a signal ends.
  */
-export class SignalWitness {
+export class SignalProbe {
   readonly #process: ChildProcess;
   readonly #end: Promise<void>;
   #answer: Promise<boolean> | null = null;
@@ -21,7 +21,7 @@ export class SignalWitness {
     child.stdin?.on("error", () => {});
   }
 
-  /** Resolves to false on a system that cannot start the witness. */
+  /** Resolves to false on a system that cannot start the probe. */
   wasSignalled(): Promise<boolean> {
     this.#answer ??= this.#ask().finally(() => {
       this.#answer = null;
