@@ -16,7 +16,7 @@ import {
 export interface BackupLedger {
   /** Grows with every change, except with a manual backup, a segment and `promotions`. */
   readonly step: number;
-  /** The scheduled backup that a node has claimed and not ended yet. */
+  /** The scheduled backup that a node has leased and not ended yet. */
   readonly running: BackupAttempt | null;
   /** The last scheduled backup that was verified. */
   readonly scheduled: RecordedBackup | null;
@@ -29,13 +29,13 @@ export interface BackupLedger {
   /** Names of the latest attempts that have failed, oldest first. Their files may still exist. */
   readonly failedNames: readonly string[];
   /** Absent before the first segment with a lineage. */
-  readonly segments?: SegmentClaims;
+  readonly segments?: SegmentReservations;
   /** Absent until the cluster has made a note. */
   readonly promotions?: PromotionNotes;
 }
 
 /** A segment of continuous backup that has only changes of this cluster. */
-export interface SegmentClaim {
+export interface SegmentReservation {
   readonly chain: number;
   readonly number: number;
   readonly branch: number;
@@ -44,9 +44,9 @@ export interface SegmentClaim {
 }
 
 /** The last segment that is known to be stored, and the latest attempts to store one after it. */
-export interface SegmentClaims {
-  readonly stored: SegmentClaim | null;
-  readonly pending: readonly SegmentClaim[];
+export interface SegmentReservations {
+  readonly stored: SegmentReservation | null;
+  readonly pending: readonly SegmentReservation[];
 }
 
 /** One attempt to take a scheduled backup. */
@@ -56,7 +56,7 @@ export interface BackupAttempt {
   readonly node: NodeId;
   /** Tells the starts of the node apart. */
   readonly incarnation: string;
-  /** Wall-clock time of the node at its claim. */
+  /** Wall-clock time of the node when it took the lease. */
   readonly atMs: number;
 }
 
@@ -92,7 +92,11 @@ export type BackupChange =
   | { readonly type: "failed"; readonly failure: BackupFailure }
   | { readonly type: "manual"; readonly backup: RecordedBackup }
   /** Precedes the attempt to store a segment. */
-  | { readonly type: "segment"; readonly stored: SegmentClaim | null; readonly next: SegmentClaim }
+  | {
+      readonly type: "segment";
+      readonly stored: SegmentReservation | null;
+      readonly next: SegmentReservation;
+    }
   | PromotionChange;
 
 /**
@@ -116,33 +120,36 @@ export const emptyLedger: BackupLedger = {
   failedNames: [],
 };
 
-/** The claims of a cluster that has made none. */
-export const noClaims: SegmentClaims = { stored: null, pending: [] };
+/** The reservations of a cluster that has made none. */
+export const noReservations: SegmentReservations = { stored: null, pending: [] };
 
 const failedNamesMax = 64;
 const pendingMax = 8;
 
-/** Returns the branch of continuous backup that a cluster writes, or null without a claim. */
+/** Returns the branch of continuous backup that a cluster writes, or null without a reservation. */
 export function branchIn({ segments }: BackupLedger): number | null {
   return (segments?.pending.at(-1) ?? segments?.stored)?.branch ?? null;
 }
 
-/** Returns whether the cluster has claimed a new branch, which the target need not show yet. */
+/** Returns whether the cluster has reserved a new branch, which the target need not show yet. */
 export function isBranching(ledger: BackupLedger): boolean {
   return (branchIn(ledger) ?? 1) !== (ledger.segments?.stored?.branch ?? 1);
 }
 
 /** Adds what a writer of segments knows. A late or repeated call takes nothing back. */
-export function withClaims(
-  claims: SegmentClaims,
-  known: SegmentClaim | null,
-  added: readonly SegmentClaim[],
-): SegmentClaims {
-  const isAfter = (a: SegmentClaim, b: SegmentClaim | null): boolean =>
+export function withReservations(
+  reservations: SegmentReservations,
+  known: SegmentReservation | null,
+  added: readonly SegmentReservation[],
+): SegmentReservations {
+  const isAfter = (a: SegmentReservation, b: SegmentReservation | null): boolean =>
     b === null || (a.chain - b.chain || a.number - b.number) > 0;
-  const stored = known !== null && isAfter(known, claims.stored) ? known : claims.stored;
-  const fresh = added.filter(({ stamp }) => !claims.pending.some((it) => it.stamp === stamp));
-  const pending = [...claims.pending, ...fresh].filter((claim) => isAfter(claim, stored));
+  const stored =
+    known !== null && isAfter(known, reservations.stored) ? known : reservations.stored;
+  const fresh = added.filter(({ stamp }) => !reservations.pending.some((it) => it.stamp === stamp));
+  const pending = [...reservations.pending, ...fresh].filter((reservation) =>
+    isAfter(reservation, stored),
+  );
   return { stored, pending: pending.slice(-pendingMax) };
 }
 
@@ -167,11 +174,13 @@ export function changeLedger(
     return { ...ledger, manual: change.backup };
   }
   if (change.type === "segment") {
-    const segments = withClaims(ledger.segments ?? noClaims, change.stored, [change.next]);
+    const segments = withReservations(ledger.segments ?? noReservations, change.stored, [
+      change.next,
+    ]);
     return { ...ledger, segments };
   }
   if (isOfPromotions(change)) {
-    const { segments = noClaims, promotions = noPromotions } = ledger;
+    const { segments = noReservations, promotions = noPromotions } = ledger;
     return { ...ledger, segments, promotions: changeNotes(promotions, change) };
   }
   if (ifStep !== ledger.step) {
@@ -204,8 +213,16 @@ const event = { node: nodeIdField, atMs: uint };
 const attempt = struct<BackupAttempt>({ ...event, name: text, incarnation: text });
 const backup = struct<RecordedBackup>({ ...event, target: text, bytes: uint, keys: uint });
 const failure = struct<BackupFailure>({ ...event, reason: text });
-const claim = struct<SegmentClaim>({ chain: uint, number: uint, branch: uint, stamp: text });
-const claims = struct<SegmentClaims>({ stored: optional(claim), pending: list(claim) });
+const reservation = struct<SegmentReservation>({
+  chain: uint,
+  number: uint,
+  branch: uint,
+  stamp: text,
+});
+const reservations = struct<SegmentReservations>({
+  stored: optional(reservation),
+  pending: list(reservation),
+});
 
 /** The binary form of a change, in the log. */
 export const backupChangeField: field.Field<BackupChange> = field.union<BackupChange>(
@@ -216,7 +233,7 @@ export const backupChangeField: field.Field<BackupChange> = field.union<BackupCh
     verified: { code: 3, fields: { backup } },
     failed: { code: 4, fields: { failure } },
     manual: { code: 5, fields: { backup } },
-    segment: { code: 6, fields: { stored: optional(claim), next: claim } },
+    segment: { code: 6, fields: { stored: optional(reservation), next: reservation } },
     ...promotionChangeForms,
   },
 );
@@ -240,7 +257,7 @@ export const ledgerField = new field.Field<BackupLedger>(
   (writer, ledger) => {
     withoutSegments.write(writer, ledger);
     if (ledger.segments !== undefined) {
-      claims.write(writer, ledger.segments);
+      reservations.write(writer, ledger.segments);
     }
     if (ledger.promotions !== undefined) {
       notesField.write(writer, ledger.promotions);
@@ -248,7 +265,7 @@ export const ledgerField = new field.Field<BackupLedger>(
   },
   (reader) => {
     const ledger = withoutSegments.read(reader);
-    const segments = reader.remaining > 0 && { segments: claims.read(reader) };
+    const segments = reader.remaining > 0 && { segments: reservations.read(reader) };
     const promotions = reader.remaining > 0 && { promotions: notesField.read(reader) };
     return { ...ledger, ...segments, ...promotions };
   },

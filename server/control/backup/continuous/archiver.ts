@@ -370,7 +370,7 @@ export class Archiver implements ContinuousBackup {
     const { clock, config, log, onEvent, nodeId } = this.#core.env;
     const { count, pauseMs, atMs } = this.#gaps;
     const intervalMs = config.backupSegmentInterval;
-    // Until a copy has claimed its own branch, an undo would read the one that it has left.
+    // Until a copy has reserved its own branch, an undo would read the one that it has left.
     const isRepeated = !isFork && clock() - atMs < 2 * pauseMs + 6 * intervalMs;
     const nextMs = isRepeated ? Math.min(gapPauseMsMax, Math.max(intervalMs, 2 * pauseMs)) : 0;
     this.#gaps = { count: count + 1, pauseMs: nextMs, atMs: clock() };

@@ -13,14 +13,14 @@ import {
 } from "../../../../storage/backup/lineage.ts";
 import type { Base } from "../../../../storage/backup/timeline.ts";
 import {
-  noClaims,
-  type SegmentClaim,
-  withClaims,
+  noReservations,
+  type SegmentReservation,
+  withReservations,
 } from "../../../../storage/commands/backup-ledger.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
-import { claimOf, type Descent, findDescent } from "./descent.ts";
+import { reservationOf, type Descent, findDescent } from "./descent.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
 import { holdsLocks } from "./held-locks.ts";
 import { type SegmentPlan, SegmentWriter } from "./segment-writer.ts";
@@ -237,8 +237,9 @@ export class ChainHolder {
     if (known !== null && newest === this.#newestChain && (await store.isEnd(known, work))) {
       return;
     }
-    const claims = this.#core.meta.backups.segments ?? noClaims;
-    const own = known === null ? claims : withClaims(claims, claimOf(known), []);
+    const reservations = this.#core.meta.backups.segments ?? noReservations;
+    const own =
+      known === null ? reservations : withReservations(reservations, reservationOf(known), []);
     const descent = await findDescent(store, own, work);
     const { ancestor, end, isOvertaken } = descent;
     const last = end && !isOvertaken && this.#gap === null ? await store.open(end, work) : null;
@@ -426,8 +427,8 @@ export class ChainHolder {
     const plan = { ...content, last, baseRevision, above: Math.max(0, ...known) };
     const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
     await writer.close();
-    // The claim follows the close, so a copy that has it has all changes of the segment.
-    await (lineage && this.#claim({ ...place, branch: lineage.branch, stamp: lineage.stamp }));
+    // The reservation follows the close, so a copy that has it has all changes of the segment.
+    await (lineage && this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp }));
     this.#last = await writer.write(this.#store);
     this.#newestChain = Math.max(this.#newestChain ?? 0, place.chain);
     this.damage = last && this.damage;
@@ -449,8 +450,8 @@ export class ChainHolder {
     }
   }
 
-  async #claim(next: SegmentClaim): Promise<void> {
-    const stored = this.#last ? claimOf(this.#last) : (this.#descent?.ancestor ?? null);
+  async #reserve(next: SegmentReservation): Promise<void> {
+    const stored = this.#last ? reservationOf(this.#last) : (this.#descent?.ancestor ?? null);
     const change = { type: "segment", stored, next } as const;
     const outcome = await this.#core.meta.propose({ type: "backup", ifStep: 0, change });
     if (outcome.type !== "changed") {

@@ -1,13 +1,16 @@
 import { isArchived } from "../../../../storage/backup/failure.ts";
 import { comparePlaces, firstBranch } from "../../../../storage/backup/lineage.ts";
-import type { SegmentClaim, SegmentClaims } from "../../../../storage/commands/backup-ledger.ts";
+import type {
+  SegmentReservation,
+  SegmentReservations,
+} from "../../../../storage/commands/backup-ledger.ts";
 import type { Work } from "../schedule/store.ts";
 import type { ChainEnd, StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** The place of a cluster among the chains that have its id. */
 export interface Descent {
   /** The last segment that the cluster's state descends from. Null if it knows none. */
-  readonly ancestor: SegmentClaim | null;
+  readonly ancestor: SegmentReservation | null;
   /** The end of a chain, if that is the ancestor. */
   readonly end: ChainEnd | null;
   /** Whether the branch has gone on without this cluster, which therefore is a copy. */
@@ -16,30 +19,30 @@ export interface Descent {
   readonly revision: number;
 }
 
-/** Returns the claim that names a stored segment. */
-export function claimOf({
+/** Returns the reservation that names a stored segment. */
+export function reservationOf({
   chain,
   number,
   manifest: { lineage },
-}: Omit<StoredSegment, "state">): SegmentClaim {
+}: Omit<StoredSegment, "state">): SegmentReservation {
   return { chain, number, branch: lineage?.branch ?? firstBranch, stamp: lineage?.stamp ?? "" };
 }
 
-/** Compares the segments that a cluster has claimed with those in its target. */
+/** Compares the segments that a cluster has reserved with those in its target. */
 export async function findDescent(
   store: TargetArchive,
-  { stored, pending }: SegmentClaims,
+  { stored, pending }: SegmentReservations,
   work: Work,
 ): Promise<Descent> {
   // A segment of the previous holder can arrive at any time. The ends are read last, so that they
   // include each segment that has been found.
-  const found = new Set<SegmentClaim>();
-  for (const claim of pending) {
-    if ((await store.manifestAt(claim, work))?.lineage?.stamp === claim.stamp) {
-      found.add(claim);
+  const found = new Set<SegmentReservation>();
+  for (const reservation of pending) {
+    if ((await store.manifestAt(reservation, work))?.lineage?.stamp === reservation.stamp) {
+      found.add(reservation);
     }
   }
-  // Only the chains from the claimed one on tell whether another cluster has gone on. If one
+  // Only the chains from the reserved one on tell whether another cluster has gone on. If one
   // is archived, nobody writes it any more, and a new branch is safe whatever it has.
   let isUnknown = false;
   const ends = await store.ends(work, (chain, refusal) => {
@@ -49,16 +52,20 @@ export async function findDescent(
     }
     isUnknown ||= isNeeded;
   });
-  const isAt = (claim: SegmentClaim | null, end: ChainEnd): boolean =>
-    claim !== null && comparePlaces(claim, end) === 0 && claim.stamp === claimOf(end).stamp;
+  const isAt = (reservation: SegmentReservation | null, end: ChainEnd): boolean =>
+    reservation !== null &&
+    comparePlaces(reservation, end) === 0 &&
+    reservation.stamp === reservationOf(end).stamp;
   let ancestor =
     pending
       .toSorted(comparePlaces)
-      .findLast((claim) => found.has(claim) || ends.some((end) => isAt(claim, end))) ?? stored;
+      .findLast(
+        (reservation) => found.has(reservation) || ends.some((end) => isAt(reservation, end)),
+      ) ?? stored;
   const newest = ends.at(-1);
   // A segment without a lineage has no stamp. Only its revision can show that it is foreign.
   if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {
-    ancestor = ancestor && comparePlaces(ancestor, newest) > 0 ? ancestor : claimOf(newest);
+    ancestor = ancestor && comparePlaces(ancestor, newest) > 0 ? ancestor : reservationOf(newest);
   }
   const isOvertaken =
     isUnknown ||

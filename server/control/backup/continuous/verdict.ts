@@ -12,7 +12,7 @@ export interface Return {
   /** The absence that ends with this look, or null if the cluster has been present. */
   readonly absence: Absence | null;
   readonly earlier: readonly Absence[];
-  /** The branch that the cluster has claimed, and the last sign of life in each chain of its id. */
+  /** The branch that the cluster writes, and the last sign of life in each chain of its id. */
   readonly branch: number | null;
   readonly signs: readonly BranchSighting[];
   /** The last sign that this node has given. */

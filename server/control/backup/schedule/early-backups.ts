@@ -26,7 +26,7 @@ const emptyMs = 30_000;
 export class EarlyBackups {
   readonly #options: EarlyBackupsOptions;
   readonly #start: (run: (work: Work) => Promise<boolean>) => Task<boolean>;
-  /** The `restoredRevision` for which this node has found a backup, or has claimed one. */
+  /** The `restoredRevision` for which this node has found a backup, or has leased one. */
   #settledRevision = -1;
   #look: { readonly subject: string; readonly task: Task<boolean> } | null = null;
   #hasFollowedEmpty = false;

@@ -7,7 +7,7 @@ const stepsMax = 1e10;
 
 /**
  * Returns the number of an attempt, from the epoch of the map and the step of the ledger at its
- * claim. A recovery of the meta shard may turn the step back, but it makes the epoch jump.
+ * lease. A recovery of the meta shard may turn the step back, but it makes the epoch jump.
  */
 export function backupNumber(epoch: number, step: number): number {
   return Math.floor(epoch / recoveryJump) * stepsMax + step;

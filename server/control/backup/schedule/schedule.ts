@@ -50,15 +50,15 @@ const settleMs = 3000;
 /** Time for which the other nodes leave a due backup to the preferred node. */
 const courtesyMs = 3000;
 const renewMs = 10_000;
-/** A claim that is not renewed for this time has failed. */
-export const claimMs = 60_000;
+/** A lease that is not renewed for this time has failed. */
+export const leaseMs = 60_000;
 const retryMs = { first: 10_000, max: 15 * 60_000 };
 /** Minimum time between two commands for the same step of the ledger. */
 const repeatMs = 1000;
 
 /**
  * Takes a backup at each interval, together with the other nodes. A node takes a backup only when
- * the ledger shows its claim. Each tick compares the ledger with the work of this node and sends
+ * the ledger shows its lease. Each tick compares the ledger with the work of this node and sends
  * the command that is missing, so lost commands and lost answers need no special care.
  */
 export class Schedule {
@@ -155,7 +155,7 @@ export class Schedule {
       if (running.node === nodeId) {
         return this.#failed("the node was stopped");
       }
-      const isSilent = watch.unchangedMs >= claimMs;
+      const isSilent = watch.unchangedMs >= leaseMs;
       return isSilent ? this.#failed("the node does not answer", running.node) : null;
     }
     if (deleted?.type === "failed") {
@@ -167,7 +167,7 @@ export class Schedule {
       return this.#failed(`the target could not be read: ${stall}`);
     }
     if (this.#isDue(ledger)) {
-      return this.#claim(ledger);
+      return this.#takeLease(ledger);
     }
     const { scheduled, failuresInRow } = ledger;
     const isForeign = scheduled !== null && scheduled.node !== nodeId && failuresInRow === 0;
@@ -201,7 +201,7 @@ export class Schedule {
     );
   }
 
-  #claim({ step }: BackupLedger): BackupChange {
+  #takeLease({ step }: BackupLedger): BackupChange {
     const { nodeId: node, incarnation, clusterId, epoch, wallClock } = this.#options;
     const atMs = Math.round(wallClock());
     const name = backupName(clusterId(), backupNumber(epoch(), step), atMs);
