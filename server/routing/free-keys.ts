@@ -1,7 +1,7 @@
 import { tagOf } from "../../cluster/sharding/routing.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
-import type { FreeKey } from "../../storage/machine/queues.ts";
+import type { FreeKey } from "../../storage/machine/queues/queues.ts";
 import { bytes as bytesField, list } from "../../storage/codec/fields.ts";
 import { decodeWith, encodeWith } from "../../storage/codec/wire-codec.ts";
 import { endOfPrefix, latin1Of } from "../../storage/disk/key-ranges.ts";

@@ -18,7 +18,7 @@ import {
 } from "../../storage/commands/meta-commands.ts";
 import type { Recovery } from "../../storage/commands/recovery.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
-import type { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import type { MetaStateMachine } from "../../storage/meta/meta-state-machine.ts";
 import type { IdempotencyKey } from "../../storage/commands/commands.ts";
 import { notStarted, ServiceError } from "../base/api/errors.ts";
 import type { KeyedChange, MetaDecision } from "../base/api/meta-changes.ts";

@@ -12,7 +12,7 @@ import { outcomeOf } from "../../storage/commands/outcome-codec.ts";
 import type { Query, QueryResult } from "../../storage/commands/queries.ts";
 import type { GateCommand } from "../../storage/commands/closure.ts";
 import { namesOfQuery } from "../../storage/machine/key-queries.ts";
-import { passesGate } from "../../storage/machine/shard-restore.ts";
+import { passesGate } from "../../storage/machine/restore/shard-restore.ts";
 import { notStarted, ServiceError } from "../base/api/errors.ts";
 import { clusterClosed, readOfClosedCluster, restoreIncomplete } from "../base/api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../base/api/service.ts";

@@ -3,11 +3,11 @@ import type { Revision } from "../../cluster/types.ts";
 import type { TransactionOperation } from "../commands/commands.ts";
 import type { Commit } from "../commands/step-commands.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
-import { planDecided } from "../machine/branch-plan.ts";
-import { type BranchOperation, withHolders } from "../machine/claims.ts";
+import { planDecided } from "../machine/keys/branch-plan.ts";
+import { type BranchOperation, withHolders } from "../machine/locks/claims.ts";
 import type { FrozenShard } from "../machine/frozen-shard.ts";
-import { decodeStoredRecord, type StoredRecord } from "../machine/key-table.ts";
-import { type ClaimTerms, decodeStoredLock } from "../machine/lock-row.ts";
+import { decodeStoredRecord, type StoredRecord } from "../machine/keys/key-table.ts";
+import { type ClaimTerms, decodeStoredLock } from "../machine/locks/lock-row.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { isLateCopy, partOf } from "../transactions/rows.ts";
 

@@ -10,10 +10,10 @@ import {
   groupOf,
   hasOwnDeadline,
   type StoredRecord,
-} from "../machine/key-table.ts";
-import { recordAfterAll } from "../machine/branch-plan.ts";
-import { decodeStoredGroup } from "../machine/ttl-groups.ts";
-import { remainingAt } from "../state/expiry-clock.ts";
+} from "../machine/keys/key-table.ts";
+import { recordAfterAll } from "../machine/keys/branch-plan.ts";
+import { decodeStoredGroup } from "../machine/keys/ttl-groups.ts";
+import { remainingAt } from "../machine/deadlines/expiry-clock.ts";
 import type { IntactRows } from "../state/intact-rows.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import { stateTable } from "../state/state-tables.ts";

@@ -1,9 +1,9 @@
 import type { Revision } from "../../cluster/types.ts";
-import type { StoredTime } from "../state/expiry-clock.ts";
-import type { DeadlineId, Deadlines } from "./deadlines.ts";
-import { decodeKeyDeadline } from "./key-table.ts";
-import { decodeStoredLock } from "./lock-row.ts";
-import { decodeStoredGroup } from "./ttl-groups.ts";
+import type { StoredTime } from "./deadlines/expiry-clock.ts";
+import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
+import { decodeKeyDeadline } from "./keys/key-table.ts";
+import { decodeStoredLock } from "./locks/lock-row.ts";
+import { decodeStoredGroup } from "./keys/ttl-groups.ts";
 import type { StateRow, StateScan } from "../state/state-scan.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";

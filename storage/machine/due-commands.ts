@@ -8,7 +8,7 @@ import type { StoredFeed } from "../feed/feed.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import type { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
-import type { DeadlineCosts, Deadlines } from "./deadlines.ts";
+import type { DeadlineCosts, Deadlines } from "./deadlines/deadlines.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { checkpointBytesOf, expirationBytesOf } from "./stored-bytes.ts";
 

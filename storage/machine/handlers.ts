@@ -12,12 +12,12 @@ import type {
 import { asAbridged } from "../commands/outcome-codec.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
 import type { Overdue } from "../transactions/rows.ts";
-import type { Deadlines } from "./deadlines.ts";
+import type { Deadlines } from "./deadlines/deadlines.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
-import { KeyCommands, type KeyCommandsOptions } from "./key-commands.ts";
-import type { Queues } from "./queues.ts";
-import type { ShardRestore } from "./shard-restore.ts";
-import type { Transactions } from "./transactions.ts";
+import { KeyCommands, type KeyCommandsOptions } from "./keys/key-commands.ts";
+import type { Queues } from "./queues/queues.ts";
+import type { ShardRestore } from "./restore/shard-restore.ts";
+import type { Transactions } from "./keys/transactions.ts";
 import { TransactionSteps, type TransactionStepsOptions } from "../transactions/steps.ts";
 
 /** For each type of command, the function that applies it. */

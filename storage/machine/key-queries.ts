@@ -9,10 +9,10 @@ import {
   type KeyRecord,
   type TransactionCommand,
 } from "../commands/commands.ts";
-import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
+import { decodeStoredRecord, groupOf, type KeyTable, type StoredRecord } from "./keys/key-table.ts";
 import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
-import { decodeHolder, decodeStoredLock } from "./lock-row.ts";
-import { lockView, type LockTable } from "./lock-table.ts";
+import { decodeHolder, decodeStoredLock } from "./locks/lock-row.ts";
+import { lockView, type LockTable } from "./locks/lock-table.ts";
 import {
   type AsOf,
   type Counted,
@@ -29,7 +29,7 @@ import {
 } from "../commands/queries.ts";
 import type { RecheckQuery } from "../commands/step-commands.ts";
 import type { StateRow } from "../state/state-scan.ts";
-import type { TtlGroups } from "./ttl-groups.ts";
+import type { TtlGroups } from "./keys/ttl-groups.ts";
 import {
   type ContentsItem,
   type ContentsQuery,
@@ -40,15 +40,15 @@ import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
 import type { Ledger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
-import { type ChangeHistory, withPrevious } from "./change-history.ts";
-import type { ShardRestore } from "./shard-restore.ts";
-import type { Transactions } from "./transactions.ts";
+import { type ChangeHistory, withPrevious } from "./keys/change-history.ts";
+import type { ShardRestore } from "./restore/shard-restore.ts";
+import type { Transactions } from "./keys/transactions.ts";
 import { withManifest } from "../commands/manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
 import { sharesLane } from "../commands/lock-commands.ts";
 import type { HeldLocksQuery, MovedLock } from "../commands/moved-locks.ts";
-import { expiryClockOf } from "../state/expiry-clock.ts";
-import { asMoved } from "./moved-locks.ts";
+import { expiryClockOf } from "./deadlines/expiry-clock.ts";
+import { asMoved } from "./restore/moved-locks.ts";
 import { jobWithRest, withJob } from "../commands/job-state.ts";
 
 /** The parts of a shard's state machine that queries use. */

@@ -9,7 +9,7 @@ import type { FilterPool } from "../state/known-rows.ts";
 import type { RowCache } from "../state/row-cache.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { KeyLock } from "../transactions/key-locks.ts";
-import type { DeadlineOptions } from "./deadlines.ts";
+import type { DeadlineOptions } from "./deadlines/deadlines.ts";
 
 /** Dependencies and settings of the state machine of a data shard. */
 export interface KvStateMachineOptions {

@@ -15,12 +15,12 @@ import {
   nameBytes,
   writeAnswer,
 } from "../retries/answer-rows.ts";
-import { expiryClockOf, remainingAt, type StoredTime } from "../state/expiry-clock.ts";
+import { expiryClockOf, remainingAt, type StoredTime } from "./deadlines/expiry-clock.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { deadlinesOfRow } from "./deadline-restore.ts";
-import type { DeadlineId, Deadlines } from "./deadlines.ts";
+import type { DeadlineId, Deadlines } from "./deadlines/deadlines.ts";
 import {
   decodeKeyDeadline,
   decodeStoredRecord,
@@ -29,11 +29,11 @@ import {
   tableOf,
   writeKeyDeadline,
   writeStoredRecord,
-} from "./key-table.ts";
-import type { StoredParty } from "./lock-queue.ts";
-import { decodeHolder, decodeStoredLock, writeStoredLock } from "./lock-row.ts";
-import type { LockTable } from "./lock-table.ts";
-import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./ttl-groups.ts";
+} from "./keys/key-table.ts";
+import type { StoredParty } from "./locks/lock-queue.ts";
+import { decodeHolder, decodeStoredLock, writeStoredLock } from "./locks/lock-row.ts";
+import type { LockTable } from "./locks/lock-table.ts";
+import { decodeStoredGroup, type TtlGroups, writeStoredGroup } from "./keys/ttl-groups.ts";
 import { uploadOfRow } from "../large/rows.ts";
 
 /** The parts of a shard's state machine whose rows move. */

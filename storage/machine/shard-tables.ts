@@ -10,15 +10,15 @@ import { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { Ledger } from "../transactions/ledger.ts";
-import { Deadlines } from "./deadlines.ts";
-import { groupOf, KeyTable } from "./key-table.ts";
-import { LockTable } from "./lock-table.ts";
+import { Deadlines } from "./deadlines/deadlines.ts";
+import { groupOf, KeyTable } from "./keys/key-table.ts";
+import { LockTable } from "./locks/lock-table.ts";
 import type { KvStateMachineOptions } from "./machine-options.ts";
 import { movingTablesOf } from "./moving-tables.ts";
-import { Queues } from "./queues.ts";
-import { ShardRestore } from "./shard-restore.ts";
-import { Transactions } from "./transactions.ts";
-import { TtlGroups } from "./ttl-groups.ts";
+import { Queues } from "./queues/queues.ts";
+import { ShardRestore } from "./restore/shard-restore.ts";
+import { Transactions } from "./keys/transactions.ts";
+import { TtlGroups } from "./keys/ttl-groups.ts";
 
 /** The tables that hold what clients have stored. */
 interface DataTables {

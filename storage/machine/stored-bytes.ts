@@ -7,8 +7,13 @@ import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pendin
 import { stateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { type DeadlineId, deletionBytes } from "./deadlines.ts";
-import { decodeStoredGroup, groupBytesMax, sweepBytesMax, type TtlGroups } from "./ttl-groups.ts";
+import { type DeadlineId, deletionBytes } from "./deadlines/deadlines.ts";
+import {
+  decodeStoredGroup,
+  groupBytesMax,
+  sweepBytesMax,
+  type TtlGroups,
+} from "./keys/ttl-groups.ts";
 import { chunkKeyOf } from "../commands/large-commands.ts";
 import { storedBytesOfChunk } from "../large/chunks.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ownershipOf } from "../../storage/arcs/ownership.ts";
 import { firstCursor } from "../../storage/commands/arc-commands.ts";
-import { decodeStoredGroup } from "../../storage/machine/ttl-groups.ts";
+import { decodeStoredGroup } from "../../storage/machine/keys/ttl-groups.ts";
 import { bytes, make, plain } from "../support/shard-harness.ts";
 import { listed, MovingShards, nameThat } from "./moving-shards.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { LogIndex, Revision } from "../../cluster/types.ts";
-import { ChangeHistory, type EntryChanges } from "../../storage/machine/change-history.ts";
+import { ChangeHistory, type EntryChanges } from "../../storage/machine/keys/change-history.ts";
 import type { ChangeEvent, KeyRecord } from "../../storage/commands/commands.ts";
 import { comparable } from "../support/comparable.ts";
 import { Prng } from "../support/prng.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { encodeWith, writeList } from "../../storage/codec/wire-codec.ts";
-import { LockQueue, partyForms } from "../../storage/machine/lock-queue.ts";
+import { LockQueue, partyForms } from "../../storage/machine/locks/lock-queue.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, make, ShardHarness } from "../support/shard-harness.ts";
 

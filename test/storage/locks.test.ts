@@ -11,7 +11,7 @@ import {
   lockClaimMs,
   lockQueueBytesMax,
   lockWaitersMax,
-} from "../../storage/machine/lock-table.ts";
+} from "../../storage/machine/locks/lock-table.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 
 function view(harness: ShardHarness, lock: string): LockView {

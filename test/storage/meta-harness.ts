@@ -17,7 +17,7 @@ import {
   type MetaCommand,
   type MetaOutcome,
 } from "../../storage/commands/meta-commands.ts";
-import { MetaStateMachine } from "../../storage/machine/meta-state-machine.ts";
+import { MetaStateMachine } from "../../storage/meta/meta-state-machine.ts";
 
 const configuration: Configuration = {
   voters: [NodeId("n1")],

@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { DecidedWrites } from "../../storage/backup/decided-writes.ts";
 import { newJob } from "../../storage/commands/job-state.ts";
-import { recordAfterAll } from "../../storage/machine/branch-plan.ts";
-import { decodeStoredRecord } from "../../storage/machine/key-table.ts";
+import { recordAfterAll } from "../../storage/machine/keys/branch-plan.ts";
+import { decodeStoredRecord } from "../../storage/machine/keys/key-table.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import { groupBytesMax, groupKeysMax } from "../../storage/machine/ttl-groups.ts";
+import { groupBytesMax, groupKeysMax } from "../../storage/machine/keys/ttl-groups.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { recomputeDigest } from "../support/rows.ts";
 

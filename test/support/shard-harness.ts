@@ -19,7 +19,7 @@ import type {
   CommandResult,
 } from "../../storage/commands/commands.ts";
 import type { Database, Databases } from "../../storage/disk/database.ts";
-import type { DeadlineOptions } from "../../storage/machine/deadlines.ts";
+import type { DeadlineOptions } from "../../storage/machine/deadlines/deadlines.ts";
 import { encodeEntryPayload } from "../../storage/commands/entry-payload.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { appliedKey, prefixRange, stateKeyTail, statePrefix } from "../../storage/disk/keys.ts";

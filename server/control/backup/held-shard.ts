@@ -15,7 +15,7 @@ import {
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { Commit } from "../../../storage/commands/step-commands.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
-import { MetaStateMachine } from "../../../storage/machine/meta-state-machine.ts";
+import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
 import type { Decision } from "../../../storage/transactions/rows.ts";
 import { type Miss, miss, type IncludedNamespace, openNamespacesOf } from "./protocol.ts";

@@ -1,4 +1,4 @@
-import { deadlineBytes } from "../../../storage/machine/deadlines.ts";
+import { deadlineBytes } from "../../../storage/machine/deadlines/deadlines.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
 import { inMiB, roomsOf, sharesOf } from "../../data/large/room.ts";

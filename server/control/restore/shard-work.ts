@@ -12,7 +12,7 @@ import {
   type RestoreStage,
 } from "../../../storage/commands/restore-commands.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
-import { hasContent } from "../../../storage/machine/shard-restore.ts";
+import { hasContent } from "../../../storage/machine/restore/shard-restore.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
 import type { ContentsPage, ContentsRequest, RestoreCounts } from "../../base/api/restores.ts";

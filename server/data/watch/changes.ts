@@ -1,6 +1,6 @@
 import { LogIndex } from "../../../cluster/types.ts";
 import type { Ownership } from "../../../storage/arcs/ownership.ts";
-import type { ChangeHistory } from "../../../storage/machine/change-history.ts";
+import type { ChangeHistory } from "../../../storage/machine/keys/change-history.ts";
 import type { ChangeEvent, LockParty } from "../../../storage/commands/commands.ts";
 import type { StoredFeed, FeedEntry } from "../../../storage/feed/feed.ts";
 import type { WatchFilter, WatchPosition } from "../../base/api/service.ts";

@@ -27,7 +27,7 @@ import type { KeyLock } from "../../../storage/transactions/key-locks.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { DatabaseLogStore, type TurnMarker } from "../../../storage/log/database-log-store.ts";
 import type { KnownDamage } from "../../../storage/log/known-damage.ts";
-import { MetaStateMachine } from "../../../storage/machine/meta-state-machine.ts";
+import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
 import { FilterPool } from "../../../storage/state/known-rows.ts";
 import { RowCache } from "../../../storage/state/row-cache.ts";

@@ -9,7 +9,7 @@ import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
-import { withPrevious } from "../../../storage/machine/change-history.ts";
+import { withPrevious } from "../../../storage/machine/keys/change-history.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { Prng } from "../../support/prng.ts";
 import type { Ending } from "../../workload/history.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId } from "../../../cluster/types.ts";
 import { defaultConfig } from "../../../server/base/config/config.ts";
-import { lockClaimMs } from "../../../storage/machine/lock-table.ts";
+import { lockClaimMs } from "../../../storage/machine/locks/lock-table.ts";
 import { Prng } from "../../support/prng.ts";
 import { Asking } from "./asking.ts";
 import { idleLoad } from "../../support/loads.ts";

@@ -2,7 +2,7 @@ import type { TestContext } from "node:test";
 import { inspect } from "node:util";
 import type { Entry, ShardId } from "../../../cluster/types.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
-import { MetaStateMachine } from "../../../storage/machine/meta-state-machine.ts";
+import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
 import { StateStore } from "../../../storage/state/state-store.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";

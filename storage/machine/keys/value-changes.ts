@@ -4,7 +4,7 @@ import {
   type IncrementCommand,
   type KeyRecord,
   numberDigitsMax,
-} from "../commands/commands.ts";
+} from "../../commands/commands.ts";
 
 /** The result of a command that cannot change a value as requested. */
 export type ValueRefusal = Extract<

@@ -53,9 +53,9 @@ import {
   type RestoreMark,
   type RestoreMarkCommand,
 } from "../commands/restore-commands.ts";
-import { MarkTable } from "../meta/mark-table.ts";
-import { AccessTable } from "../meta/access-table.ts";
-import { JobTable } from "../meta/job-table.ts";
+import { MarkTable } from "./mark-table.ts";
+import { AccessTable } from "./access-table.ts";
+import { JobTable } from "./job-table.ts";
 import { type BanCommand, type Recovery, recoveryField } from "../commands/recovery.ts";
 import { MetaAnswers, type MetaResult } from "../retries/meta-answers.ts";
 import { applyReadable } from "../state/shard-features.ts";

@@ -1,24 +1,24 @@
-import type { Revision } from "../../cluster/types.ts";
-import type { ChangeEvent, ResultOf } from "../commands/commands.ts";
-import type { FailCommand, TakeCommand } from "../commands/lock-commands.ts";
+import type { Revision } from "../../../cluster/types.ts";
+import type { ChangeEvent, ResultOf } from "../../commands/commands.ts";
+import type { FailCommand, TakeCommand } from "../../commands/lock-commands.ts";
 import {
   isDelayed,
   type QueueJobState,
   newJob,
   unlessNew,
   withStart,
-} from "../commands/job-state.ts";
-import { endOfPrefix, keyAfter, latin1Of } from "../disk/key-ranges.ts";
-import { PrefixTree } from "../disk/prefix-tree.ts";
-import type { StateStore } from "../state/state-store.ts";
-import { stateTable } from "../state/state-tables.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import { isRewritten } from "./claims.ts";
+} from "../../commands/job-state.ts";
+import { endOfPrefix, keyAfter, latin1Of } from "../../disk/key-ranges.ts";
+import { PrefixTree } from "../../disk/prefix-tree.ts";
+import type { StateStore } from "../../state/state-store.ts";
+import { stateTable } from "../../state/state-tables.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import { isRewritten } from "../locks/claims.ts";
 import { afterExpiry, afterReport, expiryError } from "./failures.ts";
-import { decodeStoredRecord, type FoundKey, type KeyTable } from "./key-table.ts";
-import type { ClaimTerms } from "./lock-row.ts";
+import { decodeStoredRecord, type FoundKey, type KeyTable } from "../keys/key-table.ts";
+import type { ClaimTerms } from "../locks/lock-row.ts";
 import { QueueStart } from "./queue-start.ts";
-import type { LockTable } from "./lock-table.ts";
+import type { LockTable } from "../locks/lock-table.ts";
 
 /** The parts of a shard's state machine that queues use. */
 export interface QueuesOptions {

@@ -1,8 +1,13 @@
-import * as field from "../codec/fields.ts";
-import { type ByteReader, type ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
-import type { Checkpoint, ExpiryClockCommand } from "../commands/time-commands.ts";
-import type { StateStore } from "./state-store.ts";
-import { soleRow, stateTable } from "./state-tables.ts";
+import * as field from "../../codec/fields.ts";
+import {
+  type ByteReader,
+  type ByteWriter,
+  CodecError,
+  decodeWith,
+} from "../../codec/wire-codec.ts";
+import type { Checkpoint, ExpiryClockCommand } from "../../commands/time-commands.ts";
+import type { StateStore } from "../../state/state-store.ts";
+import { soleRow, stateTable } from "../../state/state-tables.ts";
 
 /** The remaining time to live of a record, as its row stores it. */
 export interface StoredTime {

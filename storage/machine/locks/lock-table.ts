@@ -1,18 +1,18 @@
-import { Revision } from "../../cluster/types.ts";
-import { uint } from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
-import type { Fence, LockParty, Result, ResultOf } from "../commands/commands.ts";
+import { Revision } from "../../../cluster/types.ts";
+import { uint } from "../../codec/fields.ts";
+import { decodeWith } from "../../codec/wire-codec.ts";
+import type { Fence, LockParty, Result, ResultOf } from "../../commands/commands.ts";
 import {
   lockValueBytesMax,
   type LockAcquireCommand,
   type LockKeepAliveCommand,
   type LockReleaseCommand,
   type LockView,
-} from "../commands/lock-commands.ts";
-import type { MovedLock } from "../commands/moved-locks.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
-import { checkpointed, type StoredTime } from "../state/expiry-clock.ts";
-import type { Deadlines } from "./deadlines.ts";
+} from "../../commands/lock-commands.ts";
+import type { MovedLock } from "../../commands/moved-locks.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
+import { checkpointed, type StoredTime } from "../deadlines/expiry-clock.ts";
+import type { Deadlines } from "../deadlines/deadlines.ts";
 import { LockQueue, type QueuePlace, type StoredParty } from "./lock-queue.ts";
 import {
   type ClaimTerms,
@@ -23,9 +23,9 @@ import {
   type StoredLock,
   writeOpenLock,
 } from "./lock-row.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { FoundRow, StateStore } from "../state/state-store.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import { soleRow, stateTable } from "../../state/state-tables.ts";
+import type { FoundRow, StateStore } from "../../state/state-store.ts";
 
 /** Maximum number of clients in the queue of one lock. Must be equal on every replica. */
 export const lockWaitersMax = 1000;

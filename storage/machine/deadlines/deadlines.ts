@@ -1,15 +1,15 @@
-import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
-import { featureLevels, firstFeatureLevel } from "../../cluster/feature-level.ts";
-import type { Revision } from "../../cluster/types.ts";
-import { encodeCommandEnvelope } from "../commands/command-codec.ts";
-import type { Command } from "../commands/commands.ts";
-import type { DeadlineKind } from "../commands/description.ts";
-import type { Checkpoint } from "../commands/time-commands.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
-import { ExpiryClock, type StoredTime } from "../state/expiry-clock.ts";
-import type { StateStore } from "../state/state-store.ts";
-import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
+import type { DueScope } from "../../../cluster/multiraft/state-machine.ts";
+import { featureLevels, firstFeatureLevel } from "../../../cluster/feature-level.ts";
+import type { Revision } from "../../../cluster/types.ts";
+import { encodeCommandEnvelope } from "../../commands/command-codec.ts";
+import type { Command } from "../../commands/commands.ts";
+import type { DeadlineKind } from "../../commands/description.ts";
+import type { Checkpoint } from "../../commands/time-commands.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
+import { ExpiryClock, type StoredTime } from "./expiry-clock.ts";
+import type { StateStore } from "../../state/state-store.ts";
+import { DeadlineHeap, type Timed } from "../../state/deadline-heap.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
 
 /**
  * Identifies a deadline. `key` is the user's key or the name of the lock. `owner` is the holder or

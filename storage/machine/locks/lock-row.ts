@@ -1,7 +1,7 @@
-import type { Revision } from "../../cluster/types.ts";
-import { bool, optional, revision, struct, text } from "../codec/fields.ts";
-import { ByteReader, type ByteWriter, CodecError, decodeWith } from "../codec/wire-codec.ts";
-import { policyField, type RetryPolicy } from "../commands/job-state.ts";
+import type { Revision } from "../../../cluster/types.ts";
+import { bool, optional, revision, struct, text } from "../../codec/fields.ts";
+import { ByteReader, type ByteWriter, CodecError, decodeWith } from "../../codec/wire-codec.ts";
+import { policyField, type RetryPolicy } from "../../commands/job-state.ts";
 import { LockQueue, type PartyForm, partyForms, type StoredParty } from "./lock-queue.ts";
 
 /** The stored record of a lock that is held. A free lock has no row. */

@@ -4,9 +4,9 @@ import {
   type QueueJobState,
   type RetryPolicy,
   withStart,
-} from "../commands/job-state.ts";
-import type { FailurePlan } from "../commands/lock-commands.ts";
-import type { ClaimTerms } from "./lock-row.ts";
+} from "../../commands/job-state.ts";
+import type { FailurePlan } from "../../commands/lock-commands.ts";
+import type { ClaimTerms } from "../locks/lock-row.ts";
 
 /** The error of an attempt whose claim has expired. */
 export const expiryError = "the claim expired";

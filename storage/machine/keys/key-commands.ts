@@ -1,4 +1,4 @@
-import type { Revision } from "../../cluster/types.ts";
+import type { Revision } from "../../../cluster/types.ts";
 import {
   isGroup,
   isMet,
@@ -14,7 +14,7 @@ import {
   type TouchCommand,
   type TtlChange,
   type WriteRefusal,
-} from "../commands/commands.ts";
+} from "../../commands/commands.ts";
 import {
   type FoundKey,
   hasOwnDeadline,
@@ -22,14 +22,14 @@ import {
   type KeyTable,
   type StoredRecord,
 } from "./key-table.ts";
-import type { LockTable } from "./lock-table.ts";
+import type { LockTable } from "../locks/lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { updated, type ValueRefusal } from "./value-changes.ts";
-import type { MaybeLarge } from "../commands/manifest.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import type { LargeTables } from "../large/large-tables.ts";
-import { isDelayed, type QueueJobState, unlessNew, withStart } from "../commands/job-state.ts";
-import { isByHolder, isRewritten, isSpared, postpones } from "./claims.ts";
+import type { MaybeLarge } from "../../commands/manifest.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import type { LargeTables } from "../../large/large-tables.ts";
+import { isDelayed, type QueueJobState, unlessNew, withStart } from "../../commands/job-state.ts";
+import { isByHolder, isRewritten, isSpared, postpones } from "../locks/claims.ts";
 
 /**
  * The tables that can refuse a write: `locks` if the write's fence is out of date, `groups` if the

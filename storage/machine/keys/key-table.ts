@@ -1,7 +1,7 @@
-import { Revision, type ShardId } from "../../cluster/types.ts";
-import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../commands/commands.ts";
-import { contentTypeField } from "../codec/content-types.ts";
-import type { DeadlineId, Deadlines } from "./deadlines.ts";
+import { Revision, type ShardId } from "../../../cluster/types.ts";
+import { groupTtlMs, type ChangeEvent, type KeyRecord } from "../../commands/commands.ts";
+import { contentTypeField } from "../../codec/content-types.ts";
+import type { DeadlineId, Deadlines } from "../deadlines/deadlines.ts";
 import {
   checkpointed,
   expiryClockOf,
@@ -10,25 +10,25 @@ import {
   type StoredTime,
   versionFor,
   writeStoredTime,
-} from "../state/expiry-clock.ts";
-import { stateTable } from "../state/state-tables.ts";
-import type { FoundHead, StateStore } from "../state/state-store.ts";
+} from "../deadlines/expiry-clock.ts";
+import { stateTable } from "../../state/state-tables.ts";
+import type { FoundHead, StateStore } from "../../state/state-store.ts";
 import {
   expectVersion,
   type ByteReader,
   type ByteWriter,
   decodeWith,
-} from "../codec/wire-codec.ts";
+} from "../../codec/wire-codec.ts";
 import {
   type MaybeLarge,
   readManifest,
   withManifest,
   writeManifest,
-} from "../commands/manifest.ts";
-import type { SplitRecord } from "../disk/database.ts";
-import type { FeedKey } from "../feed/changes.ts";
-import type { StoredFeed } from "../feed/feed.ts";
-import type { Uploads } from "../large/uploads.ts";
+} from "../../commands/manifest.ts";
+import type { SplitRecord } from "../../disk/database.ts";
+import type { FeedKey } from "../../feed/changes.ts";
+import type { StoredFeed } from "../../feed/feed.ts";
+import type { Uploads } from "../../large/uploads.ts";
 import {
   isDelayed,
   type JobStart,
@@ -37,7 +37,7 @@ import {
   readJobState,
   withJob,
   writeJobState,
-} from "../commands/job-state.ts";
+} from "../../commands/job-state.ts";
 
 /** The stored record of a key. */
 export interface StoredRecord extends KeyRecord {

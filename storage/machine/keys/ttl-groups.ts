@@ -1,23 +1,28 @@
-import { Revision } from "../../cluster/types.ts";
-import * as field from "../codec/fields.ts";
-import { KeyList } from "../codec/key-list.ts";
-import { type ByteReader, type ByteWriter, decodeWith } from "../codec/wire-codec.ts";
-import type { GroupEndCommand, GroupKeepCommand, Result, ResultOf } from "../commands/commands.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
+import { Revision } from "../../../cluster/types.ts";
+import * as field from "../../codec/fields.ts";
+import { KeyList } from "../../codec/key-list.ts";
+import { type ByteReader, type ByteWriter, decodeWith } from "../../codec/wire-codec.ts";
+import type {
+  GroupEndCommand,
+  GroupKeepCommand,
+  Result,
+  ResultOf,
+} from "../../commands/commands.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
 import {
   checkpointed,
   readHasClock,
   type StoredTime,
   versionFor,
   writeStoredTime,
-} from "../state/expiry-clock.ts";
-import type { FoundRow, StateStore } from "../state/state-store.ts";
-import { keyOfNumber } from "../disk/keys.ts";
-import type { FeedGroup, FeedKey } from "../feed/changes.ts";
-import type { StoredFeed } from "../feed/feed.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import { stateTable } from "../state/state-tables.ts";
-import type { DeadlineId, Deadlines } from "./deadlines.ts";
+} from "../deadlines/expiry-clock.ts";
+import type { FoundRow, StateStore } from "../../state/state-store.ts";
+import { keyOfNumber } from "../../disk/keys.ts";
+import type { FeedGroup, FeedKey } from "../../feed/changes.ts";
+import type { StoredFeed } from "../../feed/feed.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import { stateTable } from "../../state/state-tables.ts";
+import type { DeadlineId, Deadlines } from "../deadlines/deadlines.ts";
 import { groupOf, type KeyTable, type StoredRecord } from "./key-table.ts";
 
 /** Maximum number of keys in a TTL group. Must be equal on every replica. */

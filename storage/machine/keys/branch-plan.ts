@@ -2,16 +2,16 @@
  * Runs the operations of a transaction's branch in memory. Verdicts, answers, writes and backups
  * all come from this one run, so they cannot disagree.
  */
-import { assert } from "../../cluster/assert.ts";
-import { type FeatureLevel, featureLevels, hasFeature } from "../../cluster/feature-level.ts";
-import { Revision } from "../../cluster/types.ts";
-import type { TransactionOperation, TransactionOperationResult } from "../commands/commands.ts";
-import type { Trial } from "../commands/step-commands.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
-import { type BranchOperation, isSpared, withHolders } from "./claims.ts";
+import { assert } from "../../../cluster/assert.ts";
+import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
+import { Revision } from "../../../cluster/types.ts";
+import type { TransactionOperation, TransactionOperationResult } from "../../commands/commands.ts";
+import type { Trial } from "../../commands/step-commands.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
+import { type BranchOperation, isSpared, withHolders } from "../locks/claims.ts";
 import { changeOf, type Joining, spared, updateAnswer, updateOf } from "./key-commands.ts";
 import { type FoundKey, type KeyChange, recordAfter, type StoredRecord } from "./key-table.ts";
-import type { ClaimTerms } from "./lock-row.ts";
+import type { ClaimTerms } from "../locks/lock-row.ts";
 import { updated } from "./value-changes.ts";
 
 type Read = Pick<FoundKey, "record">;

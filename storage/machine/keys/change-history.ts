@@ -1,9 +1,9 @@
 import { Buffer } from "node:buffer";
-import { LogIndex } from "../../cluster/types.ts";
-import type { ChangeEvent } from "../commands/commands.ts";
-import { eventBytesMin, readEvent, writeEvent } from "../commands/record-codec.ts";
-import type { StoredTail } from "../disk/database.ts";
-import { ByteReader, ByteWriter, readList, writeList } from "../codec/wire-codec.ts";
+import { LogIndex } from "../../../cluster/types.ts";
+import type { ChangeEvent } from "../../commands/commands.ts";
+import { eventBytesMin, readEvent, writeEvent } from "../../commands/record-codec.ts";
+import type { StoredTail } from "../../disk/database.ts";
+import { ByteReader, ByteWriter, readList, writeList } from "../../codec/wire-codec.ts";
 
 /** The changes that one log entry made, in order. */
 export interface EntryChanges {

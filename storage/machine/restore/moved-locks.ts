@@ -1,14 +1,14 @@
-import { Revision } from "../../cluster/types.ts";
-import { text, versioned } from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
-import type { MovedLock, RestoreLocksCommand } from "../commands/moved-locks.ts";
-import { remainingAt } from "../state/expiry-clock.ts";
-import type { StateStore } from "../state/state-store.ts";
-import { stateTable } from "../state/state-tables.ts";
-import { isRewritten } from "./claims.ts";
-import type { KeyTable } from "./key-table.ts";
-import type { StoredLock } from "./lock-row.ts";
-import type { LockTable } from "./lock-table.ts";
+import { Revision } from "../../../cluster/types.ts";
+import { text, versioned } from "../../codec/fields.ts";
+import { decodeWith } from "../../codec/wire-codec.ts";
+import type { MovedLock, RestoreLocksCommand } from "../../commands/moved-locks.ts";
+import { remainingAt } from "../deadlines/expiry-clock.ts";
+import type { StateStore } from "../../state/state-store.ts";
+import { stateTable } from "../../state/state-tables.ts";
+import { isRewritten } from "../locks/claims.ts";
+import type { KeyTable } from "../keys/key-table.ts";
+import type { StoredLock } from "../locks/lock-row.ts";
+import type { LockTable } from "../locks/lock-table.ts";
 
 /** The parts of a shard's state machine that moved locks need. */
 export interface MovedLocksOptions {

@@ -1,8 +1,8 @@
-import { Revision } from "../../cluster/types.ts";
-import { nullable } from "../codec/fields.ts";
-import { ByteReader, ByteWriter, decodeWith } from "../codec/wire-codec.ts";
-import type { LockParty } from "../commands/commands.ts";
-import type { StoredTime } from "../state/expiry-clock.ts";
+import { Revision } from "../../../cluster/types.ts";
+import { nullable } from "../../codec/fields.ts";
+import { ByteReader, ByteWriter, decodeWith } from "../../codec/wire-codec.ts";
+import type { LockParty } from "../../commands/commands.ts";
+import type { StoredTime } from "../deadlines/expiry-clock.ts";
 
 /** The stored record of a lock's holder or of a waiting client. */
 export interface StoredParty extends LockParty, StoredTime {

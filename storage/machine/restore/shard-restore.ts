@@ -1,6 +1,6 @@
-import * as field from "../codec/fields.ts";
-import { decodeWith } from "../codec/wire-codec.ts";
-import type { Command, ResultOf } from "../commands/commands.ts";
+import * as field from "../../codec/fields.ts";
+import { decodeWith } from "../../codec/wire-codec.ts";
+import type { Command, ResultOf } from "../../commands/commands.ts";
 import {
   factsOfJob,
   progressFields,
@@ -14,17 +14,17 @@ import {
   type RestoreStageCommand,
   restoreStages,
   type RestoreUploadCommand,
-} from "../commands/restore-commands.ts";
-import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { Idempotency } from "../retries/idempotency.ts";
-import { type FoundKey, groupOf, type StoredRecord } from "./key-table.ts";
-import type { ShardFeatures } from "../state/shard-features.ts";
-import type { TtlGroups } from "./ttl-groups.ts";
-import { chunksOf } from "../commands/manifest.ts";
-import type { LargeTables } from "../large/large-tables.ts";
-import type { RestoreLocksCommand } from "../commands/moved-locks.ts";
+} from "../../commands/restore-commands.ts";
+import { soleRow, stateTable } from "../../state/state-tables.ts";
+import type { Idempotency } from "../../retries/idempotency.ts";
+import { type FoundKey, groupOf, type StoredRecord } from "../keys/key-table.ts";
+import type { ShardFeatures } from "../../state/shard-features.ts";
+import type { TtlGroups } from "../keys/ttl-groups.ts";
+import { chunksOf } from "../../commands/manifest.ts";
+import type { LargeTables } from "../../large/large-tables.ts";
+import type { RestoreLocksCommand } from "../../commands/moved-locks.ts";
 import { MovedLocks, type MovedLocksOptions } from "./moved-locks.ts";
-import { WriteGate } from "../state/write-gate.ts";
+import { WriteGate } from "../../state/write-gate.ts";
 
 /** The parts of a shard's state machine that a restore uses. */
 export interface ShardRestoreOptions extends MovedLocksOptions {

@@ -1,6 +1,6 @@
-import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
-import { unreachable } from "../../cluster/assert.ts";
-import type { Revision, ShardId } from "../../cluster/types.ts";
+import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import { unreachable } from "../../../cluster/assert.ts";
+import type { Revision, ShardId } from "../../../cluster/types.ts";
 import {
   type Compare,
   type CompareTarget,
@@ -8,14 +8,20 @@ import {
   type ResultOf,
   type TransactionCommand,
   type TransactionOperation,
-} from "../commands/commands.ts";
-import type { Commit, Holds, Trial } from "../commands/step-commands.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
-import { withRevision } from "../transactions/answers.ts";
-import { partOf, type PreparedPart } from "../transactions/rows.ts";
-import type { JudgedPart } from "../transactions/steps.ts";
+} from "../../commands/commands.ts";
+import type { Commit, Holds, Trial } from "../../commands/step-commands.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
+import { withRevision } from "../../transactions/answers.ts";
+import { partOf, type PreparedPart } from "../../transactions/rows.ts";
+import type { JudgedPart } from "../../transactions/steps.ts";
 import { type BranchPlan, planBranch, planDecided, refused, write } from "./branch-plan.ts";
-import { type BranchOperation, isByHolder, isSpared, postpones, withHolders } from "./claims.ts";
+import {
+  type BranchOperation,
+  isByHolder,
+  isSpared,
+  postpones,
+  withHolders,
+} from "../locks/claims.ts";
 import { type KeyCommandsOptions, refusalOf, type WriteConditions } from "./key-commands.ts";
 import type { FoundKey, StoredRecord } from "./key-table.ts";
 import { integerOf } from "./value-changes.ts";

@@ -1,9 +1,9 @@
-import { type FeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
-import type { Fence, KeyRecord, TransactionOperation } from "../commands/commands.ts";
-import { latin1Of } from "../disk/key-ranges.ts";
+import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+import type { Fence, KeyRecord, TransactionOperation } from "../../commands/commands.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
 import type { ClaimTerms } from "./lock-row.ts";
 
-/* Tells the writes of a job's holder from those of others; see "Queues" in README.md. */
+/* Tells the writes of a job's holder from those of others; see ../queues/README.md. */
 
 /** Returns whether a write has the lock of its own key as its fence. */
 export function isByHolder(write: { key: Uint8Array; fence: Fence | null }): boolean {
