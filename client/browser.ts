@@ -1,11 +1,11 @@
 /** The client for browsers, and for other runtimes that have `fetch`. */
-import { FetchTransport } from "./fetch-transport.ts";
-import { Caller, type FlotillaOptions } from "./caller.ts";
-import { checkClientOptions } from "./calls/checks.ts";
-import { withTls } from "./calls/tls-option.ts";
-import { FlotillaClient } from "./flotilla.ts";
+import { FetchTransport } from "./connection/transport/fetch-transport.ts";
+import { Caller, type FlotillaOptions } from "./connection/caller.ts";
+import { checkClientOptions } from "./calls/shared/checks.ts";
+import { withTls } from "./calls/shared/tls-option.ts";
+import { FlotillaClient } from "./api/flotilla.ts";
 
-export * from "./exports.ts";
+export * from "./api/exports.ts";
 
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {

@@ -1,15 +1,15 @@
 /** The client for Node.js. */
-import { Caller, type FlotillaOptions } from "./caller.ts";
-import { checkClientOptions } from "./calls/checks.ts";
-import { shareClass } from "./copies.ts";
-import { nodeTlsNames, withTls } from "./calls/tls-option.ts";
-import { warnOnce } from "./calls/warnings.ts";
-import { FlotillaClient } from "./flotilla.ts";
-import { NodeTransport } from "./node-transport.ts";
-import type { TlsOptions } from "./transport.ts";
+import { Caller, type FlotillaOptions } from "./connection/caller.ts";
+import { checkClientOptions } from "./calls/shared/checks.ts";
+import { shareClass } from "./base/package-copies.ts";
+import { nodeTlsNames, withTls } from "./calls/shared/tls-option.ts";
+import { warnOnce } from "./base/warnings.ts";
+import { FlotillaClient } from "./api/flotilla.ts";
+import { NodeTransport } from "./connection/transport/node-transport.ts";
+import type { TlsOptions } from "./connection/transport/transport.ts";
 
-export * from "./exports.ts";
-export { tokenFile } from "./token-file.ts";
+export * from "./api/exports.ts";
+export { tokenFile } from "./connection/token-file.ts";
 
 /** A client for a Flotilla cluster. See `FlotillaClient` for its methods. */
 export class Flotilla extends FlotillaClient {

@@ -4,9 +4,9 @@ import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { warnOnce } from "./calls/warnings.ts";
+import { warnOnce } from "./base/warnings.ts";
 import { Flotilla } from "./index.ts";
-import { afterRealTime } from "./real-time.ts";
+import { afterRealTime } from "./base/real-time.ts";
 
 /** Options of `startNode`. */
 export interface StartNodeOptions {

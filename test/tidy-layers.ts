@@ -95,13 +95,37 @@ export const arrows: Readonly<Record<string, readonly string[]>> = {
 };
 
 /**
- * The layers inside `storage/` and `server/`, innermost first. Each row lists the folders of one
- * layer. A file may import files from its own folder and from earlier rows, but not from other
- * folders in its row.
+ * The layers inside `client/`, `storage/` and `server/`, innermost first. Each row lists the
+ * folders of one layer. A file may import files from its own folder and from earlier rows, but not
+ * from other folders in its row.
  */
 export const layers: Readonly<
   Record<string, readonly (readonly [folders: string, why: string])[]>
 > = {
+  client: [
+    ["base", "keys, values, errors and time; sends nothing"],
+    ["connection/http", "the paths, headers and documents of the HTTP API"],
+    ["connection/transport", "sends one request to one address"],
+    ["connection/nodes", "knows the nodes, and chooses one for a request"],
+    ["connection/combining", "puts concurrent requests to one node into one"],
+    ["connection", "repeats a request until a node answers"],
+    ["calls/shared", "the options of all methods, their checks, and the read of one key"],
+    ["calls/large", "uploads and downloads"],
+    ["calls/keys calls/admin", "the calls for keys; the calls for the cluster"],
+    ["recipes/locks", "locks and elections"],
+    ["recipes/queues", "jobs, whose claims are locks"],
+    ["recipes/transactions recipes", "transactions, which can finish jobs; mirrors, announcements"],
+    ["api", "the classes whose methods a program calls"],
+    [". adapters", "the entry points of the package"],
+    ["cli/base", "arguments, output and exit codes"],
+    ["cli/connect cli/watchdog", "finds the cluster; ends the programs that the command starts"],
+    ["cli/formats", "keys in files"],
+    ["cli/backup cli/changes cli/access cli/locks cli/terraform", "one group of commands each"],
+    ["cli/keys cli/queues cli/health cli/restore", "the groups that also look at backups"],
+    ["cli/recovery cli/transfer/etcd", "the commands that use parts of a restore"],
+    ["cli/transfer", "import and export"],
+    ["cli", "the list of all commands, and the process that runs one"],
+  ],
   storage: [
     ["disk", "an ordered map of bytes, its keys and checksums; knows nothing of Raft"],
     ["codec", "fields of records and messages"],
@@ -188,8 +212,8 @@ export const layers: Readonly<
 /** The only places where shipped code may import each package. Every dependency needs an entry. */
 export const dependencyPlaces: Readonly<Record<string, string>> = {
   commander: "client/cli/main.ts",
-  "cli-table3": "client/cli/output.ts",
-  "csv-parse": "client/cli/transfer/csv.ts",
+  "cli-table3": "client/cli/base/output.ts",
+  "csv-parse": "client/cli/formats/csv.ts",
   "@clack/prompts": "client/cli/",
   "@bomb.sh/tab": "client/cli/main.ts",
   "@aws-sdk/client-s3": "storage/backup/s3-",

@@ -13,8 +13,8 @@ const root = join(import.meta.dirname, "..");
  * Files that may set timers, with the reason. All other code gets the time as ticks or deadlines.
  */
 const timerFiles: Readonly<Record<string, string>> = {
-  "client/real-time.ts": "real time while a test has fake timers",
-  "client/time.ts": "deadlines of calls, and renewals of locks",
+  "client/base/real-time.ts": "real time while a test has fake timers",
+  "client/base/time.ts": "deadlines of calls, and renewals of locks",
   "cluster/transport/dial.ts": "a connection attempt that takes too long",
   "cluster/transport/peer-finder.ts": "a lookup of a host name that takes too long",
   "cluster/transport/peer-link.ts": "the pause before the next attempt; evidence that comes late",
@@ -151,6 +151,8 @@ describe("A planted violation is found:", () => {
     ["server/protocols/http/app.ts", "../../node.ts"],
     ["client/client.ts", "../cluster/raft/raft.ts"],
     ["client/client.ts", "../server/base/api/errors.ts"],
+    ["client/connection/caller.ts", "../calls/keys/put.ts"],
+    ["client/index.ts", "./cli/main.ts"],
     ["server/node.ts", "../scripts/bench/main.ts"],
     ["server/node.ts", "../test/tidy.ts"],
     ["server/node.ts", "../client/client.ts"],

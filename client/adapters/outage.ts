@@ -1,7 +1,7 @@
 /** Ends the waits of a program that can go on without the cluster. */
-import { afterChange, FlotillaError } from "../errors.ts";
-import type { FlotillaClient } from "../flotilla.ts";
-import { after, now, type Timer } from "../time.ts";
+import { afterChange, FlotillaError } from "../base/errors.ts";
+import type { FlotillaClient } from "../api/flotilla.ts";
+import { after, now, type Timer } from "../base/time.ts";
 import { isOutage } from "./turns.ts";
 
 interface Wait {

@@ -1,6 +1,6 @@
 /** The entry point `flotilla/rate-limit`. */
-import { FlotillaError } from "../errors.ts";
-import type { FlotillaClient } from "../flotilla.ts";
+import { FlotillaError } from "../base/errors.ts";
+import type { FlotillaClient } from "../api/flotilla.ts";
 import { CircuitBreaker } from "./outage.ts";
 import {
   checkArguments,

@@ -1,11 +1,11 @@
 /** The entry point `flotilla/session`. */
 import type { ServerResponse } from "node:http";
-import { warnOnce } from "../calls/warnings.ts";
-import { afterChange, NotDoneError } from "../errors.ts";
-import type { FlotillaClient } from "../flotilla.ts";
-import { hasRounded, respell } from "../spelling.ts";
-import { after, milliseconds, type Duration } from "../time.ts";
-import type { Entry } from "../values.ts";
+import { warnOnce } from "../base/warnings.ts";
+import { afterChange, NotDoneError } from "../base/errors.ts";
+import type { FlotillaClient } from "../api/flotilla.ts";
+import { hasRounded, respell } from "../base/json-spelling.ts";
+import { after, milliseconds, type Duration } from "../base/time.ts";
+import type { Entry } from "../base/values.ts";
 import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
 import {
   checkArguments,

@@ -1,6 +1,6 @@
 /** Keeps the order of calls that are not awaited, as a store in memory does. */
-import { FlotillaError, NotDoneError } from "../errors.ts";
-import { now } from "../time.ts";
+import { FlotillaError, NotDoneError } from "../base/errors.ts";
+import { now } from "../base/time.ts";
 
 /** A call that waits for its result. Only the first outcome counts. */
 export interface Waiting<Call, Result> {

@@ -1,7 +1,7 @@
-import { backupCommands } from "./backup/commands.ts";
-import { namespaceCommands, shardCommands } from "./changes/commands.ts";
-import type { Input } from "./input.ts";
-import type { Connection } from "./settings.ts";
+import { backupCommands } from "./backup-commands.ts";
+import { namespaceCommands, shardCommands } from "./cluster-commands.ts";
+import type { Input } from "./base/input.ts";
+import type { Connection } from "./connect/settings.ts";
 
 /** One command, as `--help` shows it. */
 export interface CommandDescription {
@@ -86,7 +86,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "flotilla put session/42 Ada --ttl 30m",
       "date | flotilla put now",
     ],
-    load: async () => (await import("./keys.ts")).put,
+    load: async () => (await import("./keys/keys.ts")).put,
   },
   {
     usage: "get <key>",
@@ -99,7 +99,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       ...largeOption,
     },
     examples: ["flotilla get greeting", "flotilla get greeting -o json"],
-    loadLocal: async () => (await import("./get.ts")).get,
+    loadLocal: async () => (await import("./keys/get.ts")).get,
   },
   {
     usage: "ls [prefix]",
@@ -121,7 +121,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "flotilla ls session/ -o table",
       "flotilla ls log/ --reverse --limit 10",
     ],
-    load: async () => (await import("./keys.ts")).ls,
+    load: async () => (await import("./keys/keys.ts")).ls,
   },
   {
     usage: "incr <key> [by]",
@@ -129,7 +129,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     options: ttlOption,
     examples: ["flotilla incr visits", "flotilla incr visits 10"],
-    load: async () => (await import("./keys.ts")).incr,
+    load: async () => (await import("./keys/keys.ts")).incr,
   },
   {
     usage: "cas <key> <revision> [value]",
@@ -137,7 +137,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     options: emptyOption,
     examples: ["flotilla cas leader none n1"],
-    load: async () => (await import("./keys.ts")).cas,
+    load: async () => (await import("./keys/keys.ts")).cas,
   },
   {
     usage: "txn [file]",
@@ -148,7 +148,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       `echo '{"compare": [{"key": "{u1}name", "exists": false}], "success": [{"op": "put", "key": "{u1}name", "value": "Ada"}]}' | flotilla txn`,
       `echo '{"compare": [{"key": "stock", "is": ">=", "number": 0}], "success": [{"op": "increment", "key": "stock"}, {"op": "increment", "key": "deliveries"}]}' | flotilla txn`,
     ],
-    load: async () => (await import("./documents/txn.ts")).txn,
+    load: async () => (await import("./keys/txn.ts")).txn,
   },
   {
     usage: "watch [prefix]",
@@ -156,7 +156,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
     group: "Keys",
     options: { "--initial": "print the existing entries first", ...countOption, ...largeOption },
     examples: ["flotilla watch session/ --initial --count 1"],
-    load: async () => (await import("./watch.ts")).watch,
+    load: async () => (await import("./keys/watch.ts")).watch,
   },
   {
     usage: "export [prefix]",
@@ -216,7 +216,7 @@ const keyCommands: readonly (CommandDescription | LocalCommandDescription)[] = [
       "flotilla del --prefix session/ --dry-run",
       "flotilla del --prefix session/ --yes",
     ],
-    load: async () => (await import("./keys.ts")).del,
+    load: async () => (await import("./keys/keys.ts")).del,
   },
 ];
 
@@ -249,7 +249,7 @@ const coordinationCommands: readonly CommandDescription[] = [
       "flotilla lock nightly -- echo the backup runs here",
       "flotilla lock nightly --wait 5s -- sh -c 'echo fencing token: $FLOTILLA_LOCK_TOKEN'",
     ],
-    load: async () => (await import("./locks.ts")).lock,
+    load: async () => (await import("./locks/locks.ts")).lock,
   },
   {
     usage: "elect <name> [command...]",
@@ -258,14 +258,14 @@ const coordinationCommands: readonly CommandDescription[] = [
     group: "Coordination",
     options: lockOptions,
     examples: ["flotilla elect scheduler -- echo this machine leads"],
-    load: async () => (await import("./locks.ts")).elect,
+    load: async () => (await import("./locks/locks.ts")).elect,
   },
   {
     usage: "locks [prefix]",
     summary: "list the locks that are held, and by whom",
     group: "Coordination",
     examples: ["flotilla locks"],
-    load: async () => (await import("./locks.ts")).locks,
+    load: async () => (await import("./locks/locks.ts")).locks,
   },
 ];
 
@@ -285,7 +285,7 @@ const queueCommands: readonly CommandDescription[] = [
       "flotilla enqueue mail/ 'remind ada' --delay 2h",
       "flotilla enqueue mail/ 'greet bob'",
     ],
-    load: async () => (await import("./queues.ts")).enqueue,
+    load: async () => (await import("./queues/queues.ts")).enqueue,
   },
   {
     usage: "work <prefix> <command...>",
@@ -308,7 +308,7 @@ const queueCommands: readonly CommandDescription[] = [
       "flotilla work '{mail}jobs/' --count 1 -- cat",
       "flotilla work mail/ --attempts 2 --backoff 100ms --failed mail-failed/ --count 1 -- false",
     ],
-    load: async () => (await import("./work.ts")).work,
+    load: async () => (await import("./queues/work.ts")).work,
   },
   {
     usage: "queue <prefix>",
@@ -319,7 +319,7 @@ const queueCommands: readonly CommandDescription[] = [
       "--limit <n>": "list at most this number of jobs (1000 in a table)",
     },
     examples: ["flotilla queue mail/", "flotilla queue mail-failed/ --jobs"],
-    load: async () => (await import("./queues.ts")).queue,
+    load: async () => (await import("./queues/queues.ts")).queue,
   },
   {
     usage: "requeue <from> <to>",
@@ -330,7 +330,7 @@ const queueCommands: readonly CommandDescription[] = [
       "flotilla requeue mail-failed/ mail/ --job mail-failed/17",
       "flotilla requeue mail-failed/ mail/",
     ],
-    load: async () => (await import("./queues.ts")).requeue,
+    load: async () => (await import("./queues/queues.ts")).requeue,
   },
 ];
 
@@ -385,7 +385,7 @@ const clusterCommands: readonly CommandDescription[] = [
     group: "Cluster",
     options: countOption,
     examples: ["flotilla events --count 1"],
-    load: async () => (await import("./events.ts")).events,
+    load: async () => (await import("./health/events.ts")).events,
   },
   {
     usage: "bench",
@@ -397,7 +397,7 @@ const clusterCommands: readonly CommandDescription[] = [
       "--size <bytes>": "size of a value (100)",
     },
     examples: ["flotilla bench --duration 200ms"],
-    load: async () => (await import("./bench.ts")).bench,
+    load: async () => (await import("./keys/bench.ts")).bench,
   },
   {
     usage: "compact [node...]",
@@ -426,7 +426,7 @@ const changeCommands: readonly CommandDescription[] = [
     group: "Changes of the cluster",
     options: vacateOptions,
     examples: ["flotilla drain --machine n2 --dry-run", "flotilla drain n2"],
-    load: async () => (await import("./jobs.ts")).drain,
+    load: async () => (await import("./changes/nodes.ts")).drain,
   },
   {
     usage: "undrain [node]",
@@ -434,7 +434,7 @@ const changeCommands: readonly CommandDescription[] = [
     group: "Changes of the cluster",
     options: machineOption,
     examples: ["flotilla undrain n2"],
-    load: async () => (await import("./jobs.ts")).undrain,
+    load: async () => (await import("./changes/nodes.ts")).undrain,
   },
   {
     usage: "can-stop [node...]",
@@ -442,14 +442,14 @@ const changeCommands: readonly CommandDescription[] = [
     group: "Changes of the cluster",
     options: { "--machine <name>": "ask for all nodes of this machine" },
     examples: ["flotilla can-stop n2", "flotilla can-stop --machine n2"],
-    load: async () => (await import("./jobs.ts")).canStop,
+    load: async () => (await import("./changes/nodes.ts")).canStop,
   },
   {
     usage: "transfer <shard> <node>",
     summary: "make a node the leader of a shard or a namespace; it must have a replica",
     group: "Changes of the cluster",
     examples: ["flotilla transfer 0 n1"],
-    load: async () => (await import("./jobs.ts")).transfer,
+    load: async () => (await import("./changes/nodes.ts")).transfer,
   },
   {
     usage: "remove [node]",
@@ -457,21 +457,21 @@ const changeCommands: readonly CommandDescription[] = [
     group: "Changes of the cluster",
     options: vacateOptions,
     examples: ["flotilla remove n2"],
-    load: async () => (await import("./jobs.ts")).remove,
+    load: async () => (await import("./changes/nodes.ts")).remove,
   },
   {
     usage: "jobs [id]",
     summary: "list the changes of the cluster, or follow one until it ends",
     group: "Changes of the cluster",
     examples: ["flotilla jobs", "flotilla jobs 1"],
-    load: async () => (await import("./jobs.ts")).jobs,
+    load: async () => (await import("./changes/nodes.ts")).jobs,
   },
   {
     usage: "cancel <job>",
     summary: "cancel a change; finished moves stay",
     group: "Changes of the cluster",
     examples: ["flotilla cancel 1"],
-    load: async () => (await import("./jobs.ts")).cancel,
+    load: async () => (await import("./changes/nodes.ts")).cancel,
   },
   {
     usage: "recover plan",
@@ -522,21 +522,21 @@ const accessCommands: readonly CommandDescription[] = [
       "flotilla role put app app/=read,write,watch config/=read",
       "flotilla role put monitoring metrics",
     ],
-    load: async () => (await import("./access.ts")).putRole,
+    load: async () => (await import("./access/access.ts")).putRole,
   },
   {
     usage: "role list",
     summary: "list all roles except admin, which may do everything",
     group: "Users",
     examples: ["flotilla role list"],
-    load: async () => (await import("./access.ts")).listRoles,
+    load: async () => (await import("./access/access.ts")).listRoles,
   },
   {
     usage: "user put <name> [roles...]",
     summary: "create a user, or replace its roles",
     group: "Users",
     examples: ["flotilla user put shop app"],
-    load: async () => (await import("./access.ts")).putUser,
+    load: async () => (await import("./access/access.ts")).putUser,
   },
   {
     usage: "user limit <name>",
@@ -551,35 +551,35 @@ const accessCommands: readonly CommandDescription[] = [
       "flotilla user limit shop --operations 2000 --bytes 20MiB",
       "flotilla user limit shop --remove",
     ],
-    load: async () => (await import("./access.ts")).limitUser,
+    load: async () => (await import("./access/access.ts")).limitUser,
   },
   {
     usage: "login add <user> <issuer> <claims...>",
     summary: "let JWTs of an issuer act for a user, if they have all claims: NAME=VALUE",
     group: "Users",
     examples: ["flotilla login add shop corp groups=platform"],
-    load: async () => (await import("./access.ts")).addLogin,
+    load: async () => (await import("./access/access.ts")).addLogin,
   },
   {
     usage: "login list [user]",
     summary: "list the login rules of a user, or of all users",
     group: "Users",
     examples: ["flotilla login list"],
-    load: async () => (await import("./access.ts")).listLogins,
+    load: async () => (await import("./access/access.ts")).listLogins,
   },
   {
     usage: "login delete <user> <id>",
     summary: "delete a login rule; its watches and waits end at once",
     group: "Users",
     examples: ["flotilla login delete shop 1"],
-    load: async () => (await import("./access.ts")).deleteLogin,
+    load: async () => (await import("./access/access.ts")).deleteLogin,
   },
   {
     usage: "user list",
     summary: "list all users",
     group: "Users",
     examples: ["flotilla user list"],
-    load: async () => (await import("./access.ts")).listUsers,
+    load: async () => (await import("./access/access.ts")).listUsers,
   },
   {
     usage: "token create <user>",
@@ -587,42 +587,42 @@ const accessCommands: readonly CommandDescription[] = [
     group: "Users",
     options: { "--ttl <duration>": "time after which the token expires, such as 90d" },
     examples: ["flotilla token create shop --ttl 90d > shop.token"],
-    load: async () => (await import("./access.ts")).createToken,
+    load: async () => (await import("./access/access.ts")).createToken,
   },
   {
     usage: "user show <name>",
     summary: "show a user with its roles, tokens, login rules and limit",
     group: "Users",
     examples: ["flotilla user show shop"],
-    load: async () => (await import("./access.ts")).showUser,
+    load: async () => (await import("./access/access.ts")).showUser,
   },
   {
     usage: "token revoke <user> <id>",
     summary: "revoke a token; its watches and waits end at once",
     group: "Users",
     examples: ["flotilla token revoke shop 1"],
-    load: async () => (await import("./access.ts")).revokeToken,
+    load: async () => (await import("./access/access.ts")).revokeToken,
   },
   {
     usage: "user delete <name>",
     summary: "delete a user with its tokens, login rules and limit",
     group: "Users",
     examples: ["flotilla user delete shop"],
-    load: async () => (await import("./access.ts")).deleteUser,
+    load: async () => (await import("./access/access.ts")).deleteUser,
   },
   {
     usage: "role delete <name>",
     summary: "delete a role that no user has",
     group: "Users",
     examples: ["flotilla role delete app"],
-    load: async () => (await import("./access.ts")).deleteRole,
+    load: async () => (await import("./access/access.ts")).deleteRole,
   },
   {
     usage: "whoami",
     summary: "show your user and your permissions",
     group: "Users",
     examples: ["flotilla whoami"],
-    load: async () => (await import("./access.ts")).whoami,
+    load: async () => (await import("./access/access.ts")).whoami,
   },
 ];
 
@@ -636,7 +636,7 @@ const localCommands: readonly LocalCommandDescription[] = [
       "flotilla context home",
       "flotilla context",
     ],
-    loadLocal: async () => (await import("./contexts.ts")).context,
+    loadLocal: async () => (await import("./connect/contexts.ts")).context,
   },
 ];
 

@@ -1,8 +1,8 @@
 import { Command, CommanderError, Option } from "commander";
 import { commands, commonOptions, families, programs } from "./commands.ts";
-import { describeFailure, exitCodes, isUnchanged } from "./failure.ts";
-import { checkEncoding, Input, UsageError } from "./input.ts";
-import { finishOutput, formatOf, note, print, watchOutput } from "./output.ts";
+import { describeFailure, exitCodes, isUnchanged } from "./base/failure.ts";
+import { checkEncoding, Input, UsageError } from "./base/input.ts";
+import { finishOutput, formatOf, note, print, watchOutput } from "./base/output.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 
@@ -67,7 +67,7 @@ async function runCommand(input: Input, description: (typeof commands)[number]):
     const run = await description.loadLocal();
     return run(input);
   }
-  const { connectTo } = await import("./settings.ts");
+  const { connectTo } = await import("./connect/settings.ts");
   const connection = await connectTo(input);
   try {
     const run = await description.load();

@@ -3,8 +3,8 @@ import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { resetPipes } from "../../cluster/daemon/exit.ts";
 import { commonOptions, type Program } from "./commands.ts";
-import { checkPassedPaths } from "./descriptors.ts";
-import { Exit, exitCodes } from "./failure.ts";
+import { checkPassedPaths } from "./base/descriptors.ts";
+import { Exit, exitCodes } from "./base/failure.ts";
 
 /** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
 const nodeVersionMin = 22;

@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { ringOf } from "../../client/wire.ts";
+import { ringOf } from "../../client/connection/http/wire.ts";
 import type { ClusterBody, ShardBody } from "../../cluster/health/cluster-body.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import type { Load } from "./measure.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { Etcd3 } from "etcd3";
-import { readPassword } from "../../client/cli/documents/credentials.ts";
+import { readPassword } from "../../client/cli/connect/credentials.ts";
 import { openTarget } from "../../storage/backup/open-target.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { contextsIn, runFlotilla } from "../support/command.ts";

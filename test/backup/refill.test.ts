@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Input } from "../../client/cli/input.ts";
+import { Input } from "../../client/cli/base/input.ts";
 import { refillOfMoved, refillOfShards } from "../../client/cli/recovery/refill.ts";
 import { lostKeysOf } from "../../client/cli/restore/lost-keys.ts";
 import { recoveryPlanSchema } from "../../cluster/documents/backups.ts";

@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { STATUS_CODES } from "node:http";
 import { test, type TestContext } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { Caller } from "../../client/caller.ts";
-import { FetchTransport } from "../../client/fetch-transport.ts";
-import { FlotillaClient } from "../../client/flotilla.ts";
-import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
+import { Caller } from "../../client/connection/caller.ts";
+import { FetchTransport } from "../../client/connection/transport/fetch-transport.ts";
+import { FlotillaClient } from "../../client/api/flotilla.ts";
+import type { HttpAnswer, HttpRequest } from "../../client/connection/transport/transport.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 
 /** A fault that lasts for a while. */

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { timeOfDay } from "../../client/queues/job.ts";
-import { Caller } from "../../client/caller.ts";
-import { FetchTransport } from "../../client/fetch-transport.ts";
-import { FlotillaClient } from "../../client/flotilla.ts";
-import type { HttpRequest } from "../../client/transport.ts";
+import { timeOfDay } from "../../client/recipes/queues/job.ts";
+import { Caller } from "../../client/connection/caller.ts";
+import { FetchTransport } from "../../client/connection/transport/fetch-transport.ts";
+import { FlotillaClient } from "../../client/api/flotilla.ts";
+import type { HttpRequest } from "../../client/connection/transport/transport.ts";
 
 const taken = { key: "q/1", token: "2", record: { value: "job", revision: "1" }, state: "waiting" };
 

@@ -1,9 +1,9 @@
 // A client never works with a cluster to which none of its given addresses leads.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { Endpoints } from "../../client/endpoints.ts";
+import { Endpoints } from "../../client/connection/nodes/endpoints.ts";
 import { Flotilla } from "../../client/index.ts";
-import { ConnectError } from "../../client/transport.ts";
+import { ConnectError } from "../../client/connection/transport/transport.ts";
 import { freePorts } from "../support/cluster.ts";
 import { startNode, untilLearned } from "./scripted-members.ts";
 

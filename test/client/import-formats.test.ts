@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { describe, test } from "node:test";
 import fc from "fast-check";
-import { readItems, type FileFormat } from "../../client/cli/transfer/formats.ts";
-import type { Item } from "../../client/cli/transfer/items.ts";
-import { JsonReader } from "../../client/cli/transfer/json-reader.ts";
+import { readItems, type FileFormat } from "../../client/cli/formats/formats.ts";
+import type { Item } from "../../client/cli/formats/items.ts";
+import { JsonReader } from "../../client/cli/formats/json-reader.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
 async function read(content: string | Buffer, format?: FileFormat, mayBePartial = false) {

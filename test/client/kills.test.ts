@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Caller } from "../../client/caller.ts";
-import { FlotillaClient } from "../../client/flotilla.ts";
-import { NodeTransport } from "../../client/node-transport.ts";
-import type { HttpAnswer, HttpRequest } from "../../client/transport.ts";
+import { Caller } from "../../client/connection/caller.ts";
+import { FlotillaClient } from "../../client/api/flotilla.ts";
+import { NodeTransport } from "../../client/connection/transport/node-transport.ts";
+import type { HttpAnswer, HttpRequest } from "../../client/connection/transport/transport.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";

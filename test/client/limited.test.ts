@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
-import { describeFailure, exitCodes } from "../../client/cli/failure.ts";
+import { describeFailure, exitCodes } from "../../client/cli/base/failure.ts";
 import { Flotilla, hasCode, NotDoneError } from "../../client/index.ts";
 import { answers, put, sends, startScriptedNode, type Step } from "./scripted-node.ts";
 

@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, type AddressInfo } from "node:net";
 import { describe, test, type TestContext } from "node:test";
-import { Caller } from "../../client/caller.ts";
+import { Caller } from "../../client/connection/caller.ts";
 import { Flotilla, NotDoneError, OutcomeUnknownError } from "../../client/index.ts";
-import { NodeTransport } from "../../client/node-transport.ts";
+import { NodeTransport } from "../../client/connection/transport/node-transport.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
 import {

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { PageSize } from "../../client/calls/page-size.ts";
-import { pagesOf } from "../../client/calls/pages.ts";
-import { Endpoints } from "../../client/endpoints.ts";
+import { PageSize } from "../../client/calls/keys/page-size.ts";
+import { pagesOf } from "../../client/calls/keys/pages.ts";
+import { Endpoints } from "../../client/connection/nodes/endpoints.ts";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
 import { answers, breaksOff, startScriptedNode } from "./scripted-node.ts";
 

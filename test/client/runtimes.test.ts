@@ -5,8 +5,8 @@ import { test, type TestContext } from "node:test";
 import { runInNewContext } from "node:vm";
 import { MessagePort } from "node:worker_threads";
 import { Flotilla } from "../../client/index.ts";
-import { afterRealTime } from "../../client/real-time.ts";
-import { after, soon } from "../../client/time.ts";
+import { afterRealTime } from "../../client/base/real-time.ts";
+import { after, soon } from "../../client/base/time.ts";
 import { connectionFault } from "../../cluster/diagnosis/connection.ts";
 
 /** Replaces a member until the test ends. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { decodeStream, decodeText } from "../../client/cli/text-file.ts";
+import { decodeStream, decodeText } from "../../client/cli/base/text-file.ts";
 
 const text = `{"key":"größe"}\r\n\r\n${"€ 😀 \ufeff \ufffd\n".repeat(20)}`;
 const littleEndian = (each: string) => Buffer.from(each, "utf16le");

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { after, now } from "../../client/time.ts";
+import { after, now } from "../../client/base/time.ts";
 
 const wait = (ms: number) => new Promise<void>((resolve) => after(ms, resolve));
 

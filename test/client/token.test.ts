@@ -3,7 +3,7 @@ import { renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { setImmediate, setTimeout } from "node:timers/promises";
-import { tokenOf } from "../../client/cli/documents/credentials.ts";
+import { tokenOf } from "../../client/cli/connect/credentials.ts";
 import { Flotilla, hasCode, NotDoneError, tokenFile, type WatchEvent } from "../../client/index.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 import { answers, refuses, startScriptedNode, type Step } from "./scripted-node.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import type { Item } from "../../client/cli/transfer/items.ts";
+import type { Item } from "../../client/cli/formats/items.ts";
 import { Pass, type PassOptions } from "../../client/cli/transfer/pass.ts";
 
 /** Imports keys. Each batch ends when no more can be sent, the newest first. */

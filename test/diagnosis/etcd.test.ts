@@ -6,7 +6,7 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import { Input } from "../../client/cli/input.ts";
+import { Input } from "../../client/cli/base/input.ts";
 import { Gateway } from "../../client/cli/transfer/etcd/gateway.ts";
 import { startShell } from "../client/input/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";

@@ -68,5 +68,9 @@ test("each shipped program that can send requests chooses its agent", async () =
   }
   assert.ok(senders.length >= 7, JSON.stringify(senders));
   const others = senders.filter(({ hasAgent }) => !hasAgent).map(({ path }) => path);
-  assert.deepEqual(others, ["client/fetch-transport.ts"], "only browsers need fetch");
+  assert.deepEqual(
+    others,
+    ["client/connection/transport/fetch-transport.ts"],
+    "only browsers need fetch",
+  );
 });

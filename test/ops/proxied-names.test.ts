@@ -3,7 +3,7 @@ import type { IncomingMessage } from "node:http";
 import { describe, test, type TestContext } from "node:test";
 import fc from "fast-check";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
-import * as wire from "../../client/wire.ts";
+import * as wire from "../../client/connection/http/wire.ts";
 import { startServer } from "../server/support.ts";
 import { limits } from "../support/limits.ts";
 import { fuzzParameters } from "../support/seed.ts";

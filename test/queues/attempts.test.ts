@@ -10,7 +10,7 @@ import {
   type Job,
   type WorkOptions,
 } from "../../client/index.ts";
-import { errorText } from "../../client/queues/error-text.ts";
+import { errorText } from "../../client/recipes/queues/error-text.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { startShell } from "../client/input/shell.ts";
 import { startCluster } from "../support/cluster.ts";

@@ -10,7 +10,7 @@ import type * as Errors from "../../server/base/api/errors.ts";
 import type * as MetricsModule from "../../server/telemetry/metrics.ts";
 import type * as Config from "../../server/base/config/config.ts";
 import type * as Commands from "../../client/cli/commands.ts";
-import type * as Failure from "../../client/cli/failure.ts";
+import type * as Failure from "../../client/cli/base/failure.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -167,7 +167,10 @@ export class Checkout {
   async #addCommands(surface: Surface): Promise<void> {
     const { commands, commonOptions, programs } =
       await this.#import<typeof Commands>("client/cli/commands.ts");
-    const { exitCodes } = await this.#import<typeof Failure>("client/cli/failure.ts");
+    const { exitCodes } = await this.#import<typeof Failure>(
+      "client/cli/base/failure.ts",
+      "client/cli/failure.ts",
+    );
     const addOptions = (place: string, options: object = {}): void => {
       for (const flags of Object.keys(options)) {
         const type = flags.includes("<") ? ["string"] : flags.includes("[") ? both : ["absent"];

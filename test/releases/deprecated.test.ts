@@ -5,7 +5,7 @@ import { promisify } from "node:util";
 import type { InjectOptions } from "fastify";
 import { startsNode } from "../../client/cli/programs.ts";
 import { Flotilla } from "../../client/index.ts";
-import { currentNamesOnly } from "../../client/wire.ts";
+import { currentNamesOnly } from "../../client/connection/http/wire.ts";
 import { Budget } from "../../server/base/budget/budget.ts";
 import { defaultConfig, readConfig } from "../../server/base/config/config.ts";
 import { deprecationWarnings } from "../../server/base/config/deprecated.ts";

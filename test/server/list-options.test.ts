@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import type { Entry } from "../../client/values.ts";
-import { type Document, entryOf } from "../../client/wire.ts";
+import type { Entry } from "../../client/base/values.ts";
+import { type Document, entryOf } from "../../client/connection/http/wire.ts";
 import { Prng } from "../support/prng.ts";
 import { seed } from "../support/seed.ts";
 import { make } from "../support/shard-harness.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
-import { currentNamesOnly } from "../../client/wire.ts";
+import { currentNamesOnly } from "../../client/connection/http/wire.ts";
 import { limits } from "../support/limits.ts";
 import { readEvents } from "../support/sse.ts";
 import { startServer, type TestServer } from "./support.ts";

@@ -23,7 +23,7 @@ export function environmentIn(folder: string) {
 
 /** Returns variables with which the command takes these four ports for 8080 to 8083. */
 export function localPortsAt([usual, ...dev]: readonly number[]) {
-  const source = import.meta.resolve("../../client/cli/local-nodes.ts");
+  const source = import.meta.resolve("../../client/cli/connect/local-nodes.ts");
   const code = `import { devPorts } from "${source}"; devPorts.splice(0, 3, ${dev.join()});`;
   return {
     FLOTILLA_HTTP_PORT: String(usual),

@@ -7,7 +7,7 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { NodeTransport } from "../../client/node-transport.ts";
+import { NodeTransport } from "../../client/connection/transport/node-transport.ts";
 import { parseCertificate } from "../../cluster/transport/certificate.ts";
 import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { temporaryDirectory } from "../support/temporary.ts";

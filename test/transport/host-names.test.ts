@@ -9,7 +9,7 @@ import {
   type Socket,
 } from "node:net";
 import { test, type TestContext } from "node:test";
-import { NodeTransport } from "../../client/node-transport.ts";
+import { NodeTransport } from "../../client/connection/transport/node-transport.ts";
 import type { GrpcTransport } from "../../cluster/transport/grpc-transport.ts";
 import { PeerFinder } from "../../cluster/transport/peer-finder.ts";
 import { combined, probe } from "../../cluster/transport/probe.ts";

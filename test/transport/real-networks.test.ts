@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { promisify } from "node:util";
 import { Flotilla } from "../../client/index.ts";
-import { NodeTransport } from "../../client/node-transport.ts";
+import { NodeTransport } from "../../client/connection/transport/node-transport.ts";
 import { writeCertificates } from "../../scripts/lib/certificate-folders.ts";
 import type { LocalClusterOptions } from "../../scripts/lib/local-cluster.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";

@@ -1,11 +1,13 @@
+import { ArchiveRefusal } from "../../../storage/backup/failure.ts";
 import { readKeyFile, type BackupKey } from "../../../storage/backup/encryption.ts";
 import { listFolder, shellWord, type ShowTarget } from "../../../storage/backup/hints.ts";
 import { mistakeIn, openTarget } from "../../../storage/backup/open-target.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
-import { checkedPath } from "../descriptors.ts";
-import { UsageError, type Input } from "../input.ts";
-import { note } from "../output.ts";
+import { checkedPath } from "../base/descriptors.ts";
+import { exitCodes, refusal } from "../base/failure.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { note } from "../base/output.ts";
 
 const keyVariable = "FLOTILLA_BACKUP_KEY_FILE";
 
@@ -68,4 +70,11 @@ export async function openBackup(
     target,
     backup: await readBackup(target, { key: await keyOf(input), show: commandFor(verb) }),
   };
+}
+
+/** Gives an `ArchiveRefusal` its exit code. Returns any other error as it is. */
+export function asExit(error: unknown): unknown {
+  return error instanceof ArchiveRefusal
+    ? refusal(error.message, error.kind === "ambiguous" ? exitCodes.usage : exitCodes.notFound)
+    : error;
 }

@@ -1,8 +1,8 @@
 import { counted } from "../../../cluster/plural.ts";
-import type { Caller, CallOptions } from "../../caller.ts";
-import { backupStatus, type BackupStatus } from "../../calls/backups.ts";
-import { FlotillaError } from "../../errors.ts";
-import { print, sizeText, timeText } from "../output.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { backupStatus, type BackupStatus } from "../../calls/admin/backups.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import { print, sizeText, timeText } from "../base/output.ts";
 
 /** Returns the state of backups, or null if no node tells it, as in an older release. */
 export function readBackups(caller: Caller, options?: CallOptions): Promise<BackupStatus | null> {

@@ -11,10 +11,18 @@ import {
   type InventoryItem,
   takeInventory,
 } from "../../../storage/backup/inventory.ts";
-import { storedBackupsDocument } from "../../calls/backups.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import { type Input, UsageError } from "../input.ts";
-import { formatOf, note, print, printJson, printTable, sizeText, timeText } from "../output.ts";
+import { storedBackupsDocument } from "../../calls/admin/backups.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { type Input, UsageError } from "../base/input.ts";
+import {
+  formatOf,
+  note,
+  print,
+  printJson,
+  printTable,
+  sizeText,
+  timeText,
+} from "../base/output.ts";
 import { commandFor, targetOf } from "./arguments.ts";
 
 type Listed = Inventory & { readonly target: string };
@@ -81,7 +89,7 @@ async function readTarget(input: Input): Promise<Listed> {
 }
 
 async function askCluster(input: Input): Promise<Listed> {
-  const { caller, client } = await (await import("../settings.ts")).connectTo(input);
+  const { caller, client } = await (await import("../connect/settings.ts")).connectTo(input);
   const document = await storedBackupsDocument(caller).finally(() => client.close());
   if (document["target"] === null) {
     throw new UsageError("the node has no --backup-target: name the directory or s3://bucket/path");

@@ -1,4 +1,4 @@
-import { UsageError } from "../input.ts";
+import { UsageError } from "../base/input.ts";
 import { localZone } from "./zone.ts";
 
 const unitsMs: Readonly<Record<string, number>> = {

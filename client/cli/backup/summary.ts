@@ -1,8 +1,8 @@
 import { counted } from "../../../cluster/plural.ts";
 import { contentsOf, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
 import type { Target } from "../../../storage/backup/target.ts";
-import type { Input } from "../input.ts";
-import { formatOf, print, printJson, sizeText, timeText } from "../output.ts";
+import type { Input } from "../base/input.ts";
+import { formatOf, print, printJson, sizeText, timeText } from "../base/output.ts";
 
 const dayMs = 86_400_000;
 

@@ -7,15 +7,15 @@ import { acceptingLoss, partialManifestFile } from "../../../storage/backup/part
 import { BackupAborted } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
-import type { Caller } from "../../caller.ts";
-import { FlotillaError } from "../../errors.ts";
-import { jsonBody } from "../../wire.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import { jsonBody } from "../../connection/http/wire.ts";
+import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
-import type { Input } from "../input.ts";
-import { note } from "../output.ts";
-import { startProgress } from "../progress.ts";
-import type { Connection } from "../settings.ts";
+import type { Input } from "../base/input.ts";
+import { note } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
+import type { Connection } from "../connect/settings.ts";
 import { keyOf, targetOf } from "./arguments.ts";
 import { printSummary } from "./summary.ts";
 

@@ -1,8 +1,8 @@
 import { shellWord } from "../../../storage/backup/hints.ts";
-import type { Caller } from "../../caller.ts";
-import { sleep } from "../../time.ts";
-import { contextMembers } from "../documents/context-file.ts";
-import type { Input } from "../input.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { sleep } from "../../base/time.ts";
+import { contextMembers } from "../connect/context-file.ts";
+import type { Input } from "../base/input.ts";
 import { commandFor } from "./arguments.ts";
 import { readBackups } from "./history.ts";
 

@@ -19,9 +19,9 @@ import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { lostStartOf } from "../../../storage/backup/timeline.ts";
-import type { Input } from "../input.ts";
-import { note, report } from "../output.ts";
-import { startProgress } from "../progress.ts";
+import type { Input } from "../base/input.ts";
+import { note, report } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
 import { keyOf, openBackup, targetOf } from "./arguments.ts";
 import { printSummary } from "./summary.ts";
 

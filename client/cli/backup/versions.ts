@@ -28,15 +28,21 @@ import { openTarget } from "../../../storage/backup/open-target.ts";
 import { readBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { ChangeRecord } from "../../../storage/backup/segment-records.ts";
-import type { Entry } from "../../values.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import { keyArgument } from "../get.ts";
-import { type Input, UsageError } from "../input.ts";
-import { entryJson, formatOf, keyText, note, printTable, valueText, write } from "../output.ts";
-import { startProgress } from "../progress.ts";
-import { asExit } from "../restore/point.ts";
-import { entryOf } from "../transfer/backup-entries.ts";
-import { keyOf } from "./arguments.ts";
+import type { Entry } from "../../base/values.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { type Input, UsageError, keyArgument } from "../base/input.ts";
+import {
+  entryJson,
+  formatOf,
+  keyText,
+  note,
+  printTable,
+  valueText,
+  write,
+} from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
+import { entryOf } from "../formats/backup-entries.ts";
+import { keyOf, asExit } from "./arguments.ts";
 import { parseMoment } from "./moment.ts";
 
 /**

@@ -1,12 +1,12 @@
-import { type Caller, callJson } from "../../caller.ts";
-import { hasEnded } from "../../calls/cluster-jobs.ts";
-import { sleep } from "../../time.ts";
-import { jobPath } from "../../wire.ts";
-import { advised, explainingSignals } from "../advice.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { formatOf, note, print, printJson, report } from "../output.ts";
-import { startProgress } from "../progress.ts";
+import { type Caller, callJson } from "../../connection/caller.ts";
+import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
+import { sleep } from "../../base/time.ts";
+import { jobPath } from "../../connection/http/wire.ts";
+import { advised, explainingSignals } from "../base/advice.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { formatOf, note, print, printJson, report } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
 import { endText, jobOf, movesArcs, planLines, type PrintedJob } from "./job-text.ts";
 
 const pollMs = 500;

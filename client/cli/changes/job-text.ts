@@ -1,9 +1,9 @@
 import { jobSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { counted } from "../../../cluster/plural.ts";
-import { clusterJobOf, type ClusterJob } from "../../calls/cluster-jobs.ts";
-import type { Document } from "../../wire.ts";
-import { sizeText } from "../output.ts";
+import { clusterJobOf, type ClusterJob } from "../../calls/admin/cluster-jobs.ts";
+import type { Document } from "../../connection/http/wire.ts";
+import { sizeText } from "../base/output.ts";
 
 /** A job with the JSON that `-o json` prints. */
 export interface PrintedJob extends ClusterJob {

@@ -1,6 +1,6 @@
-import { UsageError, type Input } from "../input.ts";
-import { formatOf, print, printJson, report } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { formatOf, print, printJson, report } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** Prints the leader zones, or `auto` if there are none. */
 export async function show(input: Input, { client }: Connection): Promise<void> {

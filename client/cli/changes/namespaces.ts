@@ -1,10 +1,18 @@
 import { namespaceSchema } from "../../../cluster/documents/resources.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
-import { deleteNamespace, type NamespaceInfo } from "../../calls/namespaces.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import { durationOf, type Input, UsageError } from "../input.ts";
-import { formatOf, note, printJson, printTable, report, sizeText, timeText } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import { deleteNamespace, type NamespaceInfo } from "../../calls/admin/namespaces.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { durationOf, type Input, UsageError } from "../base/input.ts";
+import {
+  formatOf,
+  note,
+  printJson,
+  printTable,
+  report,
+  sizeText,
+  timeText,
+} from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** Creates a namespace, or changes its settings. */
 export async function create(input: Input, { client }: Connection): Promise<void> {

@@ -1,11 +1,11 @@
 import { jobLimits } from "../../../cluster/sharding/jobs.ts";
-import type { Caller } from "../../caller.ts";
-import { startChange, type ClusterChange } from "../../calls/cluster-admin.ts";
-import { askCluster } from "../../calls/cluster-view.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import { UsageError, type Input } from "../input.ts";
-import { formatOf, note, print, printJson } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { startChange, type ClusterChange } from "../../calls/admin/cluster-admin.ts";
+import { askCluster } from "../../calls/admin/cluster-view.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { formatOf, note, print, printJson } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 import { runJobs } from "./follow.ts";
 import { changeText, jobOf } from "./job-text.ts";
 

@@ -1,8 +1,8 @@
-import { compact as compactNodes, type Compaction } from "../../calls/compaction.ts";
-import { describeFailure, Exit } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { formatOf, printJson, printTable, sizeText } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import { compact as compactNodes, type Compaction } from "../../calls/admin/compaction.ts";
+import { describeFailure, Exit } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { formatOf, printJson, printTable, sizeText } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 const clearLine = "\r\x1b[K";
 

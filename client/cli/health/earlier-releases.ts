@@ -4,12 +4,12 @@ import {
   type NodeFacts,
   supports,
 } from "../../../cluster/health/state.ts";
-import type { Caller, CallOptions } from "../../caller.ts";
-import { ClusterAdmin } from "../../calls/cluster-admin.ts";
-import { hasEnded } from "../../calls/cluster-jobs.ts";
-import type { ClusterHealth } from "../../calls/health.ts";
-import { textOf } from "../../values.ts";
-import { paths } from "../../wire.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { ClusterAdmin } from "../../calls/admin/cluster-admin.ts";
+import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
+import type { ClusterHealth } from "../../calls/admin/health.ts";
+import { textOf } from "../../base/values.ts";
+import { paths } from "../../connection/http/wire.ts";
 import { readBackups } from "../backup/history.ts";
 
 /** Time that a node has for its metrics. */

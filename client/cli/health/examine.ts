@@ -1,9 +1,9 @@
 import type { ClusterState, Evidence } from "../../../cluster/health/state.ts";
 import { type Finding, judge, type Verdict, verdictOf } from "../../../cluster/health/verdict.ts";
 import { badLinkCounts, unreachedBy, type View } from "../../../cluster/health/views.ts";
-import type { Caller, CallOptions } from "../../caller.ts";
-import { type ClusterHealth, healthOf, healthPath } from "../../calls/health.ts";
-import { mark } from "../output.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { type ClusterHealth, healthOf, healthPath } from "../../calls/admin/health.ts";
+import { mark } from "../base/output.ts";
 import { readEvidence } from "./earlier-releases.ts";
 import { readCluster } from "./state.ts";
 

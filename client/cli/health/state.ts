@@ -6,9 +6,9 @@ import {
   type View,
   withLoads,
 } from "../../../cluster/health/views.ts";
-import { type Caller, callJson, type CallOptions } from "../../caller.ts";
-import { hasCode } from "../../errors.ts";
-import { paths } from "../../wire.ts";
+import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
+import { hasCode } from "../../base/errors.ts";
+import { paths } from "../../connection/http/wire.ts";
 import { survey } from "./survey.ts";
 
 /**

@@ -6,16 +6,16 @@ import {
   type ReportedNode,
   supports,
 } from "../../../cluster/health/state.ts";
-import { type Caller, callJson } from "../../caller.ts";
-import type { BackupStatus } from "../../calls/backups.ts";
-import { FlotillaError } from "../../errors.ts";
-import { now, sleep } from "../../time.ts";
-import { keyOf, paths, placePath, text } from "../../wire.ts";
+import { type Caller, callJson } from "../../connection/caller.ts";
+import type { BackupStatus } from "../../calls/admin/backups.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import { now, sleep } from "../../base/time.ts";
+import { keyOf, paths, placePath, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
+import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
 import { readCluster } from "./state.ts";
-import { type Input, UsageError } from "../input.ts";
+import { type Input, UsageError } from "../base/input.ts";
 import {
   bold,
   formatOf,
@@ -26,8 +26,8 @@ import {
   printTable,
   sizeText,
   timeText,
-} from "../output.ts";
-import type { Connection } from "../settings.ts";
+} from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** Time for which `--wait` waits without `--timeout`. */
 const waitMs = 10 * 60_000;

@@ -1,9 +1,9 @@
 import { messageOf } from "../../../cluster/errors.ts";
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import type { NodeAnswers, View } from "../../../cluster/health/views.ts";
-import type { Caller, CallOptions } from "../../caller.ts";
-import { askAnyNode } from "../../calls/cluster-view.ts";
-import { paths } from "../../wire.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { askAnyNode } from "../../calls/admin/cluster-view.ts";
+import { paths } from "../../connection/http/wire.ts";
 
 /**
  * Time that a node has for its answer. It equals the silence after which nodes report a peer as not

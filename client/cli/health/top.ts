@@ -1,10 +1,10 @@
 import type { ClusterState, ReportedNode } from "../../../cluster/health/state.ts";
-import { after } from "../../time.ts";
+import { after } from "../../base/time.ts";
 import { examinationText, examine } from "./examine.ts";
 import { readCluster } from "./state.ts";
-import type { Input } from "../input.ts";
-import { bold, formatOf, mark, sizeText, tableText, write } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import type { Input } from "../base/input.ts";
+import { bold, formatOf, mark, sizeText, tableText, write } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 const shardsShown = 10;
 

@@ -1,8 +1,8 @@
 import { usageSchema } from "../../../cluster/documents/usage.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
-import type { Input } from "../input.ts";
-import { formatOf, printJson, printTable, sizeText } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import type { Input } from "../base/input.ts";
+import { formatOf, printJson, printTable, sizeText } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** Shows the rates of each user, added up over all nodes. */
 export async function usage(input: Input, { client }: Connection): Promise<void> {

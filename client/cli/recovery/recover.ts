@@ -1,13 +1,13 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { haltText } from "../../../cluster/halt.ts";
-import type { LostShard, RecoveryPlan } from "../../calls/recovery.ts";
-import { hasCode } from "../../errors.ts";
-import { describeFailure, exitCodes } from "../failure.ts";
-import { type Input, UsageError } from "../input.ts";
-import { minRevisionOf } from "../min-revision.ts";
-import { formatOf, print, printJson, report, tableText } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import type { LostShard, RecoveryPlan } from "../../calls/admin/recovery.ts";
+import { hasCode } from "../../base/errors.ts";
+import { describeFailure, exitCodes } from "../base/failure.ts";
+import { type Input, UsageError } from "../base/input.ts";
+import { minRevisionOf } from "../base/min-revision.ts";
+import { formatOf, print, printJson, report, tableText } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 import { refillOfMoved, refillOfShards } from "./refill.ts";
 
 /** Time for which `apply` looks for incomplete large values. */

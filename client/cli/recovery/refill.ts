@@ -1,9 +1,9 @@
 import { union } from "../../../cluster/sharding/arcs.ts";
-import { hasEnded } from "../../calls/cluster-jobs.ts";
-import { askCluster } from "../../calls/cluster-view.ts";
-import type { RecoveryPlan } from "../../calls/recovery.ts";
+import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
+import { askCluster } from "../../calls/admin/cluster-view.ts";
+import type { RecoveryPlan } from "../../calls/admin/recovery.ts";
 import { arcsOption, hashesOf } from "../restore/lost-keys.ts";
-import type { Connection } from "../settings.ts";
+import type { Connection } from "../connect/settings.ts";
 
 const restore = "  flotilla restore BACKUP";
 

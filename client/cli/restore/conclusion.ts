@@ -3,14 +3,14 @@
  * This file reads that state from the cluster with which they began, and then says it.
  */
 
-import { type Caller, callJson } from "../../caller.ts";
-import { hasCode } from "../../errors.ts";
-import { sleep } from "../../time.ts";
-import { type Document, paths } from "../../wire.ts";
-import { advised } from "../advice.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { report } from "../output.ts";
+import { type Caller, callJson } from "../../connection/caller.ts";
+import { hasCode } from "../../base/errors.ts";
+import { sleep } from "../../base/time.ts";
+import { type Document, paths } from "../../connection/http/wire.ts";
+import { advised } from "../base/advice.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { report } from "../base/output.ts";
 import { readCluster } from "./pin.ts";
 
 /** The states of a cluster, with their words. */

@@ -2,11 +2,11 @@ import { hash } from "node:crypto";
 import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { KeyBackupRecord } from "../../../storage/backup/records.ts";
-import { FlotillaError } from "../../errors.ts";
-import type { FlotillaClient } from "../../flotilla.ts";
-import type { Entry } from "../../values.ts";
-import { keyJson, keyText } from "../output.ts";
-import { entryOf } from "../transfer/backup-entries.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import type { FlotillaClient } from "../../api/flotilla.ts";
+import type { Entry } from "../../base/values.ts";
+import { keyJson, keyText } from "../base/output.ts";
+import { entryOf } from "../formats/backup-entries.ts";
 import { recordsOf } from "./sender.ts";
 
 /** The number of some keys, and the first of them. */

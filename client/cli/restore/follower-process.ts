@@ -10,9 +10,9 @@ import {
 import { handleSignals } from "../../../cluster/daemon/signals.ts";
 import { unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
-import { FlotillaError } from "../../errors.ts";
-import { TlsError } from "../../transport.ts";
-import { describeFailure, Exit, exitCodes, isUnchanged } from "../failure.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import { TlsError } from "../../connection/transport/transport.ts";
+import { describeFailure, Exit, exitCodes, isUnchanged } from "../base/failure.ts";
 
 /** The signals that end a follower. It needs no orderly stop: the standby stores its position. */
 export const followerSignals = ["SIGINT", "SIGTERM"] as const;

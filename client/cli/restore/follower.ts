@@ -3,9 +3,9 @@ import type { Point } from "../../../storage/backup/continuous/points.ts";
 import { allKeysOf } from "../../../storage/backup/counts.ts";
 import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { NamespaceAdmin } from "../../calls/namespaces.ts";
-import { FlotillaError, hasCode } from "../../errors.ts";
-import { describeFailure, Exit, exitCodes, isUnchanged, refusal } from "../failure.ts";
+import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
+import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { describeFailure, Exit, exitCodes, isUnchanged, refusal } from "../base/failure.ts";
 import {
   contentOf,
   isOwn,
@@ -16,7 +16,6 @@ import {
   type DecodedStandby,
   stateOf,
 } from "./follower-states.ts";
-import { asExit } from "./point.ts";
 import { leaveRecord } from "./promotion-record.ts";
 import { type Change, StandbyDifference } from "./standby-changes.ts";
 import { lookMs, type PreparedStep, type StandbySource } from "./standby-source.ts";
@@ -30,6 +29,7 @@ import {
 } from "./standby-steps.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 import { bodyOf } from "./whole.ts";
+import { asExit } from "../backup/arguments.ts";
 
 /** All that the commands of a standby need of the world, so that a simulator can run them. */
 export interface FollowerOptions extends StepsOptions {

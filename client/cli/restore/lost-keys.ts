@@ -1,8 +1,8 @@
 import { type Arcs, arcsOf, areArcs, union } from "../../../cluster/sharding/arcs.ts";
-import { type Caller, callJson } from "../../caller.ts";
-import { paths, ringOf } from "../../wire.ts";
-import { exitCodes, refusal } from "../failure.ts";
-import { type Input, UsageError } from "../input.ts";
+import { type Caller, callJson } from "../../connection/caller.ts";
+import { paths, ringOf } from "../../connection/http/wire.ts";
+import { exitCodes, refusal } from "../base/failure.ts";
+import { type Input, UsageError } from "../base/input.ts";
 
 /** The keys that a recovery has lost: those of some shards, and those of some ranges of hashes. */
 export interface LostParts {

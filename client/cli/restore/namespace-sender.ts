@@ -1,8 +1,8 @@
 import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import { blockOf, RecordWriter } from "../../../storage/backup/records.ts";
 import type { DropRecord } from "../../../storage/backup/segment-records.ts";
-import type { Caller } from "../../caller.ts";
-import { type Document, paths, pathWith } from "../../wire.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
 import { Divider, post } from "./requests.ts";
 
 /** Limits of one request. A single key may exceed the size. */

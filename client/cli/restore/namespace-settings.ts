@@ -1,10 +1,10 @@
 import type { NamedSettings } from "../../../storage/backup/namespace-records.ts";
 import { quotaWords } from "../../../cluster/health/advice.ts";
-import type { Caller } from "../../caller.ts";
-import { NamespaceAdmin, type NamespaceInfo } from "../../calls/namespaces.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { NamespaceAdmin, type NamespaceInfo } from "../../calls/admin/namespaces.ts";
 import { settingsText } from "../changes/namespaces.ts";
-import { describeFailure } from "../failure.ts";
-import { note } from "../output.ts";
+import { describeFailure } from "../base/failure.ts";
+import { note } from "../base/output.ts";
 
 /** Says which existing namespaces a whole restore gives other settings. Call it before the load. */
 export async function noteReplacedSettings(

@@ -6,13 +6,13 @@ import {
   restoredRevision,
 } from "../../../storage/backup/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import type { Caller } from "../../caller.ts";
-import { foreignAnswer } from "../../calls/miss.ts";
-import { NamespaceAdmin } from "../../calls/namespaces.ts";
-import { advised } from "../advice.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { minRevisionOf } from "../min-revision.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { foreignAnswer } from "../../connection/failed-attempt.ts";
+import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
+import { advised } from "../base/advice.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { minRevisionOf } from "../base/min-revision.ts";
 import type { FinalReport } from "./conclusion.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";

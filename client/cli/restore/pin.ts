@@ -1,9 +1,9 @@
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
-import type { Caller, NodeAnswer } from "../../caller.ts";
-import { answerWith } from "../../calls/miss.ts";
-import { now, sleep } from "../../time.ts";
-import { paths } from "../../wire.ts";
-import { exitCodes, refusal } from "../failure.ts";
+import type { Caller, NodeAnswer } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
+import { now, sleep } from "../../base/time.ts";
+import { paths } from "../../connection/http/wire.ts";
+import { exitCodes, refusal } from "../base/failure.ts";
 
 const lookMs = 200;
 

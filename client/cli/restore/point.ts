@@ -17,12 +17,13 @@ import { explainNoFolder, listFolder } from "../../../storage/backup/hints.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
-import { after } from "../../time.ts";
+import { after } from "../../base/time.ts";
 import { momentText, parseMoment } from "../backup/moment.ts";
-import { Exit, exitCodes, refusal } from "../failure.ts";
-import { note } from "../output.ts";
-import { startProgress } from "../progress.ts";
+import { Exit, exitCodes, refusal } from "../base/failure.ts";
+import { note } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
 import { restoreSignals } from "./unfinished.ts";
+import { asExit } from "../backup/arguments.ts";
 
 /** A moment of this age may still be on its way to the target. The command waits so long for it. */
 const recentMs = 30_000;
@@ -65,13 +66,6 @@ function wantedBy(text: string): WantedPoint {
     return { segment: text };
   }
   return text.toLowerCase() === "latest" ? "latest" : parseMoment(text, "--at");
-}
-
-/** Gives an `ArchiveRefusal` its exit code. Returns any other error as it is. */
-export function asExit(error: unknown): unknown {
-  return error instanceof ArchiveRefusal
-    ? refusal(error.message, error.kind === "ambiguous" ? exitCodes.usage : exitCodes.notFound)
-    : error;
 }
 
 /**

@@ -6,12 +6,12 @@ import {
   blockOf,
   type KeyBackupRecord,
 } from "../../../storage/backup/records.ts";
-import { paths, pathWith } from "../../wire.ts";
-import { advised } from "../advice.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { formatOf, print } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import { paths, pathWith } from "../../connection/http/wire.ts";
+import { advised } from "../base/advice.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { formatOf, print } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 import type { FinalReport } from "./conclusion.ts";
 import { Difference } from "./exact.ts";
 import { hashesOf, type LostParts } from "./lost-keys.ts";

@@ -4,12 +4,12 @@ import {
   decodeBlock,
   RecordWriter,
 } from "../../../storage/backup/records.ts";
-import type { Caller } from "../../caller.ts";
-import { answerWith } from "../../calls/miss.ts";
-import { FlotillaError } from "../../errors.ts";
-import { type Document, parseDocument, paths } from "../../wire.ts";
-import { refusal } from "../failure.ts";
-import { sizeText } from "../output.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
+import { FlotillaError } from "../../base/errors.ts";
+import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
+import { refusal } from "../base/failure.ts";
+import { sizeText } from "../base/output.ts";
 
 /** Time that a node gets for a request, in addition to the usual limit. */
 const workMs = 8000;

@@ -7,9 +7,9 @@ import {
   type GroupRecord,
   RecordWriter,
 } from "../../../storage/backup/records.ts";
-import type { Caller } from "../../caller.ts";
-import type { Document } from "../../wire.ts";
-import { startProgress } from "../progress.ts";
+import type { Caller } from "../../connection/caller.ts";
+import type { Document } from "../../connection/http/wire.ts";
+import { startProgress } from "../base/progress.ts";
 import { Divider, latin1Of, post } from "./requests.ts";
 
 /** The fate of the keys that were sent, with the names that the nodes use. */

@@ -33,7 +33,7 @@ import type { Manifest } from "../../../storage/backup/manifest.ts";
 import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";
 import type { Target } from "../../../storage/backup/target.ts";
-import { Exit, exitCodes, refusal } from "../failure.ts";
+import { Exit, exitCodes, refusal } from "../base/failure.ts";
 import { type Change, changeOfSegments, outlineAfter } from "./standby-changes.ts";
 import { type Closing, isWhole, type Place, type Standby } from "./standby-steps.ts";
 

@@ -2,11 +2,17 @@ import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
 import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
-import type { Caller } from "../../caller.ts";
-import { askCluster } from "../../calls/cluster-view.ts";
-import { NamespaceAdmin } from "../../calls/namespaces.ts";
-import { FlotillaError, hasCode } from "../../errors.ts";
-import { type Document, listOf, parseDocument, paths, pathWith } from "../../wire.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { askCluster } from "../../calls/admin/cluster-view.ts";
+import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
+import { FlotillaError, hasCode } from "../../base/errors.ts";
+import {
+  type Document,
+  listOf,
+  parseDocument,
+  paths,
+  pathWith,
+} from "../../connection/http/wire.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { checkRequestSize, post } from "./requests.ts";
 import { sendRecords } from "./sender.ts";

@@ -1,8 +1,8 @@
 import { chainName } from "../../../storage/backup/chains.ts";
-import { describeFailure, Exit, refusal } from "../failure.ts";
+import { describeFailure, Exit, refusal } from "../base/failure.ts";
 import { roles } from "./follower-states.ts";
-import { asExit } from "./point.ts";
 import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-steps.ts";
+import { asExit } from "../backup/arguments.ts";
 
 /** The cluster that gives up its writes. Each read has all changes that were made before it. */
 export interface SourceSide {

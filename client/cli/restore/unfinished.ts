@@ -1,6 +1,6 @@
 import type { Backup } from "../../../storage/backup/read.ts";
-import { explainingSignals } from "../advice.ts";
-import type { Input } from "../input.ts";
+import { explainingSignals } from "../base/advice.ts";
+import type { Input } from "../base/input.ts";
 
 /** The signals that end a restore. */
 export const restoreSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -1,5 +1,5 @@
 import { counted } from "../../../cluster/plural.ts";
-import { note } from "../output.ts";
+import { note } from "../base/output.ts";
 
 /** Warns of keys that no longer expire with their TTL group, if there are any. */
 export function noteUngrouped(count: number, say: (text: string) => void = note): void {

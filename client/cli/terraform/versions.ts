@@ -1,9 +1,9 @@
 import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
-import { Exit, exitCodes } from "../failure.ts";
-import { type Input, UsageError } from "../input.ts";
-import { formatOf, printJson, printTable, report, sizeText } from "../output.ts";
-import type { Connection } from "../settings.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { type Input, UsageError } from "../base/input.ts";
+import { formatOf, printJson, printTable, report, sizeText } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** Lists the versions of a state. */
 export async function list(input: Input, { client }: Connection): Promise<void> {

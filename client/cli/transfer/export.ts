@@ -1,21 +1,21 @@
 import { counted } from "../../../cluster/plural.ts";
-import type { Caller } from "../../caller.ts";
-import { PageSize } from "../../calls/page-size.ts";
-import { pagesOf, type PageTerms } from "../../calls/pages.ts";
-import { FlotillaError, hasCode } from "../../errors.ts";
-import { download } from "../../large/download.ts";
-import { Entry } from "../../values.ts";
-import { askCluster } from "../../calls/cluster-view.ts";
-import { jobStateOf } from "../../calls/kept-delays.ts";
-import * as wire from "../../wire.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
-import type { Input } from "../input.ts";
-import { inBase64 } from "./large-values.ts";
-import { entryJson, note, write } from "../output.ts";
-import { startProgress } from "../progress.ts";
-import type { Connection } from "../settings.ts";
-import type { ExportedKey } from "./backup-entries.ts";
-import { quoted, ttlMsMax } from "./items.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { PageSize } from "../../calls/keys/page-size.ts";
+import { pagesOf, type PageTerms } from "../../calls/keys/pages.ts";
+import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { download } from "../../calls/large/download.ts";
+import { Entry } from "../../base/values.ts";
+import { askCluster } from "../../calls/admin/cluster-view.ts";
+import { jobStateOf } from "../../calls/keys/kept-delays.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
+import type { Input } from "../base/input.ts";
+import { inBase64 } from "../formats/large-values.ts";
+import { entryJson, note, write } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
+import type { Connection } from "../connect/settings.ts";
+import type { ExportedKey } from "../formats/backup-entries.ts";
+import { quoted, ttlMsMax } from "../formats/items.ts";
 
 /** Number of characters that are collected for one write. */
 const chunkLength = 64 * 1024;
@@ -108,7 +108,7 @@ async function* keysOf(
   const prefix = input.args[0] ?? "";
   if (input.has("snapshot")) {
     // Unlike a list of one moment, a backup lasts as long as it is read.
-    const { keysOfBackup } = await import("./backup-entries.ts");
+    const { keysOfBackup } = await import("../formats/backup-entries.ts");
     return yield* keysOfBackup(client.backup(), Buffer.from(prefix));
   }
   const size = new PageSize(caller.closing);

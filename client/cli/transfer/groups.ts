@@ -1,9 +1,9 @@
 import { isUtf8 } from "node:buffer";
-import { FlotillaError, NotDoneError } from "../../errors.ts";
-import type { Ttl } from "../../operations.ts";
-import * as wire from "../../wire.ts";
-import type { Connection } from "../settings.ts";
-import { quoted, type Item } from "./items.ts";
+import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import type { Ttl } from "../../base/operations.ts";
+import * as wire from "../../connection/http/wire.ts";
+import type { Connection } from "../connect/settings.ts";
+import { quoted, type Item } from "../formats/items.ts";
 import { orError, type ImportResult } from "./sender.ts";
 
 /** The errors after which a key is stored without its group, each with its explanation. */

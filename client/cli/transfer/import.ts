@@ -1,16 +1,16 @@
 import { counted } from "../../../cluster/plural.ts";
-import { describeFailure, Exit } from "../failure.ts";
-import { UsageError, type Input } from "../input.ts";
-import { formatOf, note, printJson } from "../output.ts";
-import { startProgress } from "../progress.ts";
-import type { Connection } from "../settings.ts";
+import { describeFailure, Exit } from "../base/failure.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { formatOf, note, printJson } from "../base/output.ts";
+import { startProgress } from "../base/progress.ts";
+import type { Connection } from "../connect/settings.ts";
 import { Gateway } from "./etcd/gateway.ts";
 import { NamespaceImport } from "./etcd/namespace.ts";
 import { EtcdSource } from "./etcd/native.ts";
-import { fileFormatOf, readItems, type FileFormat } from "./formats.ts";
-import { FilePlace, sizeOf, type Item, type Reading } from "./items.ts";
+import { fileFormatOf, readItems, type FileFormat } from "../formats/formats.ts";
+import { FilePlace, sizeOf, type Item, type Reading } from "../formats/items.ts";
 import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
-import { Source } from "./source.ts";
+import { Source } from "../formats/source.ts";
 import { Target, type Outcome } from "./target.ts";
 
 const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -1,7 +1,7 @@
-import { FlotillaError, NotDoneError } from "../../errors.ts";
-import { now } from "../../time.ts";
-import { describeFailure, Exit, exitCodes } from "../failure.ts";
-import { quoted, sizeOf, type Item } from "./items.ts";
+import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { now } from "../../base/time.ts";
+import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
+import { quoted, sizeOf, type Item } from "../formats/items.ts";
 import { bytesPerBatch } from "./sender.ts";
 import type { Outcome } from "./target.ts";
 

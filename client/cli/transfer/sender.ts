@@ -4,15 +4,15 @@ import {
   isFinal,
   NotDoneError,
   OutcomeUnknownError,
-} from "../../errors.ts";
-import { isWorthRepeating } from "../../calls/miss.ts";
-import { putValue } from "../../calls/put.ts";
-import type { GetOperation, PutOperation } from "../../operations.ts";
-import { now, sleep } from "../../time.ts";
-import { Entry } from "../../values.ts";
-import * as wire from "../../wire.ts";
-import type { Connection } from "../settings.ts";
-import type { Item } from "./items.ts";
+} from "../../base/errors.ts";
+import { isWorthRepeating } from "../../connection/failed-attempt.ts";
+import { putValue } from "../../calls/keys/put.ts";
+import type { GetOperation, PutOperation } from "../../base/operations.ts";
+import { now, sleep } from "../../base/time.ts";
+import { Entry } from "../../base/values.ts";
+import * as wire from "../../connection/http/wire.ts";
+import type { Connection } from "../connect/settings.ts";
+import type { Item } from "../formats/items.ts";
 
 /** A get or a put of an import. */
 export type ImportOperation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {

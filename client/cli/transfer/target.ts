@@ -1,9 +1,9 @@
 import { createHash } from "node:crypto";
-import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "../../errors.ts";
-import { Entry } from "../../values.ts";
-import type { Connection } from "../settings.ts";
+import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
+import { Entry } from "../../base/values.ts";
+import type { Connection } from "../connect/settings.ts";
 import { ImportedGroups } from "./groups.ts";
-import type { Item } from "./items.ts";
+import type { Item } from "../formats/items.ts";
 import { Sender, type ImportOperation, type ImportResult } from "./sender.ts";
 
 /** The outcome for a key. `exists` means that the key was there before, and is unchanged. */

@@ -1,5 +1,5 @@
 import { constants } from "node:os";
-import { now } from "../../time.ts";
+import { now } from "../../base/time.ts";
 
 const signals = ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"] as const;
 

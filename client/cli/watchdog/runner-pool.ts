@@ -1,5 +1,5 @@
-import { after, type Timer } from "../../time.ts";
-import type { Input } from "../input.ts";
+import { after, type Timer } from "../../base/time.ts";
+import type { Input } from "../base/input.ts";
 import { Runner } from "./runner.ts";
 
 /** Time after which a watchdog process without a program ends. Each needs about 35 MiB. */

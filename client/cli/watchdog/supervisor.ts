@@ -1,4 +1,4 @@
-import { after, type Timer } from "../../time.ts";
+import { after, type Timer } from "../../base/time.ts";
 import { ProcessTree, signalAll, type Marks } from "./process-tree.ts";
 
 /** A message from `flotilla` to the watchdog. Times are those of `systemMs`. */

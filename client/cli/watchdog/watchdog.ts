@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { exitCodes, PassingExit } from "../failure.ts";
-import { note } from "../output.ts";
+import { exitCodes, PassingExit } from "../base/failure.ts";
+import { note } from "../base/output.ts";
 import type { Marks } from "./process-tree.ts";
 import { Supervisor, type Order, type Report } from "./supervisor.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { TestContext } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import type { Flotilla } from "../../../client/index.ts";
-import { encodeValue, Entry, type Value } from "../../../client/values.ts";
+import { encodeValue, Entry, type Value } from "../../../client/base/values.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
 

@@ -4,12 +4,12 @@ import dns, { type LookupAddress } from "node:dns";
 import { readFileSync } from "node:fs";
 import { Socket, type TcpSocketConnectOpts } from "node:net";
 import { mock } from "node:test";
-import { Caller } from "../../../client/caller.ts";
-import { Input } from "../../../client/cli/input.ts";
-import { callerFor } from "../../../client/cli/settings.ts";
-import { FlotillaClient } from "../../../client/flotilla.ts";
-import { NodeTransport } from "../../../client/node-transport.ts";
-import type { Duration } from "../../../client/time.ts";
+import { Caller } from "../../../client/connection/caller.ts";
+import { Input } from "../../../client/cli/base/input.ts";
+import { callerFor } from "../../../client/cli/connect/settings.ts";
+import { FlotillaClient } from "../../../client/api/flotilla.ts";
+import { NodeTransport } from "../../../client/connection/transport/node-transport.ts";
+import type { Duration } from "../../../client/base/time.ts";
 import { limits } from "../../support/limits.ts";
 import type { Accepted, Program, Setting } from "./cases.ts";
 

@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
-import { Caller, type FlotillaOptions } from "../../../client/caller.ts";
-import { combinedType } from "../../../client/combining/frames.ts";
-import { FlotillaError } from "../../../client/errors.ts";
-import { FetchTransport } from "../../../client/fetch-transport.ts";
-import { FlotillaClient } from "../../../client/flotilla.ts";
-import type { HttpAnswer, HttpRequest } from "../../../client/transport.ts";
+import { Caller, type FlotillaOptions } from "../../../client/connection/caller.ts";
+import { combinedType } from "../../../client/connection/combining/frames.ts";
+import { FlotillaError } from "../../../client/base/errors.ts";
+import { FetchTransport } from "../../../client/connection/transport/fetch-transport.ts";
+import { FlotillaClient } from "../../../client/api/flotilla.ts";
+import type { HttpAnswer, HttpRequest } from "../../../client/connection/transport/transport.ts";
 import { answerHead } from "../../../server/protocols/http/combined/frames.ts";
 import { stopRealTime } from "../../support/fake-timers.ts";
 

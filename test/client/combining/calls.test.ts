@@ -3,7 +3,7 @@ import { buffer } from "node:stream/consumers";
 import { describe, test } from "node:test";
 import { Flotilla as BrowserFlotilla } from "../../../client/browser.ts";
 import { type Flotilla, FlotillaError } from "../../../client/index.ts";
-import { keyPath } from "../../../client/wire.ts";
+import { keyPath } from "../../../client/connection/http/wire.ts";
 import { AuditLog } from "../../../server/base/access/audit-log.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { systemTimers as timers } from "../../../server/base/runtime/timers.ts";

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { test } from "node:test";
 import fc from "fast-check";
-import { AnswerReader, frameOf, joinFrames } from "../../../client/combining/frames.ts";
+import { AnswerReader, frameOf, joinFrames } from "../../../client/connection/combining/frames.ts";
 import { Flotilla, NotDoneError } from "../../../client/index.ts";
 import { answerHead, readFrames } from "../../../server/protocols/http/combined/frames.ts";
 import { fuzzParameters } from "../../support/seed.ts";

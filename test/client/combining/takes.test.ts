@@ -1,10 +1,10 @@
 // Concurrent takes and finishes, and takes whose answers are lost, on a server in memory.
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
-import { Caller } from "../../../client/caller.ts";
-import { FetchTransport } from "../../../client/fetch-transport.ts";
-import { FlotillaClient } from "../../../client/flotilla.ts";
-import type { HttpAnswer, HttpRequest } from "../../../client/transport.ts";
+import { Caller } from "../../../client/connection/caller.ts";
+import { FetchTransport } from "../../../client/connection/transport/fetch-transport.ts";
+import { FlotillaClient } from "../../../client/api/flotilla.ts";
+import type { HttpAnswer, HttpRequest } from "../../../client/connection/transport/transport.ts";
 import { startServer } from "../../server/support.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";

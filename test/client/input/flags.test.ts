@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Input } from "../../../client/cli/input.ts";
-import { minRevisionOf } from "../../../client/cli/min-revision.ts";
+import { Input } from "../../../client/cli/base/input.ts";
+import { minRevisionOf } from "../../../client/cli/base/min-revision.ts";
 
 test("a wrong number names its option as it is typed", () => {
   const input = new Input([], { minRevision: "-1" });

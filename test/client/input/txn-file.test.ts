@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { parseTransaction } from "../../../client/cli/documents/txn.ts";
+import { parseTransaction } from "../../../client/cli/keys/txn.ts";
 
 const parse = (text: string) => JSON.parse(JSON.stringify(parseTransaction(text, "t.json")));
 const putOf = (members: string) => `{"success": [{"op": "put", "key": "a", ${members}}]}`;

@@ -5,7 +5,7 @@ import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
 import { Flotilla as BrowserFlotilla } from "../../../client/browser.ts";
 import { Flotilla, type Download, type Entry } from "../../../client/index.ts";
-import { Sha256 } from "../../../client/large/sha256.ts";
+import { Sha256 } from "../../../client/connection/transport/sha256.ts";
 import { startCluster } from "../../support/cluster.ts";
 import { eventually } from "../../support/eventually.ts";
 import { limits } from "../../support/limits.ts";

@@ -1,7 +1,7 @@
 // Delays, attempts and dead letters on whole nodes: in failovers, moves, backups and promotions.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest } from "../../../client/caller.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";

@@ -1,7 +1,7 @@
 // Kept answers on their way from a real source, through its segments, to a standby.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest } from "../../../client/caller.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Operation } from "../../../server/data/keyspace/operations.ts";

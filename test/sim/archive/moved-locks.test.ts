@@ -1,7 +1,7 @@
 // Two clusters of whole nodes hand their locks over, through a real follower and promotion.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest } from "../../../client/caller.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";

@@ -1,7 +1,7 @@
 // A source of whole nodes finds the record that `promote` has left in its target.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest } from "../../../client/caller.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";

@@ -1,5 +1,5 @@
 import { hash } from "node:crypto";
-import type { ApiRequest, Caller } from "../../../client/caller.ts";
+import type { ApiRequest, Caller } from "../../../client/connection/caller.ts";
 import { StandbyFollower, type Promotion } from "../../../client/cli/restore/follower.ts";
 import { roles } from "../../../client/cli/restore/follower-states.ts";
 import { post } from "../../../client/cli/restore/requests.ts";

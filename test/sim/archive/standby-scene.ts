@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
-import type { ApiRequest } from "../../../client/caller.ts";
-import { NotDoneError } from "../../../client/errors.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
+import { NotDoneError } from "../../../client/base/errors.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";

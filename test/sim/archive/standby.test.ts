@@ -1,7 +1,7 @@
 // The commands of a standby, against simulated nodes and a target in memory.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest } from "../../../client/caller.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";

@@ -1,7 +1,7 @@
 // Loads of a namespace that follow an interrupted one, with the command's own requests.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ApiRequest, Caller } from "../../../client/caller.ts";
+import type { ApiRequest, Caller } from "../../../client/connection/caller.ts";
 import { NamespaceSender } from "../../../client/cli/restore/namespace-sender.ts";
 import type { NamespaceItem } from "../../../storage/backup/namespace-records.ts";
 import { answer } from "../archive/standby-command.ts";

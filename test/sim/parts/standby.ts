@@ -1,5 +1,5 @@
-import type { ApiRequest } from "../../../client/caller.ts";
-import { NotDoneError } from "../../../client/errors.ts";
+import type { ApiRequest } from "../../../client/connection/caller.ts";
+import { NotDoneError } from "../../../client/base/errors.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import { BackupError } from "../../../storage/backup/failure.ts";
 import type { BackupRecord } from "../../../storage/backup/records.ts";

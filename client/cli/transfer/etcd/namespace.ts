@@ -6,13 +6,13 @@ import {
   namespaceLimits,
   wrongSize,
 } from "../../../../storage/backup/namespace-records.ts";
-import type { Caller } from "../../../caller.ts";
-import { askCluster } from "../../../calls/cluster-view.ts";
-import { NamespaceAdmin } from "../../../calls/namespaces.ts";
-import { Exit, exitCodes } from "../../failure.ts";
-import type { Input } from "../../input.ts";
-import { formatOf, note, printJson, sizeText } from "../../output.ts";
-import { startProgress } from "../../progress.ts";
+import type { Caller } from "../../../connection/caller.ts";
+import { askCluster } from "../../../calls/admin/cluster-view.ts";
+import { NamespaceAdmin } from "../../../calls/admin/namespaces.ts";
+import { Exit, exitCodes } from "../../base/failure.ts";
+import type { Input } from "../../base/input.ts";
+import { formatOf, note, printJson, sizeText } from "../../base/output.ts";
+import { startProgress } from "../../base/progress.ts";
 import { NamespaceSender } from "../../restore/namespace-sender.ts";
 import type { Gateway } from "./gateway.ts";
 import { type EtcdKey, Snapshot } from "./snapshot.ts";

@@ -1,4 +1,4 @@
-import { bytesType, type Item, ttlMsMax } from "../items.ts";
+import { bytesType, type Item, ttlMsMax } from "../../formats/items.ts";
 import type { Gateway } from "./gateway.ts";
 import { Snapshot } from "./snapshot.ts";
 

@@ -1,5 +1,5 @@
 import type { NamespaceItem } from "../../../../storage/backup/namespace-records.ts";
-import { type Document, listOf } from "../../../wire.ts";
+import { type Document, listOf } from "../../../connection/http/wire.ts";
 import { AnswerTooLarge, type Gateway } from "./gateway.ts";
 
 /** A key of etcd, with its revisions. */

@@ -1,0 +1,594 @@
+import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "../connection/caller.ts";
+import * as backups from "../calls/admin/backups.ts";
+import { runBatch } from "../calls/keys/batch.ts";
+import {
+  checkFollowed,
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkRun,
+  checkTransaction,
+} from "../calls/shared/checks.ts";
+import { compact, type Compaction } from "../calls/admin/compaction.ts";
+import { deletePrefix } from "../calls/keys/delete-prefix.ts";
+import { answerWith } from "../connection/failed-attempt.ts";
+import { enqueue } from "../recipes/queues/enqueue.ts";
+import { countKeys, listEntries } from "../calls/keys/list.ts";
+import type {
+  CasResult,
+  DeleteOptions,
+  DeletePrefixOptions,
+  KeyOptions,
+  ListOptions,
+  LoadOptions,
+  PutOptions,
+  RangeOptions,
+  ReadOptions,
+  TransactionOptions,
+  UpdateJsonOptions,
+  CompactOptions,
+  LockOptions,
+  MirrorOptions,
+  WatchOptions,
+} from "../calls/shared/options.ts";
+import { putValue, replaceValue } from "../calls/keys/put.ts";
+import {
+  countJobs,
+  listJobs,
+  requeue,
+  type JobInfo,
+  type QueueCounts,
+  type RequeueOptions,
+} from "../recipes/queues/queue-admin.ts";
+import { orNull } from "../calls/shared/read.ts";
+import {
+  applyRecovery,
+  planRecovery,
+  type RecoveryOptions,
+  type RecoveryPlan,
+  type RecoveryResult,
+} from "../calls/admin/recovery.ts";
+import { takeBackup } from "../calls/admin/take-backup.ts";
+import { runTransaction } from "../calls/keys/txn.ts";
+import { ClusterAdmin } from "../calls/admin/cluster-admin.ts";
+import { NamespaceAdmin } from "../calls/admin/namespaces.ts";
+import { TerraformStates } from "../calls/admin/terraform.ts";
+import { stoppable, stoppableRuns } from "../base/cancellation.ts";
+import { NotDoneError, type FlotillaError } from "../base/errors.ts";
+import {
+  JsonUpdates,
+  parseEntry,
+  replacementOf,
+  type JsonChange,
+} from "../recipes/transactions/json.ts";
+import { download, type Download, type DownloadOptions } from "../calls/large/download.ts";
+import { getEntry } from "../calls/large/load.ts";
+import type { StreamedValue } from "../calls/large/source.ts";
+import { elect, type ElectOptions } from "../recipes/locks/elect.ts";
+import { acquire, holder, type Lock, type LockHolder } from "../recipes/locks/lock.ts";
+import {
+  announce,
+  announceAll,
+  type AnnouncedKeys,
+  type Announcement,
+  type GroupTtl,
+} from "../recipes/announce.ts";
+import type { Job } from "../recipes/queues/job.ts";
+import { take, type TakeOptions } from "../recipes/queues/take.ts";
+import { work, type WorkOptions } from "../recipes/queues/worker.ts";
+import { Mirror } from "../recipes/mirror.ts";
+import type {
+  DeleteResult,
+  Operation,
+  PutResult,
+  ResultsOf,
+  Transaction,
+  TransactionResult,
+  Ttl,
+} from "../base/operations.ts";
+import { wholeEntry } from "../base/scope.ts";
+import type { Duration } from "../base/time.ts";
+import type { OpenTransaction } from "../recipes/transactions/attempt.ts";
+import { Transact } from "../recipes/transactions/transact.ts";
+import { untilSwapped } from "../recipes/transactions/update.ts";
+import {
+  Entry,
+  fixedKey,
+  jsonOf,
+  jsonType,
+  keyBytes,
+  type Key,
+  type Value,
+} from "../base/values.ts";
+import { PrefixView, type View } from "./view.ts";
+import { watch, type WatchEvent } from "../calls/keys/watch.ts";
+import * as wire from "../connection/http/wire.ts";
+
+/** The parts of a write that its key and its options do not determine. */
+type Content = Pick<ApiRequest, "body" | "headers" | "isUrgent">;
+
+/**
+ * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,
+ * repeats calls that fail, and makes sure that each change is applied once.
+ *
+ * All methods may be called at the same time. Close the client at the end, or use `await using`.
+ */
+export class FlotillaClient implements AsyncDisposable {
+  /** Changes the shards and the replication factor, and follows jobs. */
+  readonly cluster: ClusterAdmin;
+  /** Creates, lists and deletes the namespaces that etcd clients use. */
+  readonly namespaces: NamespaceAdmin;
+  /** Lists the versions of Terraform states, and brings one back. */
+  readonly terraform: TerraformStates;
+  readonly #caller: Caller;
+  readonly #updates: JsonUpdates;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+    this.#updates = new JsonUpdates(caller);
+    this.cluster = new ClusterAdmin(caller);
+    this.namespaces = new NamespaceAdmin(caller);
+    this.terraform = new TerraformStates(caller);
+  }
+
+  /**
+   * Returns a view of the keys, locks, queues and TTL groups whose names begin with `prefix`. Its
+   * methods take and return names without the prefix. It ends when this client is closed.
+   */
+  within(prefix: string): View {
+    return new PrefixView(this, this.#caller, prefix);
+  }
+
+  /** Returns an entry, or null if there is no such key. */
+  async get(
+    key: Key,
+    options: ReadOptions & {
+      /** Maximum time to wait for a key that does not exist yet, at most one minute. */
+      readonly wait?: Duration;
+    } = {},
+  ): Promise<Entry | null> {
+    return getEntry(this.#caller, fixedKey(key), checkOptions("get", options));
+  }
+
+  /**
+   * Returns a value that is stored as JSON, or undefined if there is no such key. The type `T` is
+   * only an assumption. Rejects with a SyntaxError if the value is not JSON.
+   */
+  async getJson<T = unknown>(
+    key: Key,
+    options: ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<T | undefined> {
+    const fixed = fixedKey(key);
+    return parseEntry<T>(await getEntry(this.#caller, fixed, checkOptions("getJson", options)));
+  }
+
+  /**
+   * Reads a value of any size as a stream, or returns null if there is no such key. For an entry,
+   * reads exactly its value, or rejects with `value_gone`.
+   */
+  async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
+    const fixed = what instanceof Entry ? wholeEntry(what) : fixedKey(what);
+    return download(this.#caller, fixed, checkOptions("download", options));
+  }
+
+  /** Stores a value, whether or not the key exists. A stream or a Blob is read as it is sent. */
+  async put<T = Value>(
+    key: Key,
+    value: T | Value | StreamedValue,
+    options: PutOptions = {},
+  ): Promise<PutResult> {
+    return putValue(this.#caller, key, value as Value, checkOptions("put", options));
+  }
+
+  /** Stores a value as JSON, also a string. A value that JSON cannot hold is a TypeError. */
+  async putJson<T>(key: Key, value: T, given: PutOptions = {}): Promise<PutResult> {
+    const options = checkOptions("putJson", given);
+    const contentType = options.contentType ?? jsonType;
+    return putValue(this.#caller, key, jsonOf(value), { ...options, contentType });
+  }
+
+  /**
+   * Stores a value if the key still has the revision that an earlier read returned. A revision of
+   * null means that the key must not exist. A delayed job stays delayed, unless `delay` is set.
+   */
+  async cas(
+    key: Key,
+    revision: string | null,
+    value: Value | StreamedValue,
+    given: PutOptions = {},
+  ): Promise<CasResult> {
+    const options = checkOptions("cas", given);
+    const stored = await orNull(replaceValue(this.#caller, key, revision, value, options));
+    if (stored === null) {
+      return { swapped: false };
+    }
+    const { created: _, ...result } = stored;
+    return { swapped: true, ...result };
+  }
+
+  /**
+   * Replaces a value with the value that `change` computes from the current entry. If another
+   * program changes the key in the meantime, calls `change` again with the new entry, unless
+   * the call has a `timeout` that is over.
+   */
+  async update(
+    key: Key,
+    change: (entry: Entry | null) => Value | Promise<Value>,
+    given: PutOptions & LoadOptions = {},
+  ): Promise<Omit<PutResult, "created">> {
+    const options = checkOptions("update", given);
+    const { largeBytesMax } = options;
+    const fixed = fixedKey(key);
+    return untilSwapped(this.#caller, fixed, options, {
+      read: () => this.get(fixed, { ...callOptionsOf(options), largeBytesMax }),
+      change,
+      swap: (entry, value) =>
+        this.cas(fixed, entry?.revision ?? null, ...replacementOf(entry, value, options)),
+    });
+  }
+
+  /**
+   * Replaces a JSON value with the value that `change` computes from it, and returns that value.
+   * After a conflict, calls `change` again, so it should have no other effects. Fails like
+   * `transaction`. The key keeps its time to live, unless `ttl` is set.
+   */
+  async updateJson<T>(
+    key: Key,
+    change: JsonChange<T>,
+    options: UpdateJsonOptions = {},
+  ): Promise<T> {
+    return this.#updates.run(fixedKey(key), change, checkOptions("updateJson", options));
+  }
+
+  /** Deletes a key. Succeeds even if there is no such key. */
+  async delete(key: Key, given: DeleteOptions = {}): Promise<DeleteResult> {
+    const options = checkOptions("delete", given);
+    const { ifRevision, previous } = options;
+    const headers = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
+    const fixed = fixedKey(key);
+    const answer = await orNull(this.#write("DELETE", fixed, { previous }, { headers }, options));
+    return answer === null
+      ? { deleted: false }
+      : wire.deleteResultOf(fixed, wire.parseDocument(answer.body));
+  }
+
+  /**
+   * Deletes all keys that begin with a text, and returns their number. Keys that are created at the
+   * same time may remain.
+   */
+  async deletePrefix(prefix: string, given: DeletePrefixOptions = {}): Promise<number> {
+    const options = checkOptions("deletePrefix", given);
+    checkName("the prefix", prefix);
+    if (prefix === "") {
+      const message = "the prefix must not be empty, because that would delete all keys";
+      throw new NotDoneError({ code: "bad_request", message, status: 400 });
+    }
+    return deletePrefix(this.#caller, prefix, options);
+  }
+
+  /** Adds `by` (default 1) to a decimal number, and returns the sum. A missing key counts as 0. */
+  async increment(
+    key: Key,
+    given: KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
+  ): Promise<bigint> {
+    const options = checkOptions("increment", given);
+    const query = { op: "increment", by: String(options.by ?? 1), ...wire.ttlQuery(options.ttl) };
+    const answer = await this.#write("POST", key, query, {}, options);
+    return BigInt(wire.text(wire.parseDocument(answer.body)["value"]));
+  }
+
+  /** Adds text or bytes at the end of a value. */
+  async append(
+    key: Key,
+    value: string | Uint8Array,
+    given: KeyOptions & { readonly ttl?: Ttl } = {},
+  ): Promise<{ readonly revision: string }> {
+    const options = checkOptions("append", given);
+    const query = { op: "append", ...wire.ttlQuery(options.ttl) };
+    const answer = await this.#write("POST", key, query, wire.valueBody(value), options);
+    return { revision: wire.text(wire.parseDocument(answer.body)["revision"]) };
+  }
+
+  /** Sets a new time to live. Returns false if there is no such key. */
+  async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
+    return this.#touch(key, ttl, checkOptions("touch", options));
+  }
+
+  /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
+  list(given: ListOptions = {}): AsyncGenerator<Entry> {
+    return stoppableRuns(
+      given?.signal ? [given.signal] : [],
+      (signal) => listEntries(this.#caller, { ...checkOptions("list", given), signal }),
+      (signal) => signal.throwIfAborted(),
+    );
+  }
+
+  /** Returns the number of keys that `list` would yield, without reading them. */
+  async count(options: RangeOptions = {}): Promise<number> {
+    return countKeys(this.#caller, checkOptions("count", options));
+  }
+
+  /**
+   * Reports changes as they happen. Continues by itself when a node fails, without losing or
+   * repeating a change. The first event is `synced`, unless `initial` or `after` is set.
+   */
+  watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
+    return watch(this.#caller, checkFollowed("watch", options));
+  }
+
+  /** Returns a copy of some keys in memory. The client applies every change to the copy. */
+  async mirror(options: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.open(this.#caller, checkFollowed("mirror", options));
+  }
+
+  /**
+   * Runs `body`, and commits its writes in one atomic step if nothing that it has read has changed.
+   * Otherwise runs it again, so it should have no other effects. Resolves to its value.
+   *
+   *     await client.transaction(async (tx) => {
+   *       tx.put("copy", (await tx.get("original"))?.value ?? "");
+   *     });
+   */
+  async transaction<Result>(
+    body: (tx: OpenTransaction) => Result | Promise<Result>,
+    options: TransactionOptions = {},
+  ): Promise<Result> {
+    return new Transact(this.#caller, body, checkOptions("transaction", options)).run();
+  }
+
+  /** Compares and writes several keys in one atomic step, with one request. */
+  async txn<
+    const Success extends readonly Operation[],
+    const Failure extends readonly Operation[] = [],
+  >(
+    transaction: Transaction<Success, Failure>,
+    given: KeyOptions & LoadOptions = {},
+  ): Promise<TransactionResult<Success, Failure>> {
+    const options = checkOptions("txn", given);
+    checkTransaction(transaction);
+    const json = wire.transactionJson(transaction);
+    const result = await runTransaction(this.#caller, json, options);
+    return result as unknown as TransactionResult<Success, Failure>;
+  }
+
+  /**
+   * Runs independent operations with one request. They are not atomic and have no order. The result
+   * of an operation that fails is its error.
+   */
+  async batch<const Operations extends readonly Operation[]>(
+    operations: Operations,
+    given: KeyOptions & LoadOptions = {},
+  ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
+    const options = checkOptions("batch", given);
+    checkOperations("operations", operations);
+    const results = await runBatch(this.#caller, operations, options);
+    return results as Awaited<ReturnType<typeof this.batch<Operations>>>;
+  }
+
+  /**
+   * Acquires a lock, and keeps it alive until it is released. Waits while another program holds it.
+   *
+   *     await using lock = await client.lock("nightly", { ttl: "10s" });
+   */
+  async lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    checkName("the name of a lock", name);
+    return acquire(this.#caller, name, checkOptions("lock", options));
+  }
+
+  /**
+   * Runs `lead` while this program is the leader, one program at a time. When it loses the
+   * leadership, the signal of `leadership` is aborted; `lead` must then end. It runs again when
+   * this program is elected again. Resolves when `lead` has ended by itself, or when `signal` is
+   * aborted.
+   */
+  async elect(
+    name: string,
+    options: ElectOptions,
+    lead: (leadership: Lock) => Promise<void>,
+  ): Promise<void> {
+    checkName("the name of an election", name);
+    return elect(this.#caller, name, checkOptions("elect", options), lead);
+  }
+
+  /**
+   * Adds a job to the end of a queue. All keys with the same prefix form a queue. Returns the key
+   * of the new job. Calls with the same `idempotencyKey` add only one job.
+   */
+  async enqueue(
+    prefix: string,
+    value: Value | StreamedValue,
+    given: PutOptions = {},
+  ): Promise<string> {
+    const options = checkOptions("enqueue", given);
+    checkName("the prefix of a queue", prefix);
+    return enqueue(this.#caller, prefix, value, options);
+  }
+
+  /**
+   * Takes the first job of a queue, or waits until there is a job. No other worker gets the job
+   * while this program works on it. Call `finish` at the end: a job that is not finished goes to
+   * another worker.
+   *
+   *     await using job = await client.take("{mail}jobs/", { ttl: "1m" });
+   */
+  async take(prefix: string, options: TakeOptions = {}): Promise<Job> {
+    checkName("the prefix of a queue", prefix);
+    return take(this.#caller, prefix, checkOptions("take", options));
+  }
+
+  /**
+   * Takes jobs, and calls `run` with each job. A job is finished when `run` resolves, unless `run`
+   * has read `job.signal` and that is aborted. If `run` rejects, the job is retried according to
+   * `attempts` and `backoff`. Without these, it goes to another worker, and this call rejects.
+   * Resolves after `signal`, when all jobs have ended.
+   */
+  async work(
+    prefix: string,
+    options: WorkOptions,
+    run: (job: Job) => Promise<void>,
+  ): Promise<void> {
+    checkName("the prefix of a queue", prefix);
+    checkRun(run);
+    return work(this.#caller, prefix, checkOptions("work", options), run);
+  }
+
+  /** Counts the jobs of a queue that are waiting, delayed and taken. */
+  async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
+    checkName("the prefix of a queue", prefix);
+    return countJobs(this.#caller, prefix, checkOptions("queue", options));
+  }
+
+  /** Lists the jobs or dead letters with a prefix: their states, attempts and last errors. */
+  jobs(prefix: string, given: CallOptions = {}): AsyncGenerator<JobInfo> {
+    return stoppable(given?.signal ? [given.signal] : [], (signal) =>
+      listJobs(this.#caller, checkName("the prefix of a queue", prefix), {
+        ...checkOptions("jobs", given),
+        signal,
+      }),
+    );
+  }
+
+  /** Moves dead letters or other jobs to a queue, with fresh attempts. Returns their number. */
+  async requeue(from: string, to: string, options: RequeueOptions = {}): Promise<number> {
+    [from, to].forEach((prefix) => checkName("the prefix of a queue", prefix));
+    const checked = checkOptions("requeue", options);
+    // A key that is undefined by mistake must not move all jobs.
+    if ("key" in checked) {
+      checkName("the key of the job", checked.key);
+    }
+    return requeue(this.#caller, from, to, checked);
+  }
+
+  /**
+   * Stores a key that exists as long as this program runs: for lists of services, machines or
+   * people that are present. Delete it with `end`, or use `await using`.
+   */
+  announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
+    const isUrgent = true;
+    const keys: AnnouncedKeys = {
+      closing: this.#caller.closing,
+      put: (...all) => putValue(this.#caller, ...all, { isUrgent }),
+      touch: (...all) => this.#touch(...all, { isUrgent }),
+      delete: (name) => this.delete(name),
+    };
+    return announce(keys, key, value, ttl);
+  }
+
+  /**
+   * Announces several keys that disappear together. `store` must put the keys with the time to live
+   * that it receives. The client calls `store` again if the keys have expired, for example while
+   * this machine was asleep. The name and the keys must have the same `{tag}`.
+   */
+  announceAll(
+    name: string,
+    ttl: Duration,
+    store: (ttl: GroupTtl) => Promise<void>,
+  ): Promise<Announcement> {
+    return announceAll(this.#caller, name, ttl, store);
+  }
+
+  /** Returns the program that holds a lock or leads an election, or null if there is none. */
+  async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
+    checkOptions("holder", options);
+    return holder(this.#caller, name, options);
+  }
+
+  /** Returns the last backup and the last failure. Needs the permission `metrics`. */
+  async backupStatus(options: CallOptions = {}): Promise<backups.BackupStatus> {
+    checkOptions("backupStatus", options);
+    return backups.backupStatus(this.#caller, options);
+  }
+
+  /** Lists the backups in the target of the schedule. Needs the permission `metrics`. */
+  async storedBackups(options: CallOptions = {}): Promise<backups.StoredBackups> {
+    checkOptions("storedBackups", options);
+    return backups.storedBackups(this.#caller, options);
+  }
+
+  /**
+   * Removes deleted data from the disks now, on one node after the other. Resolves to one result
+   * for each node, also for those that have failed. Needs the permission `admin`.
+   */
+  async compact(options: CompactOptions = {}): Promise<Compaction[]> {
+    checkOptions("compact", options);
+    return compact(this.#caller, options);
+  }
+
+  /**
+   * Reads the whole cluster as it is at one moment, and yields the bytes of its records as they
+   * arrive. They are complete only if the loop ends without an error. Needs the permission `admin`.
+   */
+  backup(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Uint8Array> & AsyncDisposable {
+    checkOptions("backup", options);
+    return takeBackup(this.#caller, options.signal);
+  }
+
+  /**
+   * Returns the shards without a majority, and what a recovery may lose. Changes nothing.
+   * Needs the permission `admin`.
+   */
+  async planRecovery(options: CallOptions = {}): Promise<RecoveryPlan> {
+    checkOptions("planRecovery", options);
+    return planRecovery(this.#caller, options);
+  }
+
+  /**
+   * Bans the lost nodes of a plan, and restarts its shards from their survivors. Acknowledged
+   * writes can be lost. Repeat the call if its outcome is unknown. Needs the permission `admin`.
+   */
+  async applyRecovery(planId: string, options: RecoveryOptions = {}): Promise<RecoveryResult> {
+    checkOptions("applyRecovery", options);
+    return applyRecovery(this.#caller, planId, options);
+  }
+
+  /**
+   * Ends all calls and watches, and closes the connections. Locks that are still held expire after
+   * their time to live.
+   */
+  async close(): Promise<void> {
+    await this.#caller.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #touch(
+    key: Key,
+    ttl: Duration | "none",
+    options: KeyOptions,
+    more: Content = {},
+  ): Promise<boolean> {
+    const query = { op: "touch", ...wire.ttlQuery(ttl) };
+    const answer = await orNull(this.#write("POST", key, query, more, options));
+    return answer !== null && Boolean(answerWith(answer, "revision"));
+  }
+
+  #write(
+    method: "POST" | "DELETE",
+    key: Key,
+    query: wire.QueryParameters,
+    content: Content,
+    options: KeyOptions,
+  ): Promise<ApiAnswer> {
+    const headers = { ...content.headers, ...wire.fenceHeaders(options.fence) };
+    const path = wire.keyPath(key, query);
+    return this.#caller.call(
+      {
+        method,
+        path,
+        kind: "write",
+        mayCombine: true,
+        key: keyBytes(key),
+        ...content,
+        headers,
+      },
+      options,
+    );
+  }
+}
+
+/** Returns the options that a call passes on to its reads. */
+function callOptionsOf({ timeout, signal }: CallOptions): CallOptions {
+  return timeout === undefined ? { signal } : { timeout, signal };
+}

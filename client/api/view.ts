@@ -1,0 +1,352 @@
+import type { Announcement, GroupTtl } from "../recipes/announce.ts";
+import type { Caller, CallOptions } from "../connection/caller.ts";
+import {
+  checkFollowed,
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkRun,
+  checkTransaction,
+} from "../calls/shared/checks.ts";
+import { changedKey } from "../base/binary-keys.ts";
+import type * as calls from "../calls/shared/options.ts";
+import type { JobInfo, QueueCounts, RequeueOptions } from "../recipes/queues/queue-admin.ts";
+import { checkSeparator } from "../base/warnings.ts";
+import { interruptible, stoppable } from "../base/cancellation.ts";
+import type { FlotillaError } from "../base/errors.ts";
+import type { JsonChange } from "../recipes/transactions/json.ts";
+import type { Download, DownloadOptions } from "../calls/large/download.ts";
+import type { StreamedValue } from "../calls/large/source.ts";
+import type { Lock, LockHolder } from "../recipes/locks/lock.ts";
+import { Mirror } from "../recipes/mirror.ts";
+import type {
+  Comparison,
+  DeleteResult,
+  Operation,
+  PutResult,
+  ResultsOf,
+  Transaction,
+  TransactionResult,
+  Ttl,
+} from "../base/operations.ts";
+import type { ElectOptions } from "../recipes/locks/elect.ts";
+import type { Job } from "../recipes/queues/job.ts";
+import type { TakeOptions } from "../recipes/queues/take.ts";
+import type { WorkOptions } from "../recipes/queues/worker.ts";
+import { Scope, wholeEntry } from "../base/scope.ts";
+import type { Duration } from "../base/time.ts";
+import type { OpenTransaction } from "../recipes/transactions/attempt.ts";
+import { Transact } from "../recipes/transactions/transact.ts";
+import { Entry, textOf, type Key, type Value } from "../base/values.ts";
+import type { WatchEvent } from "../calls/keys/watch.ts";
+import { keysOf } from "../connection/http/wire.ts";
+import type { LockOptions, MirrorOptions, WatchOptions } from "../calls/shared/options.ts";
+
+/** The methods for keys, locks and queues. Both a client and the result of `within` have them. */
+export interface View extends Pick<PrefixView, keyof PrefixView> {}
+
+/**
+ * The methods of a client for the names with one prefix. Each translates its arguments, calls the
+ * method of the client, and translates the result. `FlotillaClient` describes the methods.
+ */
+export class PrefixView {
+  readonly #client: View;
+  readonly #caller: Caller;
+  readonly #scope: Scope;
+
+  /** Do not call this constructor. `Flotilla.within` returns views. */
+  constructor(client: View, caller: Caller, prefix: string) {
+    // Only the first "{" of a key counts, so names with the same tag could be on different shards.
+    if (/^[^{]*\{(\}|[^}]*$)/.test(checkName("the prefix of a view", prefix))) {
+      throw new TypeError(`the first "{" in the prefix ${prefix} must begin a whole {tag}`);
+    }
+    checkSeparator(caller, prefix);
+    this.#client = client;
+    this.#caller = caller;
+    this.#scope = new Scope(prefix);
+  }
+
+  within(prefix: string): View {
+    return new PrefixView(this.#client, this.#caller, this.#name(prefix));
+  }
+
+  async get(
+    key: Key,
+    options: calls.ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<Entry | null> {
+    return this.#scope.result(await this.#client.get(this.#scope.key(key), options));
+  }
+
+  async getJson<T = unknown>(
+    key: Key,
+    options: calls.ReadOptions & { readonly wait?: Duration } = {},
+  ): Promise<T | undefined> {
+    return this.#client.getJson<T>(this.#scope.key(key), options);
+  }
+
+  async download(what: Key | Entry, options: DownloadOptions = {}): Promise<Download | null> {
+    const whole = what instanceof Entry ? wholeEntry(what) : this.#scope.key(what);
+    const keyBytes = this.#scope.shortKey(whole instanceof Entry ? whole.keyBytes : whole);
+    const download = await this.#client.download(whole, options);
+    return download && { ...download, key: textOf(keyBytes), keyBytes };
+  }
+
+  async put<T = Value>(
+    key: Key,
+    value: T | Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<PutResult> {
+    const options = this.#options("put", given);
+    return this.#scope.result(await this.#client.put(this.#scope.key(key), value, options));
+  }
+
+  async putJson<T>(key: Key, value: T, given: calls.PutOptions = {}): Promise<PutResult> {
+    const options = this.#options("putJson", given);
+    return this.#scope.result(await this.#client.putJson(this.#scope.key(key), value, options));
+  }
+
+  async cas(
+    key: Key,
+    revision: string | null,
+    value: Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<calls.CasResult> {
+    const options = this.#options("cas", given);
+    const result = await this.#client.cas(this.#scope.key(key), revision, value, options);
+    return this.#scope.result(result);
+  }
+
+  async update(
+    key: Key,
+    change: (entry: Entry | null) => Value | Promise<Value>,
+    given: calls.PutOptions & calls.LoadOptions = {},
+  ): Promise<Omit<PutResult, "created">> {
+    const scope = this.#scope;
+    const changeShort = (entry: Entry | null) => change(scope.result(entry));
+    const options = this.#options("update", given);
+    return scope.result(await this.#client.update(scope.key(key), changeShort, options));
+  }
+
+  async updateJson<T>(
+    key: Key,
+    change: JsonChange<T>,
+    given: calls.UpdateJsonOptions = {},
+  ): Promise<T> {
+    const options = this.#options("updateJson", given);
+    return this.#client.updateJson(this.#scope.key(key), change, options);
+  }
+
+  async delete(key: Key, given: calls.DeleteOptions = {}): Promise<DeleteResult> {
+    const options = this.#options("delete", given);
+    return this.#scope.result(await this.#client.delete(this.#scope.key(key), options));
+  }
+
+  async deletePrefix(prefix: string, given: calls.DeletePrefixOptions = {}): Promise<number> {
+    return this.#client.deletePrefix(this.#name(prefix), this.#options("deletePrefix", given));
+  }
+
+  async increment(
+    key: Key,
+    given: calls.KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
+  ): Promise<bigint> {
+    return this.#client.increment(this.#scope.key(key), this.#options("increment", given));
+  }
+
+  async append(
+    key: Key,
+    value: string | Uint8Array,
+    given: calls.KeyOptions & { readonly ttl?: Ttl } = {},
+  ): Promise<{ readonly revision: string }> {
+    return this.#client.append(this.#scope.key(key), value, this.#options("append", given));
+  }
+
+  async touch(key: Key, ttl: Duration | "none", given: calls.KeyOptions = {}): Promise<boolean> {
+    return this.#client.touch(this.#scope.key(key), ttl, this.#options("touch", given));
+  }
+
+  list(given: calls.ListOptions = {}): AsyncGenerator<Entry> {
+    return stoppable(given?.signal ? [given.signal] : [], (signal) => this.#entries(given, signal));
+  }
+
+  async count(given: calls.RangeOptions = {}): Promise<number> {
+    return this.#client.count(this.#range(checkOptions("count", given)));
+  }
+
+  watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
+    const events = this.#client.watch(this.#followed(checkFollowed("watch", given)));
+    return interruptible(this.#events(events), () => void events.return(undefined));
+  }
+
+  async mirror(given: MirrorOptions = {}): Promise<Mirror> {
+    return Mirror.open(this.#caller, this.#followed(checkFollowed("mirror", given)), this.#scope);
+  }
+
+  async transaction<Result>(
+    body: (tx: OpenTransaction) => Result | Promise<Result>,
+    given: calls.TransactionOptions = {},
+  ): Promise<Result> {
+    return new Transact(this.#caller, body, this.#options("transaction", given), this.#scope).run();
+  }
+
+  async txn<
+    const Success extends readonly Operation[],
+    const Failure extends readonly Operation[] = [],
+  >(
+    transaction: Transaction<Success, Failure>,
+    given: calls.KeyOptions & calls.LoadOptions = {},
+  ): Promise<TransactionResult<Success, Failure>> {
+    checkTransaction(transaction);
+    const scope = this.#scope;
+    const { compare, success, failure } = transaction;
+    const whole = {
+      compare: (compare ?? []).map((each): Comparison => ({ ...each, key: scope.key(each.key) })),
+      success: scope.operations<readonly Operation[]>(success),
+      failure: scope.operations<readonly Operation[]>(failure ?? []),
+    };
+    const result = await this.#client.txn(whole, this.#options("txn", given));
+    const results = result.results.map((each) => scope.result(each));
+    return { ...result, results } as unknown as TransactionResult<Success, Failure>;
+  }
+
+  async batch<const Operations extends readonly Operation[]>(
+    operations: Operations,
+    given: calls.KeyOptions & calls.LoadOptions = {},
+  ): Promise<{ readonly [At in keyof Operations]: ResultsOf<Operations>[At] | FlotillaError }> {
+    checkOperations("operations", operations);
+    const whole = this.#scope.operations<readonly Operation[]>(operations);
+    const results = await this.#client.batch(whole, this.#options("batch", given));
+    return results.map((each) => this.#scope.result(each)) as never;
+  }
+
+  async lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    return this.#scope.claim(await this.#client.lock(this.#filledName(name), options));
+  }
+
+  async elect(
+    name: string,
+    options: ElectOptions,
+    lead: (leadership: Lock) => Promise<void>,
+  ): Promise<void> {
+    return this.#client.elect(this.#filledName(name), options, (lock) =>
+      lead(this.#scope.claim(lock)),
+    );
+  }
+
+  async holder(name: string, options: CallOptions = {}): Promise<LockHolder | null> {
+    return this.#client.holder(this.#filledName(name), options);
+  }
+
+  async enqueue(
+    prefix: string,
+    value: Value | StreamedValue,
+    given: calls.PutOptions = {},
+  ): Promise<string> {
+    const options = this.#options("enqueue", given);
+    const key = await this.#client.enqueue(this.#filledName(prefix), value, options);
+    return key.slice(this.#scope.prefix.length);
+  }
+
+  async take(prefix: string, given: TakeOptions = {}): Promise<Job> {
+    const options = this.#takeOptions("take", given);
+    return this.#scope.claim(await this.#client.take(this.#filledName(prefix), options));
+  }
+
+  async work(
+    prefix: string,
+    options: WorkOptions,
+    run: (job: Job) => Promise<void>,
+  ): Promise<void> {
+    checkRun(run);
+    return this.#client.work(this.#filledName(prefix), this.#takeOptions("work", options), (job) =>
+      run(this.#scope.claim(job)),
+    );
+  }
+
+  async queue(prefix: string, options: CallOptions = {}): Promise<QueueCounts> {
+    return this.#client.queue(this.#filledName(prefix), options);
+  }
+
+  async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
+    for await (const job of this.#client.jobs(this.#filledName(prefix), options)) {
+      const keyBytes = this.#scope.shortKey(job.keyBytes);
+      yield { ...job, key: textOf(keyBytes), keyBytes };
+    }
+  }
+
+  async requeue(from: string, to: string, given: RequeueOptions = {}): Promise<number> {
+    const options = { ...checkOptions("requeue", given) };
+    if (options.key !== undefined) {
+      options.key = this.#filledName(options.key);
+    }
+    return this.#client.requeue(this.#filledName(from), this.#filledName(to), options);
+  }
+
+  async announce(key: string, value: Value, ttl?: Duration): Promise<Announcement> {
+    return this.#client.announce(this.#scope.key(key) as string, value, ttl);
+  }
+
+  async announceAll(
+    name: string,
+    ttl: Duration,
+    store: (ttl: GroupTtl) => Promise<void>,
+  ): Promise<Announcement> {
+    return this.#client.announceAll(this.#filledName(name), ttl, () => store(`group:${name}`));
+  }
+
+  #name(name: string): string {
+    return this.#scope.prefix + checkName("a name or a prefix", name);
+  }
+
+  /** The client cannot see that a name was empty. As a queue, it would cover the whole view. */
+  #filledName(name: string): string {
+    if (name === "") {
+      throw new TypeError("the name of a queue, a lock or a TTL group must not be empty");
+    }
+    return this.#name(name);
+  }
+
+  #options<Given extends object>(method: Parameters<typeof checkOptions>[0], given: Given): Given {
+    return this.#scope.options(checkOptions(method, given));
+  }
+
+  #takeOptions<Given extends TakeOptions>(method: "take" | "work", given: Given): Given {
+    const options = checkOptions(method, given);
+    const { failed } = options;
+    return failed === undefined ? options : { ...options, failed: this.#filledName(failed) };
+  }
+
+  /** Translates the keys of a watch or a mirror. If it names none, it gets all keys of the view. */
+  #followed<Given extends Pick<WatchOptions, "prefix" | "key">>(options: Given): Given {
+    const key = keysOf(options.key).map((each) => this.#scope.key(each));
+    const prefix = [options.prefix ?? []].flat().map((each) => this.#name(each));
+    return { ...options, key, prefix: key.length + prefix.length > 0 ? prefix : this.#name("") };
+  }
+
+  #range<Given extends calls.RangeOptions>(options: Given): Given {
+    const [start, end] = [options.start, options.end].map((key) =>
+      key === undefined ? key : this.#name(key),
+    );
+    return { ...options, prefix: this.#name(options.prefix ?? ""), start, end };
+  }
+
+  async *#entries(given: calls.ListOptions, signal: AbortSignal): AsyncGenerator<Entry> {
+    const options = this.#range(checkOptions("list", given));
+    for await (const entry of this.#client.list({ ...options, signal })) {
+      yield this.#scope.entry(entry);
+    }
+  }
+
+  async *#events(events: AsyncGenerator<WatchEvent>): AsyncGenerator<WatchEvent> {
+    for await (const event of events) {
+      if (event.type === "put") {
+        const entry = this.#scope.entry(event.entry);
+        yield { ...event, key: entry.key, entry };
+      } else if ("key" in event) {
+        const keyBytes = this.#scope.shortKey(changedKey(event));
+        yield { ...event, key: textOf(keyBytes), ...(event.keyBytes && { keyBytes }) };
+      } else {
+        yield event;
+      }
+    }
+  }
+}

@@ -1,0 +1,34 @@
+import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
+import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
+import { parseDocument, paths } from "../../connection/http/wire.ts";
+
+type Asked = ClusterBody & { readonly url: string };
+
+const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
+
+/**
+ * Resolves to the cluster as a node sees it, and to the address of that node. A node that does not
+ * know its cluster yet describes an empty one, so the call waits for another answer.
+ */
+export function askCluster(caller: Caller, options?: CallOptions): Promise<Asked> {
+  return ask(caller, { ...request, isTooEarly }, options);
+}
+
+/** Like `askCluster`, but also takes the answer of a node that does not know its cluster yet. */
+export function askAnyNode(caller: Caller, options?: CallOptions): Promise<Asked> {
+  return ask(caller, request, options);
+}
+
+async function ask(caller: Caller, sent: ApiRequest, options?: CallOptions): Promise<Asked> {
+  const { body, url } = await caller.call(sent, options);
+  return { ...clusterBodyOf(parseDocument(body)), url };
+}
+
+function isTooEarly(body: Uint8Array): boolean {
+  try {
+    return parseDocument(body)["cluster_id"] === "";
+  } catch {
+    // `ask` reports an answer that is no document.
+    return false;
+  }
+}

@@ -1,0 +1,109 @@
+import { namespaceSchema } from "../../../cluster/documents/resources.ts";
+import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
+import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
+import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { type Duration, milliseconds } from "../../base/time.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { checkName, checkOptions } from "../shared/checks.ts";
+import { segmentOf } from "../../connection/http/path-names.ts";
+
+/** Options of `namespaces.create`. A setting that is left out stays as it is. */
+export interface NamespaceOptions extends CallOptions {
+  /** Size of all versions from which puts and new leases are refused. 2 GiB at first. */
+  readonly quotaBytes?: number | undefined;
+  /** Age from which old versions are compacted, in whole seconds; 0 for never. An hour at first. */
+  readonly history?: Duration | undefined;
+}
+
+/** A namespace. Its counters are null while it does not answer. */
+export interface NamespaceInfo extends Omit<CamelCased<typeof namespaceSchema>, "historySeconds"> {
+  /** `opening`, `open`, `loading` (a restore or an import has not ended) or `unavailable`. */
+  readonly state: string;
+  readonly historyMs: number;
+}
+
+/** Manages the namespaces that etcd clients use. All methods need the permission `admin`. */
+export class NamespaceAdmin {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Creates a namespace, or changes the settings of an existing one. Resolves when it is open. */
+  async create(name: string, options: NamespaceOptions = {}): Promise<NamespaceInfo> {
+    checkOptions("namespaces.create", options);
+    const { quotaBytes, history } = options;
+    const seconds = history === undefined ? undefined : milliseconds(history) / 1000;
+    if (!Number.isInteger(seconds ?? 0)) {
+      throw new RangeError("the history of a namespace must be whole seconds, such as 90s or 1h");
+    }
+    const body = wire.jsonBody({ quota_bytes: quotaBytes, history_seconds: seconds });
+    const answer = await send(
+      this.#caller,
+      { method: "PUT", path: pathOf(name), ...body },
+      options,
+    );
+    return infoOf(wire.parseDocument(answer.body));
+  }
+
+  /** Returns all namespaces by name. */
+  async list(options: CallOptions = {}): Promise<NamespaceInfo[]> {
+    checkOptions("namespaces.list", options);
+    const { body } = await send(
+      this.#caller,
+      { method: "GET", path: wire.paths.namespaces },
+      options,
+    );
+    return wire.listOf(wire.parseDocument(body)["namespaces"]).map(infoOf);
+  }
+
+  /** Deletes a namespace with all its keys. Resolves to false if there certainly was none. */
+  async delete(name: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("namespaces.delete", options);
+    return (await deleteNamespace(this.#caller, name, options)).deleted;
+  }
+}
+
+/** Deletes a namespace. `unarchived` says why continuous backup may lack its last changes. */
+export async function deleteNamespace(
+  caller: Caller,
+  name: string,
+  options: CallOptions = {},
+): Promise<{ readonly deleted: boolean; readonly unarchived?: string }> {
+  const answer = await send(caller, { method: "DELETE", path: pathOf(name) }, options);
+  const { deleted, unarchived } = wire.parseDocument(answer.body);
+  return {
+    deleted: deleted === true || answer.followsLostAnswer === true,
+    ...(typeof unarchived === "string" && { unarchived }),
+  };
+}
+
+async function send(
+  caller: Caller,
+  request: Omit<ApiRequest, "kind">,
+  { timeout, signal }: CallOptions,
+) {
+  const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
+  try {
+    const kind = request.method === "GET" ? "repeatable" : "write";
+    return await caller.call({ ...request, kind }, options);
+  } catch (cause) {
+    const lacksRoute =
+      cause instanceof FlotillaError &&
+      cause.status === 404 &&
+      !["no_such_namespace", "bad_answer"].includes(cause.code);
+    const message = "the release of this node has no namespaces: upgrade all nodes";
+    throw lacksRoute ? new NotDoneError({ code: "upgrade_pending", message, cause }) : cause;
+  }
+}
+
+function pathOf(name: string): string {
+  checkName("the name of a namespace", name);
+  return `${wire.paths.namespaces}/${segmentOf(name)}`;
+}
+
+function infoOf(document: wire.Document): NamespaceInfo {
+  const { historySeconds, ...info } = resultOf(namespaceSchema, document);
+  return { ...info, historyMs: 1000 * historySeconds };
+}

@@ -1,0 +1,118 @@
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
+import { randomName } from "../../base/encoding.ts";
+import { FlotillaError, isFinal } from "../../base/errors.ts";
+import { loadAll } from "../large/load.ts";
+import type { Operation } from "../../base/operations.ts";
+import { milliseconds, now } from "../../base/time.ts";
+import { fixedKey, keyBytes, type Key } from "../../base/values.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
+import { isWorthRepeating } from "../../connection/failed-attempt.ts";
+import type { KeyOptions, LoadOptions } from "../shared/options.ts";
+
+/** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
+const batchAttemptsMax = 5;
+
+/** Runs a batch, and repeats the operations that may succeed later. Returns results and errors. */
+export async function runBatch(
+  caller: Caller,
+  given: readonly Operation[],
+  options: KeyOptions & LoadOptions,
+  headers: Readonly<Record<string, string>> = {},
+): Promise<readonly unknown[]> {
+  let documents: readonly wire.Document[] = given.map(wire.operationJson);
+  // The program may change its operations before the answer arrives.
+  const operations = given.map(({ op, key }) => ({ op, key: fixedKey(key) }));
+  const { idempotencyKey = randomName() } = options;
+  const deadlineMs = now() + milliseconds(options.timeout ?? caller.timeoutMs);
+  let results: readonly wire.Document[] = [];
+  /** Operations that an earlier attempt may have applied. */
+  const uncertain = new Set<number>();
+  // Send the same request again. The server applies only the operations that have not succeeded
+  // yet.
+  for (let attempt = 0; attempt < batchAttemptsMax; attempt++) {
+    const startMs = now();
+    const how = { ...options, idempotencyKey, timeout: Math.max(0, deadlineMs - startMs) };
+    const send = (sent: readonly wire.Document[]): Promise<ApiAnswer> => {
+      documents = sent;
+      return postJson(caller, wire.paths.batch, { operations: sent }, how, operations[0]?.key, {
+        kind: "write",
+        headers,
+      });
+    };
+    let answer: ApiAnswer;
+    try {
+      answer = await (attempt === 0
+        ? keepingDelaysOf(caller, documents, [], how, send)
+        : send(documents));
+    } catch (error) {
+      if (attempt === 0 || !(error instanceof FlotillaError)) {
+        throw error;
+      }
+      // Return the results of the previous attempt. But if this attempt may have been applied,
+      // the outcome of the operations that it has repeated is unknown.
+      if (error.applied === "unknown") {
+        results.forEach((each, at) => isRepeated(each) && uncertain.add(at));
+      }
+      break;
+    }
+    // A write that has succeeded stays so, even if its shard does not answer its repetition.
+    const earlier = results;
+    results = wire.listOf(wire.parseDocument(answer.body)["results"]).map((each, at) => {
+      const isWrite = operations[at]?.op !== "get";
+      if (isWrite && (answer.followsLostAnswer === true || each["applied"] === "unknown")) {
+        uncertain.add(at);
+      }
+      const before = earlier[at];
+      return isWrite && before !== undefined && before["code"] === undefined ? before : each;
+    });
+    // An attempt that the deadline cuts off would turn refusals into unknown outcomes.
+    if (!results.some(isWorthRepeating) || deadlineMs - now() < now() - startMs) {
+      break;
+    }
+  }
+  const outcomes = operations.map((operation, at) => {
+    const result = results[at] ?? {};
+    const { code } = result;
+    const isOpen =
+      uncertain.has(at) && typeof code === "string" && !isFinal({ code, problem: result });
+    return resultOrError(operation, isOpen ? { ...result, applied: "unknown" } : result);
+  });
+  await loadAll(caller, outcomes, options);
+  return outcomes;
+}
+
+/** Returns whether a node runs an operation with this result again when it gets the batch again. */
+function isRepeated(result: wire.Document): boolean {
+  return result["retryable"] === true || result["code"] === "disk_full";
+}
+
+/** Sends a JSON document. `key` decides which node is asked first. */
+export function postJson(
+  caller: Caller,
+  path: string,
+  document: object,
+  options: KeyOptions,
+  key: Key | undefined,
+  how: Pick<ApiRequest, "kind" | "isUrgent" | "headers"> = { kind: "write" },
+): Promise<ApiAnswer> {
+  const { body, headers } = wire.jsonBody(document);
+  return caller.call(
+    {
+      method: "POST",
+      path,
+      ...how,
+      body,
+      headers: { ...headers, ...how.headers, ...wire.fenceHeaders(options.fence) },
+      ...(key === undefined ? {} : { key: keyBytes(key) }),
+    },
+    options,
+  );
+}
+
+function resultOrError(operation: Pick<Operation, "op" | "key">, result: wire.Document) {
+  if (result["code"] === undefined) {
+    return wire.operationResultOf(operation, result);
+  }
+  return result["code"] === "not_found" ? null : wire.errorOf(result);
+}

@@ -1,0 +1,92 @@
+import type { Caller } from "../../connection/caller.ts";
+import { loadAll, loadNewest } from "../large/load.ts";
+import { limit } from "../../base/time.ts";
+import type { Entry } from "../../base/values.ts";
+import * as wire from "../../connection/http/wire.ts";
+import type { ListOptions, RangeOptions, ReadOptions } from "../shared/options.ts";
+import { PageSize } from "./page-size.ts";
+import { type PageReader, pagesOf } from "./pages.ts";
+import { consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
+
+/**
+ * Lists entries in the order of their keys, in runs. A run is a page, or a part of one. An entry
+ * whose large value is loaded is a run of its own, and is loaded when the run before it is done.
+ *
+ * @param jobStates gets the `job_state` of each entry that has one
+ */
+export async function* listEntries(
+  caller: Caller,
+  given: ListOptions,
+  jobStates?: WeakMap<Entry, unknown>,
+): AsyncGenerator<Entry[]> {
+  const { keysOnly, reverse, consistency } = given;
+  const { options, read } = readerOf(caller, given);
+  const size = new PageSize(caller.closing, given.limit);
+  const readPage: PageReader = async (cursor, { signal: ended, isAhead }) => {
+    const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
+    const terms = { signal: time.signal, isAhead };
+    const query = { keys_only: keysOnly, reverse, cursor };
+    const send = (items?: number) => read({ ...query, limit: items }, terms.signal, isAhead);
+    return size.read(cursor, terms, send).finally(() => time.end());
+  };
+  for await (const page of pagesOf(readPage, undefined, () => size.needsNext)) {
+    const run: Entry[] = [];
+    for (const item of wire.listOf(page["items"])) {
+      if (size.left === 0) {
+        break;
+      }
+      const entry = wire.entryOf(item);
+      if (item["job_state"] !== undefined) {
+        jobStates?.set(entry, item["job_state"]);
+      }
+      if (entry.large === undefined || keysOnly === true) {
+        run.push(entry);
+        size.left -= 1;
+        continue;
+      }
+      yield run.splice(0);
+      // A snapshot must not show the value that has replaced this one.
+      const loaded =
+        consistency === "snapshot"
+          ? await loadAll(caller, [entry], options).then(() => entry)
+          : await loadNewest(caller, entry, options);
+      size.left -= Number(loaded !== null);
+      yield loaded === null ? [] : [loaded];
+    }
+    yield run;
+    if (size.left === 0) {
+      return;
+    }
+  }
+}
+
+/** Counts keys, with as many requests as that needs. */
+export async function countKeys(caller: Caller, given: RangeOptions): Promise<number> {
+  const { read } = readerOf(caller, given);
+  let count = 0;
+  let cursor: string | undefined;
+  do {
+    const page = wire.parseDocument(await read({ count: true, cursor }));
+    count += Number(page["count"]);
+    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+  } while (cursor !== undefined);
+  return count;
+}
+
+/** Returns a function that reads the body of a page, and the options for reads of its keys. */
+function readerOf(caller: Caller, given: RangeOptions) {
+  const { prefix, start, end, consistency } = given;
+  const isSnapshot = consistency === "snapshot";
+  const options = (isSnapshot ? { ...given, consistency: "linearizable" } : given) as ReadOptions;
+  const how = {
+    headers: sessionHeaders(caller, options),
+    isLocal: isLocalRead(options),
+  };
+  const range = { prefix, start, end, ...consistencyQuery(options), consistency };
+  const read = async (query: wire.QueryParameters, signal = options.signal, isAhead = false) => {
+    const path = wire.pathWith(wire.paths.range, { ...range, ...query });
+    const request = { method: "GET", kind: "repeatable", path, isAhead, ...how } as const;
+    return (await caller.call(request, signal ? { ...options, signal } : options)).body;
+  };
+  return { options, read };
+}

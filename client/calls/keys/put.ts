@@ -1,0 +1,104 @@
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
+import { inTurn, signalsOf } from "../large/attempts.ts";
+import { digestHeaders } from "../../connection/http/large-headers.ts";
+import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
+import type { StreamedValue } from "../large/source.ts";
+import { checkSize, upload } from "../large/upload.ts";
+import type { PutResult } from "../../base/operations.ts";
+import { encodeValue, fixedKey, keyBytes, type Key, type Value } from "../../base/values.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
+import type { PutOptions } from "../shared/options.ts";
+import { warnOnce } from "../../base/warnings.ts";
+
+/** The parts of a write that its key, its value and its options do not determine. */
+export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
+  readonly query?: wire.QueryParameters;
+};
+
+/** Stores a value: a small one with an ordinary request, and a large one with an upload. */
+export async function putValue(
+  caller: Caller,
+  given: Key,
+  value: Value | StreamedValue,
+  options: PutOptions,
+  { query, ...extras }: Extras = {},
+): Promise<PutResult> {
+  const { sizeBytes = null, sha256, allowEmpty } = options;
+  const key = fixedKey(given);
+  const encoded = isStreamed(value) ? null : encodeValue(value);
+  const path = wire.keyPath(key, {
+    ...wire.ttlQuery(options.ttl),
+    ...wire.startQuery(options),
+    previous: options.previous,
+    ...query,
+  });
+  const source =
+    encoded === null
+      ? await sourceOf(value as StreamedValue, sizeBytes, signalsOf(caller, options))
+      : inMemory(encoded.bytes, encoded.contentType);
+  const { bytes } = source;
+  const mayBeUsed = source.isEmptyStream === true && sizeBytes === null && sha256 === undefined;
+  if (mayBeUsed && allowEmpty === false) {
+    throw new TypeError("the stream has no bytes, and allowEmpty is false; nothing was stored");
+  }
+  const headers = {
+    [wire.headerNames.contentType]: options.contentType ?? source.contentType,
+    ...extras.headers,
+    ...wire.fenceHeaders(options.fence),
+    ...digestHeaders(sha256),
+  };
+  const request = { ...extras, path, key: keyBytes(key), headers };
+  checkSize(source.sizeBytes ?? 0, sizeBytes);
+  let answer: ApiAnswer;
+  if (bytes === undefined) {
+    answer = await upload(caller, request, source, options).finally(() => source.close());
+  } else if (bytes.length > smallBytesMax) {
+    answer = await inTurn(caller, options, async () => {
+      const hash = caller.transport.sha256();
+      for await (const piece of source.read()) {
+        hash.update(piece);
+      }
+      const checked = { ...digestHeaders(hash.digest("hex")), ...headers };
+      return upload(caller, { ...request, headers: checked }, source, options);
+    });
+  } else {
+    const mayCombine = sha256 === undefined;
+    const whole = { method: "PUT", kind: "write", mayCombine, body: bytes, ...request } as const;
+    answer = await caller.call(whole, options);
+    options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
+  }
+  const result = wire.putResultOf(key, wire.parseDocument(answer.body));
+  if (mayBeUsed && allowEmpty === undefined && !result.created) {
+    warnOnce(
+      "a stream without bytes has replaced a value, and may have been read before; set allowEmpty to false to refuse such streams, or to true if they are meant",
+    );
+  }
+  return result;
+}
+
+/** Stores a value if its key has this revision, or does not exist. A delayed job stays delayed. */
+export function replaceValue(
+  caller: Caller,
+  given: Key,
+  revision: string | null,
+  value: Value | StreamedValue,
+  options: PutOptions,
+): Promise<PutResult> {
+  const headers = wire.conditionHeaders(revision);
+  const key = fixedKey(given);
+  if (revision === null || (options.delay ?? options.at) !== undefined) {
+    return putValue(caller, key, value, options, { headers });
+  }
+  // The program may change its value while the first request is under way.
+  const encoded = isStreamed(value) ? null : encodeValue(value);
+  const typed = encoded
+    ? { ...options, contentType: options.contentType ?? encoded.contentType }
+    : options;
+  const bytes =
+    encoded &&
+    (encoded.bytes.length > smallBytesMax ? encoded.bytes : Uint8Array.from(encoded.bytes));
+  const send = ([{ delay } = {}]: readonly KeptDelay[]): Promise<PutResult> =>
+    putValue(caller, key, bytes ?? value, typed, { headers, query: { delay } });
+  return keepingDelays(caller, [keyBytes(key)], options, send, encoded !== null);
+}

@@ -1,0 +1,56 @@
+import type { Caller } from "../../connection/caller.ts";
+import { OutcomeUnknownError } from "../../base/errors.ts";
+import { loadAll } from "../large/load.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { postJson } from "./batch.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
+import type { KeyOptions, LoadOptions } from "../shared/options.ts";
+import { peekEntry } from "../shared/read.ts";
+
+/**
+ * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One
+ * that finishes a job is urgent, because the job would run again if it came too late.
+ */
+export async function runTransaction(
+  caller: Caller,
+  json: wire.TransactionJson,
+  options: KeyOptions & LoadOptions,
+  isUrgent = false,
+) {
+  const first = json.compare[0] ?? json.success[0] ?? json.failure[0];
+  const key = first && wire.keyOf(first);
+  // With an idempotency key, even a read needs a log entry, which keeps its answer.
+  const isRead =
+    typeof options.idempotencyKey !== "string" &&
+    [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
+  const how = { kind: isRead ? "read" : "write", isUrgent } as const;
+  const { body } = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
+    postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
+  );
+  const document = wire.parseDocument(body);
+  const succeeded = document["succeeded"] === true;
+  const revision = wire.text(document["revision"]);
+  const answers = wire.listOf(document["results"]);
+  const operations = (succeeded ? json.success : json.failure).map(wire.operationOf);
+  const results = operations.map((each, at) => wire.operationResultOf(each, answers[at] ?? {}));
+  const call = { timeout: options.timeout ?? caller.timeoutMs, signal: options.signal };
+  // The cluster does not keep long values for a repeated request. Null would claim that there was
+  // no such key, so read the key again. That is the same value if nothing has changed the key.
+  for (const [at, { key: read }] of operations.entries()) {
+    if (answers[at]?.["record_omitted"] !== true) {
+      continue;
+    }
+    const isWrittenLater = operations
+      .slice(at)
+      .some((each) => each.op !== "get" && String(each.key) === String(read));
+    const entry = isWrittenLater ? null : await peekEntry(caller, read, call).catch(() => null);
+    if (entry === null || BigInt(entry.revision) > BigInt(revision)) {
+      const branch = succeeded ? "success" : "failure";
+      const message = `the transaction has run its ${branch} operations, but the values that it read were lost with the first answer`;
+      throw new OutcomeUnknownError({ code: "answer_lost", message, problem: document }, null);
+    }
+    results[at] = entry;
+  }
+  await loadAll(caller, results, options);
+  return { succeeded, revision, ...wire.transactionIdOf(document), results };
+}

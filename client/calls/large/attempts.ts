@@ -1,0 +1,174 @@
+import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { unanswered, type Miss } from "../../connection/failed-attempt.ts";
+import { Rounds } from "../../connection/backoff.ts";
+import { AttemptTimeout } from "../../connection/combining/flight.ts";
+import { pause } from "../../base/cancellation.ts";
+import type { Endpoint } from "../../connection/nodes/endpoints.ts";
+import { moreInformative, NotDoneError, type FailureDetails } from "../../base/errors.ts";
+import {
+  after,
+  milliseconds,
+  now,
+  onAbort,
+  timeoutError,
+  unlessAborted,
+  type Timer,
+} from "../../base/time.ts";
+
+/** One request of a transfer. It is aborted if its node stays silent, or if the call ends. */
+export class TransferAttempt {
+  readonly endpoint: Endpoint;
+  readonly #controller = new AbortController();
+  readonly #silenceMs: number;
+  readonly #listeners: readonly (() => void)[];
+  #timer: Timer | null = null;
+  #wasSilent = false;
+
+  constructor(endpoint: Endpoint, silenceMs: number, signals: readonly AbortSignal[]) {
+    this.endpoint = endpoint;
+    this.#silenceMs = silenceMs;
+    this.#listeners = signals.map((signal) => onAbort(signal, () => this.end()));
+    this.expect();
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  /** Starts to measure the node's silence, from now. */
+  expect(): void {
+    this.pause();
+    if (!this.signal.aborted) {
+      this.#timer = after(this.#silenceMs, () => {
+        this.#wasSilent = true;
+        this.#controller.abort(timeoutError(this.#silenceMs));
+      });
+    }
+  }
+
+  /** Stops measuring, because the transfer waits for the program and not for the node. */
+  pause(): void {
+    this.#timer?.cancel();
+  }
+
+  /** Closes the connection, unless the answer is complete. */
+  end(): void {
+    this.pause();
+    this.#listeners.forEach((remove) => remove());
+    this.#controller.abort();
+  }
+
+  /** Describes the error with which the request has ended. */
+  missOf(error: unknown): Miss {
+    if (error instanceof NotDoneError) {
+      return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
+    }
+    const cause = this.#wasSilent ? new AttemptTimeout(this.signal.reason) : error;
+    return unanswered(this.endpoint.url, cause);
+  }
+}
+
+/** Chooses the nodes for one transfer, until it has made no progress for its time limit. */
+export class TransferAttempts {
+  readonly timeoutMs: number;
+  /** Each of these ends the call. */
+  readonly signals: readonly AbortSignal[];
+  /** The most informative failure since the last progress. */
+  failure: FailureDetails = { code: "unreachable", message: "no node has answered" };
+  readonly #caller: Caller;
+  readonly #key: Uint8Array;
+  #rounds: Rounds;
+  #sinceMs = now();
+  #failures = 0;
+
+  constructor(caller: Caller, key: Uint8Array, options: CallOptions) {
+    this.#caller = caller;
+    this.#key = key;
+    this.#rounds = new Rounds(caller.endpoints);
+    this.timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
+    this.signals = signalsOf(caller, options);
+  }
+
+  /** Throws the reason if the program has aborted the call, or closed the client. */
+  throwIfEnded(): void {
+    this.signals.forEach((signal) => signal.throwIfAborted());
+  }
+
+  /** Begins an attempt whose node may be silent for `silenceMs`. The caller must end it. */
+  begin(silenceMs: number, isLocal = false): TransferAttempt {
+    this.throwIfEnded();
+    const { endpoints } = this.#caller;
+    // The transfer must be able to continue without the only node that the program has named.
+    void endpoints.discover();
+    return new TransferAttempt(
+      endpoints.choose(this.#key, this.#rounds.tried, isLocal),
+      silenceMs,
+      this.signals,
+    );
+  }
+
+  /** Restarts the time limit. */
+  advanced(): void {
+    this.#sinceMs = now();
+    this.#failures = 0;
+    this.#rounds = new Rounds(this.#caller.endpoints);
+  }
+
+  /** Records a failed attempt. Resolves to whether to try again, after a pause if one is due. */
+  async failed({ endpoint }: TransferAttempt, miss: Miss): Promise<boolean> {
+    const { endpoints } = this.#caller;
+    const { failure, isRetryable } = miss;
+    const earlier = this.#failures++ > 0 && isRetryable ? this.failure : null;
+    this.failure = moreInformative(earlier, failure);
+    if (!isRetryable || this.signals.some(({ aborted }) => aborted)) {
+      return false;
+    }
+    if (failure.status === undefined) {
+      endpoints.failed(endpoint, failure.code === "timeout");
+    }
+    const pauseMs = this.#rounds.pauseAfter(endpoint, this.#failures + 1, miss);
+    if (now() + pauseMs >= this.#sinceMs + this.timeoutMs) {
+      return false;
+    }
+    this.#caller.onRetry?.(this.failure);
+    await pause(pauseMs, this.signals);
+    return true;
+  }
+}
+
+/** Returns the signals that end a call. */
+export function signalsOf(caller: Caller, { signal }: CallOptions): readonly AbortSignal[] {
+  return signal ? [signal, caller.closing] : [caller.closing];
+}
+
+/** Number of transfers from and to memory that one client runs at a time. */
+const turnsMax = 8;
+const turnsByCaller = new WeakMap<Caller, { running: number; waiting: (() => void)[] }>();
+
+/**
+ * Runs a transfer from or to memory when it is its turn, so that a burst of calls stays below the
+ * limits of the nodes. Streams take no turns, because one may wait for another.
+ */
+export async function inTurn<T>(
+  caller: Caller,
+  options: CallOptions,
+  transfer: () => Promise<T>,
+): Promise<T> {
+  const turns = turnsByCaller.get(caller) ?? { running: 0, waiting: [] };
+  turnsByCaller.set(caller, turns);
+  const leave = (): void => {
+    const next = turns.waiting.shift();
+    turns.running -= next === undefined ? 1 : 0;
+    next?.();
+  };
+  if (turns.running < turnsMax) {
+    turns.running++;
+  } else {
+    const turn = new Promise<void>((resolve) => turns.waiting.push(resolve));
+    await unlessAborted(turn, signalsOf(caller, options)).catch((error: unknown) => {
+      void turn.then(leave);
+      throw error;
+    });
+  }
+  return transfer().finally(leave);
+}

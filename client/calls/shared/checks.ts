@@ -1,0 +1,427 @@
+/**
+ * Checks the arguments of calls. Programs in JavaScript have no type check, and a misspelled
+ * condition that is ignored would overwrite a key. A mistake is a TypeError, and nothing is sent.
+ */
+import type { CallOptions, FlotillaOptions } from "../../connection/caller.ts";
+import type { Comparison, Fence, Operation, Transaction } from "../../base/operations.ts";
+import { bytesOf, encodeValue, fixedKey, textOf, type Key, type Value } from "../../base/values.ts";
+import { headerText } from "../../connection/http/header-text.ts";
+import type * as options from "./options.ts";
+import { warnOnce } from "../../base/warnings.ts";
+
+/** The required type of a member. The node checks the members that may be `any`. */
+type Kind =
+  | "any"
+  | "boolean"
+  | "string"
+  | "function"
+  | "integer"
+  | "count"
+  | "list"
+  | "prefixes"
+  | "size"
+  | "digest";
+type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
+
+const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown) => boolean]>> = {
+  any: ["", () => true],
+  boolean: ["true or false", (value) => typeof value === "boolean"],
+  string: ["a string", (value) => typeof value === "string"],
+  function: ["a function", (value) => typeof value === "function"],
+  integer: ["a safe integer, or a bigint", isInteger],
+  count: ["a whole number of at least 1", (value) => isCount(value) && value !== 0],
+  size: ["a number of bytes", (value) => value === Infinity || isCount(value)],
+  digest: ["64 hexadecimal digits", (value) => /^[\da-f]{64}$/i.test(String(value))],
+  list: ["an array", (value) => value === null || Array.isArray(value)],
+  prefixes: ["a string or strings", (value) => [value].flat().every((p) => typeof p === "string")],
+};
+
+/** Members for which null means "not given", as in the `idempotencyKey` of an error. */
+const nullable = ["idempotencyKey", "by", "onChange", "is"];
+
+const call: Members<CallOptions> = { timeout: "any", signal: "any" };
+const loaded: Members<options.LoadOptions> = { largeBytesMax: "size" };
+/** Writes accept `consistency` too: they are always linearizable, which meets every level. */
+const read: Members<options.ReadOptions> = {
+  ...call,
+  ...loaded,
+  consistency: "string",
+  maxStaleness: "any",
+};
+const range = { ...read, prefix: "string", start: "string", end: "string" } as const;
+const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
+const stored = { ttl: "any", delay: "any", at: "any", contentType: "any" } as const;
+const put: Members<options.PutOptions> = {
+  ...write,
+  ...stored,
+  previous: "boolean",
+  onProgress: "function",
+  sizeBytes: "size",
+  allowEmpty: "boolean",
+  sha256: "digest",
+};
+const { previous: _previous, ...enqueue } = put;
+const waiting = { signal: "any", onConnection: "function" } as const;
+const claim: Members<options.ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
+const lock: Members<options.LockOptions> = { ...claim, owner: "string", value: "any" };
+const take: Members = {
+  ...claim,
+  ...loaded,
+  attempts: "count",
+  backoff: "any",
+  failed: "string",
+};
+const followed = { ...waiting, ...loaded, prefix: "prefixes", key: "any" } as const;
+const client: Members<FlotillaOptions> = {
+  endpoints: "any",
+  token: "any",
+  timeout: "any",
+  combine: "boolean",
+  zone: "string",
+  ...loaded,
+};
+
+const optionsByMethod = {
+  Flotilla: { ...client, tls: "any" },
+  get: { ...read, wait: "any" },
+  getJson: { ...read, wait: "any" },
+  download: { ...read, range: "any", onProgress: "function" },
+  put,
+  putJson: put,
+  cas: put,
+  update: put,
+  updateJson: { ...read, fence: "any", ttl: "any" },
+  enqueue,
+  delete: { ...write, ifRevision: "any", previous: "boolean" },
+  deletePrefix: { ...write, onDeleted: "function" },
+  increment: { ...write, by: "integer", ttl: "any" },
+  append: { ...write, ttl: "any" },
+  touch: write,
+  list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
+  count: range,
+  watch: { ...followed, initial: "boolean", after: "any" } satisfies Members<options.WatchOptions>,
+  mirror: {
+    ...followed,
+    onChange: "function",
+    onError: "function",
+  } satisfies Members<options.MirrorOptions>,
+  txn: write,
+  transaction: { ...read, fence: "any" },
+  batch: write,
+  lock,
+  elect: { ...lock, onError: "function" },
+  take: { ...take, idempotencyKey: "string" },
+  work: {
+    ...take,
+    concurrency: "count",
+    jobTimeout: "any",
+    untilEmpty: "boolean",
+    onError: "function",
+  },
+  fail: { final: "boolean", delay: "any", at: "any" },
+  queue: call,
+  requeue: { ...call, key: "string", idempotencyKey: "string" },
+  holder: call,
+  backup: { signal: "any" },
+  backupStatus: call,
+  storedBackups: call,
+  compact: {
+    ...call,
+    nodes: "list",
+    onProgress: "function",
+  } satisfies Members<options.CompactOptions>,
+  addShards: { ...call, dryRun: "boolean", idempotencyKey: "string" },
+  removeShard: { ...call, dryRun: "boolean" },
+  setReplicationFactor: { ...call, dryRun: "boolean" },
+  replicationFactor: call,
+  setLeaderZones: call,
+  leaderZones: call,
+  health: call,
+  usage: call,
+  canStop: { ...call, nodes: "list", machine: "string" },
+  jobs: call,
+  waitForJob: { ...call, onProgress: "function" },
+  cancelJob: call,
+  "namespaces.create": { ...call, quotaBytes: "integer", history: "any" },
+  "namespaces.list": call,
+  "namespaces.delete": call,
+  "terraform.versions": call,
+  "terraform.restore": { ...call, idempotencyKey: "string", lockId: "string" },
+  planRecovery: call,
+  applyRecovery: { ...call, empty: "any", halfLoaded: "any", minRevision: "string" },
+} satisfies Record<string, Members>;
+
+const keyed = { op: "string", key: "any" } as const;
+const membersByOperation: Readonly<Record<Operation["op"], Members>> = {
+  get: keyed,
+  put: { ...keyed, value: "any", ...stored, ifRevision: "any", previous: "boolean" },
+  delete: { ...keyed, ifRevision: "any", previous: "boolean" },
+  increment: { ...keyed, by: "integer", ttl: "any" },
+  append: { ...keyed, value: "any", ttl: "any" },
+};
+
+const targets: Members = {
+  value: "any",
+  number: "integer",
+  revision: "any",
+  createRevision: "any",
+  version: "integer",
+  exists: "boolean",
+};
+
+type Method = keyof typeof optionsByMethod;
+
+/**
+ * The options of all methods, except those that no call may ignore: `token` stands for a fence or
+ * another user, `dryRun` promises that nothing changes, and `delay` and `at` that no job starts
+ * early.
+ */
+const optionNames = new Set(
+  Object.values(optionsByMethod)
+    .flatMap((each) => Object.keys(each))
+    .filter((name) => !["token", "dryRun", "delay", "at"].includes(name)),
+);
+
+/**
+ * Programs pass one object to several methods, so the option of another method only causes a
+ * warning. These are errors: the call would change or return other keys than it was told to.
+ */
+const misleadingByMethod: Readonly<Partial<Record<Method, readonly string[]>>> = {
+  get: ["range"],
+  getJson: ["range"],
+  download: ["ifRevision"],
+  put: ["ifRevision", "range"],
+  putJson: ["ifRevision", "range"],
+  update: ["ifRevision"],
+  updateJson: ["ifRevision", "idempotencyKey", "sha256"],
+  enqueue: ["ifRevision"],
+  increment: ["ifRevision", "value"],
+  append: ["ifRevision", "sha256"],
+  touch: ["ifRevision"],
+  delete: ["prefix"],
+  deletePrefix: ["ifRevision"],
+  list: ["key", "after"],
+  count: ["key", "after"],
+  txn: ["ifRevision", "ttl"],
+  transaction: ["ifRevision", "ttl", "idempotencyKey"],
+  batch: ["ifRevision", "ttl"],
+};
+
+/** Copies and checks the options that a program could change, or that go into a header. */
+const copiers: Readonly<Record<string, (value: never) => unknown>> = {
+  contentType: (text: string) => headerText("the content type", text),
+  idempotencyKey: (text: string) => headerText("the idempotency key", text),
+  after: (text: string) => headerText("the position in after", text),
+  fence: fixedFence,
+  start: (start: string) => checkName("the start", start),
+  end: (end: string) => checkName("the end", end),
+  owner: (owner: string) => checkName("the owner", owner),
+  failed: (prefix: string) => checkName("the prefix in failed", prefix),
+  prefix: (prefix: string | readonly string[]) =>
+    typeof prefix === "string"
+      ? checkName("the prefix", prefix)
+      : prefix.map((each) => checkName("the prefix", each)),
+  key: (key: Key | readonly Key[]) =>
+    Array.isArray(key) ? key.map(fixedKey) : fixedKey(key as Key),
+  value: (value: Value) => {
+    const { bytes } = encodeValue(value);
+    return bytesOf(value) === null ? textOf(bytes) : bytes;
+  },
+};
+
+/** Returns the name and the token of a fence as they are now. */
+export function fixedFence(fence: Fence): Fence {
+  if (typeof fence?.name !== "string" || fence.token === undefined) {
+    throw new TypeError("a fence must be a lock, or have its name and token");
+  }
+  const name = checkName("the name of the fence", fence.name);
+  const nameBytes = fence.nameBytes && Uint8Array.from(fence.nameBytes);
+  const token = headerText("the token of the fence", fence.token);
+  return { name, nameBytes, viewPrefix: fence.viewPrefix, token };
+}
+
+/**
+ * Throws if an option is unknown, must not be ignored by this method, or has the wrong type.
+ * Returns a copy of the options, because the program may change them while the call runs.
+ */
+export function checkOptions<Given extends object>(method: Method, given: Given): Given {
+  const members = optionsByMethod[method];
+  checkMembers(`the options of ${method}`, given, members, (name, value) =>
+    mayIgnore(method, name, value),
+  );
+  const copy: Record<string, unknown> = { ...(given as object) };
+  // An option can also be inherited.
+  for (const name in members) {
+    const value = (given as Readonly<Record<string, unknown>>)[name];
+    if (value !== undefined) {
+      copy[name] = value === null ? null : (copiers[name]?.(value as never) ?? value);
+    }
+  }
+  return copy as Given;
+}
+
+/** Returns whether a call can do without an option that its method lacks, and warns if so. */
+function mayIgnore(method: Method, name: string, value: unknown): boolean {
+  const members = Object.keys(optionsByMethod[method]);
+  if (method === "Flotilla") {
+    // The settings of a client often stand in one object with those of the program.
+    return !["ca", "cert", ...members].some((known) => resembles(name, known));
+  }
+  const misleading = ["start", "end", "reverse", ...(misleadingByMethod[method] ?? [])];
+  const isHarmless = optionNames.has(name) && !misleading.includes(name);
+  if (isHarmless && value !== null) {
+    const limit = members.includes("wait") ? "wait" : "signal";
+    const advice = name === "timeout" ? `use "${limit}"` : `its options are ${members.join(", ")}`;
+    warnOnce(`${method} ignores the option "${name}"; ${advice}`);
+  }
+  return isHarmless;
+}
+
+/** Checks the options of a watch or a mirror, like `checkOptions`. */
+export function checkFollowed<Given extends Pick<options.WatchOptions, "prefix" | "key">>(
+  method: "watch" | "mirror",
+  given: Given,
+): Given {
+  const checked = checkOptions(method, given);
+  const lists = [checked.prefix, checked.key].filter((each) => each !== undefined);
+  if (lists.length > 0 && lists.every((each) => Array.isArray(each) && each.length === 0)) {
+    warnOnce(`${method} ignores an empty list in "key" or "prefix", and follows all keys`);
+  }
+  return checked;
+}
+
+/** Advice for the options that the clients of other stores have. */
+const adviceByOption: readonly (readonly [RegExp, string])[] = [
+  [/prefix|namespace/i, 'use client.within("prefix/") for the keys with a prefix'],
+  [/^(ur[il]|host|hostname|port|node|server|address)(e?s)?$/i, 'did you mean "endpoints"?'],
+  [/^(auth|password|apiKey)/i, 'did you mean "token"?'],
+  [/^(ssl|key)$/i, 'did you mean "tls"?'],
+];
+
+/** Checks the options of a client, and warns once about each option that it ignores. */
+export function checkClientOptions(given: FlotillaOptions): FlotillaOptions {
+  const checked = checkOptions("Flotilla", given);
+  const known = Object.keys(optionsByMethod.Flotilla);
+  for (const [name, value] of Object.entries(given)) {
+    if (value !== undefined && !known.includes(name)) {
+      const letters = (text: string): string => [...text.toLowerCase()].sort().join("");
+      const nearest = known.find(
+        (each) =>
+          name.toLowerCase().includes(each.toLowerCase()) || letters(name) === letters(each),
+      );
+      const advice =
+        adviceByOption.find(([pattern]) => pattern.test(name))?.[1] ??
+        (nearest === undefined
+          ? `the options are ${known.join(", ")}`
+          : `did you mean "${nearest}"?`);
+      warnOnce(`the client ignores the unknown option "${name}"; ${advice}`);
+    }
+  }
+  return checked;
+}
+
+/** Returns whether two names differ only in letter case, or in one missing letter. */
+function resembles(name: string, known: string): boolean {
+  const lacksOne = (short: string, long: string): boolean =>
+    [...long].some((_, at) => long.slice(0, at) + long.slice(at + 1) === short);
+  const lower = name.toLowerCase();
+  return (
+    lower === known || (known.length > 4 && (lacksOne(lower, known) || lacksOne(known, lower)))
+  );
+}
+
+/** Returns a name or a prefix. Throws if it is not text. */
+export function checkName(what: string, name: string): string {
+  if (typeof name !== "string") {
+    throw new TypeError(`${what} must be a string, not ${typeof name}`);
+  }
+  if (/\p{Surrogate}/u.test(name)) {
+    throw new TypeError(`${what} has a lone surrogate, which UTF-8 cannot represent`);
+  }
+  return name;
+}
+
+/** Throws unless a worker has a function. Otherwise, each of its jobs would fail. */
+export function checkRun(run: unknown): void {
+  if (typeof run !== "function") {
+    throw new TypeError("the third argument of work must be a function");
+  }
+}
+
+/** Throws unless all operations are known, and have only their own members. */
+export function checkOperations(name: string, operations: readonly Operation[]): void {
+  if (!Array.isArray(operations)) {
+    throw new TypeError(`${name} must be an array of operations`);
+  }
+  for (const [at, operation] of (operations as readonly Operation[]).entries()) {
+    const op = (operation as Operation | undefined)?.op;
+    if (op === undefined || !Object.hasOwn(membersByOperation, op)) {
+      const known = Object.keys(membersByOperation).join(", ");
+      throw new TypeError(`${name}[${at}]: unknown op ${JSON.stringify(op)}; use ${known}`);
+    }
+    checkMembers(`${name}[${at}]`, operation, membersByOperation[op]);
+  }
+}
+
+/** Throws unless a write of an open transaction has only options that take effect. */
+export function checkWriteOptions(op: Operation["op"], given: object): void {
+  const members = Object.entries(membersByOperation[op]).filter(
+    ([name]) => !["op", "key", "value", "previous"].includes(name),
+  );
+  checkMembers(`the options of ${op} in a transaction`, given, Object.fromEntries(members));
+}
+
+/** Throws if a transaction has a part that would be ignored. */
+export function checkTransaction(
+  transaction: Transaction<readonly Operation[], readonly Operation[]>,
+): void {
+  const lists = { compare: "list", success: "list", failure: "list" } as const;
+  checkMembers("the transaction", transaction, lists);
+  transaction.compare?.forEach((each, at) => checkComparison(`compare[${at}]`, each));
+  checkOperations("success", transaction.success);
+  checkOperations("failure", transaction.failure ?? []);
+}
+
+function checkComparison(where: string, comparison: Comparison): void {
+  checkMembers(where, comparison, { key: "any", is: "string", ...targets });
+  const names = Object.keys(targets);
+  const given = names.filter((name) => Reflect.get(comparison, name) !== undefined);
+  if (given.length !== 1) {
+    throw new TypeError(`${where} must have exactly one of ${names.join(", ")}`);
+  }
+}
+
+function checkMembers(
+  where: string,
+  given: unknown,
+  members: Members,
+  isIgnored: (name: string, value: unknown) => boolean = () => false,
+): void {
+  // An AbortSignal, a Map or a Promise has no members that could be refused below.
+  if (Object.prototype.toString.call(given) !== "[object Object]") {
+    throw new TypeError(`${where} must be a plain object`);
+  }
+  for (const [name, value] of Object.entries(given as object)) {
+    const kind = Object.hasOwn(members, name) ? members[name] : undefined;
+    const isUnset = value === undefined || (value === null && nullable.includes(name));
+    if (isUnset || (kind === undefined && isIgnored(name, value))) {
+      continue;
+    }
+    if (kind === undefined) {
+      throw new TypeError(`${where}: unknown "${name}"; use ${Object.keys(members).join(", ")}`);
+    }
+    const [text, test] = kinds[kind];
+    if (!test(value)) {
+      throw new TypeError(`${where}: "${name}" must be ${text}`);
+    }
+  }
+}
+
+function isCount(value: unknown): boolean {
+  return Number.isSafeInteger(value) && Number(value) >= 0;
+}
+
+/** A larger `number` has already lost digits. Decimal text is exact. */
+function isInteger(value: unknown): boolean {
+  return typeof value === "number" ? Number.isSafeInteger(value) : /^-?\d+$/.test(String(value));
+}

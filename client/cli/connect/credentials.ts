@@ -1,0 +1,102 @@
+/** Reads the files with tokens, passwords, certificates and private keys. */
+import { readFileSync, statSync } from "node:fs";
+import { currentToken } from "../../connection/token-file.ts";
+import { checkedPath } from "../base/descriptors.ts";
+import { reasonOf, UsageError } from "../base/input.ts";
+import { note } from "../base/output.ts";
+import { decodeText, FileError } from "../base/text-file.ts";
+
+/** Returns a token, or a function that returns the current one of `@file`. */
+export function tokenOf(token: string | undefined): string | (() => string) | undefined {
+  if (token?.startsWith("@") !== true) {
+    if (token !== undefined && !isToken(token.trim())) {
+      throw new UsageError("the token has spaces or other characters that no token has");
+    }
+    return token;
+  }
+  const path = token.slice(1);
+  const first = readToken(path);
+  if (first === "") {
+    note(`flotilla: the token file ${path} is empty`);
+  }
+  // A pipe can be read only once.
+  return statSync(path).isFile() ? currentToken(first, () => readToken(path)) : first;
+}
+
+function readToken(path: string): string {
+  // An empty file is no error: `token create > file` empties it before the first token exists.
+  return readLine(path, "token", isToken);
+}
+
+/** Returns the password in a file, without the spaces and empty lines around it. */
+export function readPassword(path: string): string {
+  const password = readLine(path, "password", () => true);
+  if (password === "") {
+    throw new FileError(path, 1, "the file has no password");
+  }
+  return password;
+}
+
+/** Returns the only line of a file that is not blank, or an empty text. */
+function readLine(path: string, what: string, isValid: (line: string) => boolean): string {
+  const lines = readText(path)
+    .split(/\r|\n/)
+    .map((line) => line.trim());
+  const first = lines.findIndex((line) => line !== "");
+  const bad = lines.findIndex((line, at) => line !== "" && (at > first || !isValid(line)));
+  if (bad !== -1) {
+    throw new FileError(path, bad + 1, `the file must contain one ${what} and nothing else`);
+  }
+  return lines[first] ?? "";
+}
+
+function isToken(text: string): boolean {
+  return /^[\x21-\x7e]*$/.test(text);
+}
+
+/** Returns the text of a PEM file. Node.js would ignore an authority that it cannot read. */
+export function readPem(
+  path: string | undefined,
+  kind: "certificate" | "private key",
+): string | undefined {
+  if (path === undefined) {
+    return undefined;
+  }
+  const lines = readText(path)
+    .split(/\r|\n/)
+    .map((line) => line.trim());
+  const pem = `${lines.filter((line) => line !== "").join("\n")}\n`;
+  const { X509Certificate, createPrivateKey } = process.getBuiltinModule("node:crypto");
+  try {
+    void (kind === "certificate" ? new X509Certificate(pem) : createPrivateKey(pem));
+  } catch {
+    const line =
+      Math.max(
+        0,
+        lines.findIndex((each) => each.startsWith("-----BEGIN")),
+      ) + 1;
+    throw new FileError(path, line, pemFault(pem, kind));
+  }
+  return pem;
+}
+
+function pemFault(pem: string, kind: string): string {
+  const labels = [...pem.matchAll(/^-----BEGIN ([A-Z\d ]+)-----$/gm)].map(([, label]) => label);
+  if (kind === "private key" && /ENCRYPTED/.test(pem)) {
+    return "this private key has a password; write a copy without one: openssl pkey -in FILE";
+  }
+  const isOther = labels.length > 0 && !labels.some((each) => each?.endsWith(kind.toUpperCase()));
+  const found = isOther ? `, but a ${labels[0]}` : "";
+  return `this is not a ${kind} in the PEM format${found}`;
+}
+
+/** Returns the text of a small file. */
+export function readText(path: string): string {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(checkedPath(path));
+  } catch (cause) {
+    throw new Error(`${path} cannot be read: ${reasonOf(cause)}`, { cause });
+  }
+  return decodeText(bytes, path);
+}

@@ -1,0 +1,134 @@
+import { lineFeedsIn } from "../base/text-file.ts";
+import { itemCharactersMax, FilePlace, quoted, type Item, type Reading } from "./items.ts";
+
+/** The row that names the columns. */
+export interface Header {
+  readonly line: number;
+  /** Position of the row in the text. */
+  readonly start: number;
+  readonly delimiter: string;
+  /** Whether spaces surround the delimiters, as in `key, value`. */
+  readonly isPadded: boolean;
+}
+
+/** Number of lines in which the header is searched. A title can precede it. */
+const titleLinesMax = 20;
+
+const causes: Readonly<Record<string, string>> = {
+  CSV_QUOTE_NOT_CLOSED: "a quote is not closed",
+  CSV_MAX_RECORD_SIZE: "the row is too long, or a quote is not closed",
+  CSV_INVALID_CLOSING_QUOTE: 'text follows a closing quote; write a quote in a cell as ""',
+  INVALID_OPENING_QUOTE: 'a cell with a quote must be in quotes, with "" for each of its own',
+};
+
+/** Finds the row with the columns `key` and `value` at the beginning of a file. */
+export function findHeader(head: string): Header | null {
+  let start = 0;
+  for (const [at, row] of head.split(/(?<=\n|\r(?!\n))/, titleLinesMax).entries()) {
+    for (const delimiter of [",", ";", "\t", "|"]) {
+      const cells = row.replace(/[\r\n]+$/, "").split(delimiter);
+      const names = cells.map((cell) => columnName(cell.replaceAll('"', "")));
+      if (names.includes("value") && (names.includes("key") || names.includes("key64"))) {
+        const isPadded = cells.slice(1).every((cell) => cell.startsWith(" "));
+        return { line: at + 1, start, delimiter, isPadded };
+      }
+    }
+    start += row.length;
+  }
+  return null;
+}
+
+function columnName(cell: string): string {
+  return cell
+    .trim()
+    .toLowerCase()
+    .replace(/[\s-]+/g, "_");
+}
+
+/** Reads a table whose columns have the names of the fields of `export`. */
+export async function* readCsv(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+  head: string,
+): AsyncGenerator<Item> {
+  const header = findHeader(head);
+  if (header === null) {
+    throw new FilePlace(reading, 1).error("expected a header with the columns key and value");
+  }
+  if (/[^\s,;|"]/.test(head.slice(0, header.start))) {
+    reading.warn(`the header is on line ${header.line}; the text above it is not stored`);
+  }
+  let names: readonly string[] | null = null;
+  for await (const [cells, place] of rowsOf(pieces, header, reading)) {
+    if (names === null) {
+      names = cells.map(columnName);
+      const twice = names.find((name, at, all) => name !== "" && all.indexOf(name) < at);
+      if (twice !== undefined) {
+        throw place.error(`there are two columns ${quoted(twice)}`);
+      }
+    } else if (cells.some((cell) => cell.trim() !== "")) {
+      if (/^\s|\s$/.test(cells[names.indexOf("key")] ?? "")) {
+        reading.warn("some keys begin or end with a space, which is part of the key");
+      }
+      yield itemOf(cells, names, place);
+    }
+  }
+}
+
+function itemOf(cells: readonly string[], names: readonly string[], place: FilePlace): Item {
+  const isUnnamed = cells.some((cell, at) => cell !== "" && (names[at] ?? "") === "");
+  if (isUnnamed || cells.length <= names.indexOf("value")) {
+    const columns = names.filter((name) => name !== "").length;
+    const advice = isUnnamed ? "; put a cell that contains the delimiter in quotes" : "";
+    throw place.error(
+      `the header has ${columns} columns, but this row has ${cells.length}${advice}`,
+    );
+  }
+  const fields = Object.fromEntries(
+    cells
+      .map((cell, at) => [names[at] ?? "", cell] as const)
+      .filter(([name, cell]) => cell !== "" || name === "value"),
+  );
+  return place.item("key64" in fields ? fields : { key: "", ...fields });
+}
+
+/** Yields the rows from the header on. Throws at a mistake, after the rows before it. */
+async function* rowsOf(
+  pieces: AsyncIterable<string>,
+  header: Header,
+  reading: Reading,
+): AsyncGenerator<[readonly string[], FilePlace]> {
+  const { parse } = await import("csv-parse");
+  const rows: [readonly string[], FilePlace][] = [];
+  let { line, start } = header;
+  const parser = parse({
+    delimiter: header.delimiter,
+    record_delimiter: ["\r\n", "\n", "\r"],
+    trim: header.isPadded,
+    relax_column_count: true,
+    max_record_size: itemCharactersMax,
+    on_record: (cells) => {
+      rows.push([cells, new FilePlace(reading, line)]);
+      line += cells.reduce((sum, cell) => sum + lineFeedsIn(cell), 1);
+      return null;
+    },
+  });
+  // Errors arrive in the callbacks of `write` and `end`.
+  parser.on("error", () => {});
+  async function* parsed(piece: string | null): AsyncGenerator<[readonly string[], FilePlace]> {
+    const error = await new Promise<NodeJS.ErrnoException | null | undefined | void>((resolve) =>
+      piece === null ? parser.end(resolve) : parser.write(piece, resolve),
+    );
+    yield* rows.splice(0);
+    if (error instanceof Error) {
+      throw new FilePlace(reading, line).error(
+        causes[error.code ?? ""] ?? "the row is not valid CSV",
+      );
+    }
+  }
+  for await (const piece of pieces) {
+    yield* parsed(piece.slice(start));
+    start = Math.max(0, start - piece.length);
+  }
+  yield* parsed(null);
+}

@@ -1,0 +1,132 @@
+/** The formats that `import` reads, and how it recognises them. */
+import { Readable } from "node:stream";
+import { UsageError } from "../base/input.ts";
+import { decodeStream, FileError, lineFeedsIn } from "../base/text-file.ts";
+import { findHeader, readCsv } from "./csv.ts";
+import { assignment, comment, readEnv } from "./env.ts";
+import { expanded } from "./gzip.ts";
+import { FilePlace, quoted, type Item, type Reading } from "./items.ts";
+import { readConsul, readEtcd, readExport, readObject } from "./json-formats.ts";
+import { JsonReader } from "./json-reader.ts";
+
+const readers = {
+  ndjson: readExport,
+  etcd: readEtcd,
+  consul: readConsul,
+  json: readObject,
+  env: readEnv,
+  csv: readCsv,
+};
+
+/** The name of a format, as in `--format`. */
+export type FileFormat = keyof typeof readers;
+
+const formatNames = Object.keys(readers).join(", ");
+
+/** Number of characters from which the format is recognised. */
+const headCharacters = 64 * 1024;
+
+/** Checks the value of `--format`. */
+export function fileFormatOf(text: string | undefined): FileFormat | undefined {
+  if (text !== undefined && !Object.hasOwn(readers, text)) {
+    throw new UsageError(`--format must be one of ${formatNames}, not ${text}`);
+  }
+  return text as FileFormat | undefined;
+}
+
+/** Yields the keys of a file. Without a format, recognises it from the beginning of the file. */
+export async function* readItems(
+  chunks: AsyncIterable<Uint8Array>,
+  format: FileFormat | undefined,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  const rest = decodeStream(expanded(chunks, reading.name), reading.name);
+  try {
+    let head = "";
+    let hasEnded = false;
+    while (!hasEnded && head.length < headCharacters) {
+      const next = await rest.next();
+      hasEnded = next.done === true;
+      head += next.done === true ? "" : next.value;
+    }
+    if (hasEnded && head.trim() === "") {
+      reading.warn("the file is empty");
+      return;
+    }
+    const read = readers[format ?? (await recognise(head, reading))];
+    yield* read(joined(head, rest), reading, head);
+  } finally {
+    await rest.return(undefined);
+  }
+}
+
+async function* joined(head: string, rest: AsyncIterable<string>): AsyncGenerator<string> {
+  yield head;
+  yield* rest;
+}
+
+async function recognise(head: string, reading: Reading): Promise<FileFormat> {
+  const text = head.trimStart();
+  const place = new FilePlace(reading, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
+  if (/^(\{|\[\s*[{\]]|$)/.test(text)) {
+    return recogniseJson(text, place);
+  }
+  if (/\.[ct]sv(\.gz)?$/i.test(reading.name)) {
+    return "csv";
+  }
+  const first = text.split(/[\r\n]/).find((line) => !comment.test(line));
+  const isEnv = first === undefined || assignment.test(first);
+  // Excel can write the delimiter into a first line, such as `sep=;`.
+  if (isEnv && !/^sep=.$/.test(first ?? "")) {
+    return "env";
+  }
+  if (findHeader(head) !== null) {
+    return "csv";
+  }
+  if (/\.env(\.gz)?$/i.test(reading.name)) {
+    return "env";
+  }
+  throw place.error(
+    `the format is unknown: ${quoted(text.split(/[\r\n]/, 1)[0])} is not valid JSON, NAME=value, or CSV with the columns key and value; --format takes ${formatNames}`,
+  );
+}
+
+async function recogniseJson(text: string, place: FilePlace): Promise<FileFormat> {
+  const isArray = text.startsWith("[");
+  const starts = await firstMembers(isArray ? text.slice(1) : text);
+  const has = (...names: readonly string[]): boolean => names.some((name) => starts.has(name));
+  if (starts.get("header") === "{" || starts.get("kvs") === "[") {
+    return "etcd";
+  }
+  if (has("key") && has("mod_revision")) {
+    return "etcd";
+  }
+  if (has("key") && has("flags") && (isArray || starts.get("flags") !== '"')) {
+    return "consul";
+  }
+  if (!isArray) {
+    return text === "" || has("key", "key64", "value", "export_start") ? "ndjson" : "json";
+  }
+  if (has("key") && !has("encoding", "content_type", "export_start", "ttl", "expires_in_ms")) {
+    throw place.error("use --format consul if the values are base64, or --format ndjson for text");
+  }
+  return "ndjson";
+}
+
+/** Returns the names of the first object in lower case, with the first character of each value. */
+async function firstMembers(text: string): Promise<ReadonlyMap<string, string | null>> {
+  const starts = new Map<string, string | null>();
+  const reader = new JsonReader(Readable.from([text]), "");
+  try {
+    for await (const name of reader.names()) {
+      starts.set(name.toLowerCase(), await reader.peek());
+      await reader.value();
+    }
+  } catch (error) {
+    // The object may be longer than the text. Real mistakes are reported when the file is read.
+    if (!(error instanceof FileError)) {
+      throw error;
+    }
+  }
+  return starts;
+}

@@ -1,0 +1,202 @@
+/** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
+import { counted } from "../../../cluster/plural.ts";
+import { spellingOf } from "../../base/json-spelling.ts";
+import { bytesType, FilePlace, quoted, type Fields, type Item, type Reading } from "./items.ts";
+import { JsonReader } from "./json-reader.ts";
+import { Parts } from "./parts.ts";
+
+/**
+ * Reads the output of `export`. Its first line has `export_start`, and its last line has
+ * `export_count`. Files that have neither, such as those of older releases, are taken as complete.
+ */
+export async function* readExport(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  let unended = 0;
+  let count = 0;
+  let exported: number | null = null;
+  let last = new FilePlace(reading, 1);
+  /** The large value whose parts are arriving. */
+  let parts: Parts | null = null;
+  try {
+    for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+      if (parts !== null && fields["part"] !== undefined) {
+        await parts.add(fields, place);
+      } else if (fields["part"] !== undefined && fields["value"] === undefined) {
+        throw place.error(
+          `this part of a value does not follow a line with "large", or is surplus`,
+        );
+      } else {
+        await dropIncomplete(parts, reading);
+        const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
+        parts = isLarge ? new Parts(fields, place, reading.keepsLarge === true) : null;
+        // An incomplete export without keys has only its first mark.
+        if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
+          yield place.item(fields);
+          count++;
+        }
+      }
+      if (parts?.isComplete === true) {
+        yield parts.item;
+        count++;
+        await parts.close();
+        parts = null;
+      }
+      last = place;
+      unended += fields["export_start"] === true ? 1 : 0;
+      if (fields["export_count"] !== undefined) {
+        unended--;
+        exported = (exported ?? 0) + Number(fields["export_count"]);
+      }
+    }
+    await dropIncomplete(parts, reading);
+  } finally {
+    await parts?.close();
+  }
+  if (unended > 0) {
+    const cause = `the export is incomplete: it was cut off, and its last line is missing, or it lacks shards or damaged keys`;
+    if (!reading.mayBePartial) {
+      throw last.error(`${cause}; --partial accepts such a file`);
+    }
+    reading.warn(cause);
+  } else if (exported !== null && exported !== count) {
+    reading.warn(`the export had ${counted(exported, "key")}, but this file has ${count}`);
+  }
+}
+
+/** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
+async function dropIncomplete(parts: Parts | null, reading: Reading): Promise<void> {
+  if (parts === null) {
+    return;
+  }
+  await parts.close();
+  const cause = `the large value of ${quoted(String(parts.item.key))} is incomplete`;
+  if (!reading.mayBePartial) {
+    throw new FilePlace(reading, parts.item.line).error(`${cause}; --partial leaves it out`);
+  }
+  reading.warn(`${cause}, and is left out`);
+}
+
+/** Reads the output of `consul kv export`. */
+export async function* readConsul(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
+    // Consul's HTTP API has the same names with capitals.
+    const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
+    if (Number(flags ?? 0) !== 0) {
+      reading.warn("some keys have flags, which are not stored");
+    }
+    yield bytesItem(place.text(key, "key"), value, place);
+  }
+}
+
+/** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
+export async function* readEtcd(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  const reader = new JsonReader(pieces, reading.name);
+  for await (const _ of documentsOf(reader)) {
+    const place = new FilePlace(reading, reader.line);
+    const fields: Record<string, unknown> = {};
+    let hasList = false;
+    for await (const name of reader.names()) {
+      if (name === "kvs") {
+        hasList = true;
+        for await (const _ of reader.elements()) {
+          yield etcdItem(...(await objectOf(reader, reading)), reading);
+        }
+      } else {
+        const { value } = await reader.value();
+        if (["header", "more", "key", "value", "lease"].includes(name)) {
+          fields[name] = value;
+        }
+      }
+    }
+    if (fields["more"] === true) {
+      reading.warn("etcd has more keys than this file: etcdctl was called with a limit");
+    }
+    if (!hasList && fields["header"] === undefined) {
+      yield etcdItem(fields, place, reading);
+    }
+  }
+}
+
+function etcdItem({ key, value, lease }: Fields, place: FilePlace, reading: Reading): Item {
+  if (Number(lease ?? 0) !== 0) {
+    reading.warn("some keys have a lease, whose time is not in the file; they will not expire");
+  }
+  if (value === undefined) {
+    reading.warn("some keys have no value, and get an empty one; --keys-only omits all values");
+  }
+  return bytesItem(place.base64(key, "key"), value ?? "", place);
+}
+
+function bytesItem(key: Buffer, value: unknown, place: FilePlace): Item {
+  const bytes = place.base64(value === null ? "" : value, "value");
+  return { key, value: bytes, contentType: bytesType, ttlMs: null, line: place.line };
+}
+
+/** Reads one object whose names are the keys. Numbers and booleans keep their spelling. */
+export async function* readObject(
+  pieces: AsyncIterable<string>,
+  reading: Reading,
+): AsyncGenerator<Item> {
+  const reader = new JsonReader(pieces, reading.name);
+  for await (const key of reader.names()) {
+    const { value, text, line } = await reader.value();
+    const place = new FilePlace(reading, line);
+    if (typeof value === "object") {
+      const cause = `the value of ${quoted(key)} must be text, a number or a boolean`;
+      throw place.error(`${cause}, not ${quoted(value)}`);
+    }
+    yield place.item({ key, value: typeof value === "string" ? value : text });
+  }
+  if ((await reader.peek()) !== null) {
+    const cause = `more text follows the JSON object; lines need the fields "key" and "value"`;
+    throw new FilePlace(reading, reader.line).error(cause);
+  }
+}
+
+/** Steps to each value of a file, whether the values follow each other or are in an array. */
+async function* documentsOf(reader: JsonReader): AsyncGenerator<void> {
+  for (let next = await reader.peek(); next !== null; next = await reader.peek()) {
+    if (next === "[") {
+      yield* reader.elements();
+    } else {
+      yield;
+    }
+  }
+}
+
+async function* objectsOf(
+  reader: JsonReader,
+  reading: Reading,
+): AsyncGenerator<[Fields, FilePlace]> {
+  for await (const _ of documentsOf(reader)) {
+    yield await objectOf(reader, reading);
+  }
+}
+
+async function objectOf(reader: JsonReader, reading: Reading): Promise<[Fields, FilePlace]> {
+  const { value, text, line } = await reader.value();
+  const place = new FilePlace(reading, line);
+  if (typeof value !== "object" || value === null || Array.isArray(value)) {
+    throw place.error(`expected a JSON object, but found ${quoted(value)}`);
+  }
+  // Each name ends with a quote and a colon, so most lines need no closer look.
+  if ((text.match(/(?<![^\\]\\)"\s*:/g)?.length ?? 0) > Object.keys(value).length) {
+    const { members, named } = spellingOf(text);
+    const lost = members.find(([name, each]) => {
+      const last = named.get(name);
+      return each !== last && each.text !== last?.text;
+    });
+    if (lost !== undefined) {
+      throw place.error(`${quoted(lost[0])} is given twice`);
+    }
+  }
+  return [value as Fields, place];
+}

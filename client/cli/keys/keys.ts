@@ -1,0 +1,257 @@
+import { constants } from "node:os";
+import { counted } from "../../../cluster/plural.ts";
+import { deletePrefix } from "../../calls/keys/delete-prefix.ts";
+import { listEntries } from "../../calls/keys/list.ts";
+import { OutcomeUnknownError } from "../../base/errors.ts";
+import type { FlotillaClient } from "../../api/flotilla.ts";
+import type { Entry, Key } from "../../base/values.ts";
+import { Exit, exitCodes } from "../base/failure.ts";
+import { readOptionsOf } from "./get.ts";
+import { durationOf, UsageError, type Input, keyArgument } from "../base/input.ts";
+import { storeArgument, writeEntryJson } from "../formats/large-values.ts";
+import {
+  entryJson,
+  formatOf,
+  keyText,
+  note,
+  print,
+  printTable,
+  report,
+  timeText,
+  valueText,
+  write,
+} from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
+
+const lineFeed = Buffer.from("\n");
+
+/** Maximum number of requests at the same time that delete single keys. */
+const deletionsMax = 64;
+
+/** Stores a value. */
+export async function put(input: Input, { client }: Connection): Promise<void> {
+  const ttl = ttlOf(input);
+  const contentType = input.text("type");
+  const { created, revision } = await storeArgument(input, 1, (value, options) =>
+    client.put(input.argument(0), value, {
+      ...options,
+      ...(ttl === undefined ? {} : { ttl }),
+      ...(contentType === undefined ? {} : { contentType }),
+    }),
+  );
+  reportQuietly(
+    input,
+    { created, revision },
+    `${created ? "created" : "replaced"}, revision ${revision}`,
+  );
+}
+
+/** Stores a value if the key has a certain revision. */
+export async function cas(input: Input, { client }: Connection): Promise<void> {
+  const [key = "", revision = ""] = input.args;
+  if (!/^(\d+|none)$/.test(revision)) {
+    throw new UsageError(`the revision must be a number, or none if the key must not exist`);
+  }
+  const expected = revision === "none" ? null : revision;
+  const result = await storeArgument(input, 2, (value, options) =>
+    client.cas(key, expected, value, options),
+  );
+  if (!result.swapped) {
+    const state = await client.get(key).then(
+      (entry) => (entry === null ? "does not exist" : `has the revision ${entry.revision}`),
+      () => "does not meet the condition",
+    );
+    throw new Exit(exitCodes.preconditionFailed, `nothing was changed: ${key} ${state}`);
+  }
+  reportQuietly(input, result, `stored, revision ${result.revision}`);
+}
+
+/** Deletes keys, and says how many, also if it fails or is interrupted. */
+export async function del(input: Input, { client, caller }: Connection): Promise<void> {
+  const prefix = input.text("prefix");
+  if ((prefix === undefined) === (input.rest.length === 0)) {
+    throw new UsageError("give either the keys to delete, or --prefix");
+  }
+  if (prefix === "") {
+    throw new Exit(
+      exitCodes.error,
+      "--prefix must not be empty, because that would delete all keys",
+    );
+  }
+  if (prefix !== undefined) {
+    input.refuse(["key64"], "is for keys, not for --prefix");
+  }
+  const keys = [...new Set(input.rest)].map((each) => keyArgument(input, each));
+  if (input.has("dryRun")) {
+    return listDeletions(
+      input,
+      prefix === undefined ? existing(client, keys) : client.list({ prefix, keysOnly: true }),
+    );
+  }
+  if (prefix !== undefined && !input.has("yes") && process.stdin.isTTY) {
+    const { confirm } = await import("@clack/prompts");
+    const message = `Delete all keys that begin with ${prefix}?`;
+    if ((await confirm({ message, output: process.stderr })) !== true) {
+      throw new Exit(exitCodes.error, "nothing was deleted");
+    }
+  }
+  const undo =
+    prefix && (await (await import("../backup/undo.ts")).undoOfDeletion(input, caller, prefix));
+  let count = 0;
+  let isUnknown = false;
+  // Let the running requests end, so that the count is exact. A second signal ends the process.
+  const stop = new AbortController();
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
+    process.once(signal, () =>
+      stop.abort(new Exit(128 + constants.signals[signal], "interrupted")),
+    );
+  }
+  const onDeleted = (total: number): void => {
+    count = total;
+  };
+  try {
+    await (prefix === undefined
+      ? deleteKeys(client, keys, onDeleted, stop.signal)
+      : deletePrefix(caller, prefix, { onDeleted }, stop.signal));
+    const isSilent = prefix === undefined && !process.stderr.isTTY;
+    report(input, { deleted: count }, isSilent ? null : `${counted(count, "key")} deleted`);
+  } catch (error) {
+    isUnknown = error instanceof OutcomeUnknownError;
+    const least = isUnknown ? "at least " : "";
+    const sentence = `${least}${counted(count, "key")} deleted; repeat the command to delete the rest`;
+    report(input, { deleted: count, complete: false }, sentence);
+    throw error;
+  } finally {
+    if (undo && (count > 0 || isUnknown)) {
+      note(undo);
+    }
+  }
+}
+
+async function deleteKeys(
+  client: FlotillaClient,
+  keys: readonly Key[],
+  onDeleted: (count: number) => void,
+  stop: AbortSignal,
+): Promise<void> {
+  let count = 0;
+  const errors: unknown[] = [];
+  for (let at = 0; at < keys.length && errors.length === 0; at += deletionsMax) {
+    stop.throwIfAborted();
+    const some = keys.slice(at, at + deletionsMax);
+    for (const each of await Promise.allSettled(some.map((key) => client.delete(key)))) {
+      if (each.status === "rejected") {
+        errors.push(each.reason);
+      } else if (each.value.deleted) {
+        count++;
+      }
+    }
+    onDeleted(count);
+  }
+  if (errors.length > 0) {
+    throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
+  }
+}
+
+async function* existing(client: FlotillaClient, keys: readonly Key[]): AsyncGenerator<Entry> {
+  for (const key of keys) {
+    const entry = await client.get(key);
+    yield* entry === null ? [] : [entry];
+  }
+}
+
+async function listDeletions(input: Input, entries: AsyncIterable<Entry>): Promise<void> {
+  let count = 0;
+  for await (const entry of entries) {
+    count++;
+    if (formatOf(input) !== "json") {
+      await writeKey(entry);
+    }
+  }
+  report(input, { deleted: 0, would_delete: count }, `${counted(count, "key")} would be deleted`);
+}
+
+function writeKey({ keyBytes }: Entry): Promise<void> {
+  return write(Buffer.concat([keyBytes, lineFeed]));
+}
+
+/** Adds to a number. */
+export async function incr(input: Input, { client }: Connection): Promise<void> {
+  const by = input.args[1] ?? "1";
+  if (!/^-?\d+$/.test(by)) {
+    throw new UsageError(`${by} is not a whole number`);
+  }
+  const ttl = ttlOf(input);
+  const options = { by: BigInt(by), ...(ttl === undefined ? {} : { ttl }) };
+  const value = await client.increment(input.argument(0), options);
+  print(formatOf(input) === "json" ? JSON.stringify({ value: String(value) }) : String(value));
+}
+
+/** Lists keys. */
+export async function ls(input: Input, { client, caller }: Connection): Promise<void> {
+  const format = formatOf(input);
+  const max = input.count("limit", Number.MAX_SAFE_INTEGER);
+  if (input.has("snapshot")) {
+    input.refuse(["stale", "maxStaleness"], "does not go with --snapshot");
+  }
+  const options = input.has("snapshot")
+    ? ({ consistency: "snapshot" } as const)
+    : readOptionsOf(input);
+  const start = input.text("start");
+  const end = input.text("end");
+  const range = { prefix: input.args[0] ?? "", start, end, ...options };
+  if (input.has("count")) {
+    input.refuse(["limit"], "does not go with --count");
+    const count = await client.count(range);
+    return print(format === "json" ? JSON.stringify({ count }) : String(count));
+  }
+  // An import of these lines must not start a delayed job.
+  const jobStates = new WeakMap<Entry, unknown>();
+  const jobOf = (entry: Entry): object => ({ job_state: jobStates.get(entry) });
+  const listed = { ...range, keysOnly: format === "raw", reverse: input.has("reverse") };
+  const runs = listEntries(caller, listed, jobStates);
+  const rows: string[][] = [];
+  let left = max;
+  for await (const run of runs) {
+    const entries = run.slice(0, left);
+    const [first] = entries;
+    if (format === "raw") {
+      await write(Buffer.concat(entries.flatMap(({ keyBytes }) => [keyBytes, lineFeed])));
+    } else if (format === "table") {
+      rows.push(...entries.map(tableRowOf));
+    } else if (first?.large !== undefined && !input.has("omitLarge")) {
+      await writeEntryJson(caller, first, {
+        after: jobOf(first),
+        isStale: options.consistency === "stale",
+      });
+    } else {
+      await write(
+        entries
+          .map((entry) => `${JSON.stringify({ ...entryJson(entry), ...jobOf(entry) })}\n`)
+          .join(""),
+      );
+    }
+    left -= entries.length;
+    if (left === 0) {
+      break;
+    }
+  }
+  if (format === "table") {
+    await printTable(["key", "value", "revision", "expires in"], rows);
+  }
+}
+
+function tableRowOf(entry: Entry): string[] {
+  const expires = entry.expiresInMs === null ? "" : timeText(entry.expiresInMs);
+  return [keyText(entry.keyBytes), valueText(entry), entry.revision, expires];
+}
+
+function ttlOf(input: Input): number | undefined {
+  const ttl = input.text("ttl");
+  return ttl === undefined ? undefined : durationOf(ttl, "--ttl");
+}
+
+/** Reports a result. The sentence appears only if a person uses the terminal. */
+function reportQuietly(input: Input, document: object, sentence: string): void {
+  report(input, document, process.stderr.isTTY ? sentence : null);
+}

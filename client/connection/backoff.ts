@@ -1,0 +1,148 @@
+import type { Endpoint, Endpoints } from "./nodes/endpoints.ts";
+import { hasCode, NotDoneError } from "../base/errors.ts";
+import { now } from "../base/time.ts";
+import { TlsError } from "./transport/transport.ts";
+import { pause } from "../base/cancellation.ts";
+import type { Miss } from "./failed-attempt.ts";
+
+const pauseMsMin = 10;
+const pauseMsMax = 500;
+/** The feature level rises within a second after the last upgrade. Any other wait is long. */
+const upgradeMs = 2000;
+/** A wait that is refused after this time had a valid token, which has expired. */
+const acceptedMsMin = 1000;
+
+/** The pauses of a watch or a wait for which the nodes have no room. */
+const fullPauseMs = { min: 500, max: 8000 };
+
+/** Returns between half and all of a pause, so that clients that fail together do not return so. */
+export function spread(ms: number): number {
+  return ms * (0.5 + Math.random() / 2);
+}
+
+/** Returns whether an error says that a node works, but has no room for a request. */
+export function isFull(code: string): boolean {
+  return code === "client_limit" || code === "too_many_watchers" || code === "overloaded";
+}
+
+/**
+ * Returns the pause of a watch or a wait after `earlier` rounds in which no node had room. Others
+ * may keep the room for hours, and thousands may have been refused together.
+ */
+export function pauseWhileFullMs(earlier: number): number {
+  return spread(Math.min(fullPauseMs.max, fullPauseMs.min * 2 ** earlier));
+}
+
+/**
+ * Returns the pause after the error `rate_limited`. It grows with the number of `earlier` refusals,
+ * because many waiting calls are told the same time.
+ */
+export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
+  const growingMs = spread(Math.min(pauseMsMax, pauseMsMin * 2 ** earlier));
+  return Math.max(growingMs, (Number(retryAfterMs) || 0) * (1 + Math.random() / 5));
+}
+
+/**
+ * Makes a request that continues a long call. The earlier ones may have used up the user's limit
+ * for longer than a request may take, so it waits once for the time that a node names.
+ */
+export async function afterLimit<T>(
+  signals: readonly AbortSignal[],
+  send: () => Promise<T>,
+): Promise<T> {
+  try {
+    return await send();
+  } catch (error) {
+    if (!(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
+      throw error;
+    }
+    await pause(limitedPauseMs(error.problem["retry_after_ms"], 0), signals);
+    return send();
+  }
+}
+
+/** Repeats a call that the user's rate limit has refused, so that the limit costs no job. */
+export async function pastLimit(signals: readonly AbortSignal[], call: () => Promise<unknown>) {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      const isOver = signals.some(({ aborted }) => aborted);
+      if (isOver || !(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
+        throw error;
+      }
+      // An administrator may raise the limit long before the time that the node has named.
+      await pause(limitedPauseMs(0, Infinity), signals);
+    }
+  }
+}
+
+/** The failed attempts of one call. Decides when the next one begins, and whether it can help. */
+export class Rounds {
+  /** The nodes that have failed in this round. */
+  readonly tried = new Set<Endpoint>();
+  readonly #endpoints: Endpoints;
+  /** The end of the time for which the request may wait. Null if it does not wait. */
+  readonly #waitEndMs: number | null;
+  /** The nodes to which the client cannot connect with its settings. */
+  #misfits: Set<Endpoint> | null = null;
+  #upgradeEndMs: number | null = null;
+  #limited = 0;
+  /** Whether a node of this round had no room, and the number of such rounds before it. */
+  #wasFull = false;
+  #fullRounds = 0;
+  /** When the call last took a newer token. */
+  #renewedMs: number | null = null;
+
+  constructor(endpoints: Endpoints, waitEndMs: number | null = null) {
+    this.#endpoints = endpoints;
+    this.#waitEndMs = waitEndMs;
+  }
+
+  /**
+   * Records a failed attempt, and returns the pause before the next one, or Infinity if that would
+   * be in vain. There is no pause while some nodes have not been asked. After all nodes have
+   * failed, the pause grows with each round. A node that refuses the user has not failed.
+   */
+  pauseAfter(endpoint: Endpoint, attempt: number, { failure, retryAfterMs }: Miss): number {
+    if (failure.code === "rate_limited") {
+      return limitedPauseMs(retryAfterMs, this.#limited++);
+    }
+    if (failure.code === "unauthenticated") {
+      // A function may return another wrong token each time.
+      const lastMs = this.#renewedMs;
+      this.#renewedMs = now();
+      const isWait = this.#waitEndMs !== null;
+      return lastMs === null || (isWait && now() - lastMs >= acceptedMsMin) ? 0 : Infinity;
+    }
+    const count = this.#endpoints.urls.length;
+    if (
+      failure.cause instanceof TlsError &&
+      (this.#misfits ??= new Set()).add(endpoint).size >= count
+    ) {
+      return Infinity;
+    }
+    if (failure.code === "upgrade_pending" && now() >= (this.#upgradeEndMs ??= now() + upgradeMs)) {
+      return Infinity;
+    }
+    this.#wasFull ||= isFull(failure.code);
+    if (this.tried.add(endpoint).size < count) {
+      return 0;
+    }
+    this.tried.clear();
+    this.tried.add(endpoint);
+    const pauseMs = Math.min(pauseMsMax, pauseMsMin * 2 ** attempt);
+    const usualMs = Math.max(pauseMs, Math.min(retryAfterMs, pauseMsMax));
+    return Math.max(spread(usualMs), this.#pauseOfWait());
+  }
+
+  /** Ends a round. Returns the pause of a wait for which a node had no room, and otherwise 0. */
+  #pauseOfWait(): number {
+    const wasFull = this.#wasFull;
+    this.#wasFull = false;
+    if (!wasFull || this.#waitEndMs === null) {
+      return 0;
+    }
+    return Math.min(pauseWhileFullMs(this.#fullRounds++), this.#waitEndMs - now());
+  }
+}

@@ -1,0 +1,640 @@
+import { headerText } from "./http/header-text.ts";
+import { NoticingTransport } from "./cluster-transport.ts";
+import {
+  failureOf,
+  notJoined,
+  problemOf,
+  reasonOf,
+  unanswered,
+  type Miss,
+} from "./failed-attempt.ts";
+import { Rounds } from "./backoff.ts";
+import { Combiner } from "./combining/combiner.ts";
+import { AttemptTimeout } from "./combining/flight.ts";
+import { Gates, type Applicant, type Place } from "./combining/gate.ts";
+import { randomName } from "../base/encoding.ts";
+import { pause } from "../base/cancellation.ts";
+import { type AskNode, Endpoints, type Endpoint } from "./nodes/endpoints.ts";
+import {
+  isFinal,
+  moreInformative,
+  NotDoneError,
+  OutcomeUnknownError,
+  type FailureDetails,
+} from "../base/errors.ts";
+import { limit, milliseconds, now, unlessAborted, type Duration } from "../base/time.ts";
+import type { HttpAnswer, Transport } from "./transport/transport.ts";
+import {
+  answerNames,
+  currentNamesOnly,
+  type Document,
+  headerNames,
+  jsonBody,
+  parseDocument,
+  paths,
+  text,
+} from "./http/wire.ts";
+
+/** Options of a client. */
+export interface FlotillaOptions {
+  /** Addresses of one or more nodes, such as `http://localhost:8081`. */
+  readonly endpoints: string | readonly string[];
+  /**
+   * Token that proves who the client is, if the cluster demands one. A function is called for every
+   * request, so it can return a new token before the old one expires. See `tokenFile`.
+   */
+  readonly token?: string | (() => string | Promise<string>) | undefined;
+  /** Time limit of a call, including its retries. The default is 10 s. */
+  readonly timeout?: Duration | undefined;
+  /** Whether concurrent calls for single keys share requests. The default is true. */
+  readonly combine?: boolean | undefined;
+  /**
+   * The zone of this program. Watches, and reads with the consistency `stale` or `session`, then go
+   * to a replica in this zone, if one answers.
+   */
+  readonly zone?: string | undefined;
+  /** The default for the option `largeBytesMax` of calls. It is 256 MiB unless set. */
+  readonly largeBytesMax?: number | undefined;
+}
+
+/** Options that every call has. */
+export interface CallOptions {
+  /** Time limit of the call, including its retries. */
+  readonly timeout?: Duration;
+  /** Ends the call. It then rejects with the signal's reason; a write may have been applied. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of calls that change something. */
+export interface WriteOptions extends CallOptions {
+  /**
+   * Name of this change. If the same change of a key arrives again with the same name, the cluster
+   * does not apply it again. The cluster remembers the name for at least ten minutes. Set this name
+   * if the program may repeat the call after a restart.
+   */
+  readonly idempotencyKey?: string;
+}
+
+/** A request to the API, without the address of a node. */
+export interface ApiRequest {
+  readonly method: "GET" | "PUT" | "POST" | "PATCH" | "DELETE";
+  readonly path: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array;
+  /** The key that the request is about. It decides which node is asked first. */
+  readonly key?: Uint8Array;
+  /** Whether a reader can answer by itself. */
+  readonly isLocal?: boolean;
+  /**
+   * Whether the request needs an idempotency key so that it can be repeated safely. A `write` does,
+   * a `repeatable` request does not. A `read` is repeatable and changes nothing, like every GET.
+   */
+  readonly kind: "read" | "repeatable" | "write";
+  /** The idempotency key of a write, unless the program gives one. The default is random. */
+  readonly name?: string | undefined;
+  /**
+   * Time for which the node may delay its answer, for example until a lock is free. The timeout of
+   * the call is added to this time.
+   */
+  readonly waitMs?: number;
+  /** Time limit of the first attempt, if it must be shorter than usual. */
+  readonly attemptMs?: number;
+  /** Whether the request is sent even after `close`. See `Caller.beforeClose`. */
+  readonly isCleanUp?: boolean;
+  /** Whether the request may be combined with others: it is for one key, and never waits. */
+  readonly mayCombine?: boolean;
+  /** Whether such requests come in bursts, so that even the first one should wait for others. */
+  readonly isInBurst?: boolean;
+  /**
+   * Whether the request passes the calls that wait in the client, because a delay could cost a lock
+   * or a time to live. A request with a `waitMs` above 0 always does.
+   */
+  readonly isUrgent?: boolean;
+  /**
+   * Whether the program does not wait for the answer yet. It may be too busy to receive it, or
+   * never want it. So the request has one attempt, whose failure says nothing about the node.
+   */
+  readonly isAhead?: boolean;
+  /** Returns whether a successful answer counts as the error `starting`. */
+  readonly isTooEarly?: (body: Uint8Array) => boolean;
+  /** Runs after each attempt whose outcome is unknown. Resolves to the request for the next one. */
+  readonly afterLoss?: () => Promise<ApiRequest>;
+}
+
+/** A successful answer. */
+export interface ApiAnswer {
+  /** Address of the node that has answered. */
+  readonly url: string;
+  readonly body: Uint8Array;
+  /** Whether an earlier attempt of this call may have been applied. */
+  readonly followsLostAnswer?: boolean;
+  header(name: string): string | null;
+}
+
+type Head = Pick<HttpAnswer, "header">;
+
+/** The answer of one node, with any status. */
+export interface NodeAnswer {
+  readonly url: string;
+  readonly status: number;
+  readonly body: Uint8Array;
+}
+
+/**
+ * Time limit of the first attempt. Then the client asks another node. Each further attempt has
+ * twice the limit of the previous attempt.
+ */
+const attemptMsMin = 2000;
+/**
+ * The client starts no further attempt in the last 500 ms of a call, or in the last quarter if that
+ * is shorter. If a later attempt got no answer in time, the client would not know whether the write
+ * was applied, even if it knows that all earlier attempts have failed.
+ */
+const answerMsMin = 500;
+const answerShareMax = 0.25;
+/**
+ * After the server has refused to store another idempotency key, the client sends writes without
+ * idempotency keys for this time.
+ */
+const keylessMs = 30_000;
+const askMs = 1000;
+const closed: FailureDetails = { code: "closed", message: "the client was closed" };
+const unsent: FailureDetails = {
+  code: "timeout",
+  message:
+    "the call was not sent, because it has waited too long behind other calls of this client: make fewer calls at a time, or raise the timeout",
+};
+
+/**
+ * Sends a request to one node after another, until a node answers or the time limit of the call has
+ * passed. A write carries an idempotency key, so that repeating it does no harm.
+ */
+export class Caller {
+  readonly endpoints: Endpoints;
+  readonly transport: NoticingTransport;
+  readonly largeBytesMax: number;
+  /** Whether concurrent calls may share requests. */
+  readonly combines: boolean;
+  /** Receives the failure after which a call or a transfer tries again. */
+  onRetry: ((failure: FailureDetails) => void) | null = null;
+  /** If set, the nodes of any other cluster refuse the requests with `wrong_cluster`. */
+  clusterId: string | null = null;
+  readonly #timeout: Duration;
+  readonly #token: FlotillaOptions["token"];
+  readonly #closing = new AbortController();
+  readonly #combiner: Combiner;
+  readonly #gates = new Gates();
+  readonly #session = new Session();
+  /** Work that `close` waits for. */
+  readonly #unfinished = new Set<Promise<unknown>>();
+  /** The running check of each node. All watches share it. */
+  readonly #checks = new Map<string, Promise<boolean>>();
+  #keylessUntilMs = 0;
+  /** Whether any request was answered without a refusal of its token. */
+  #wasAccepted = false;
+
+  constructor(transport: Transport, options: FlotillaOptions) {
+    const { endpoints, token, timeout = "10s", combine = true } = options;
+    this.largeBytesMax = options.largeBytesMax ?? 256 * 1024 * 1024;
+    this.#timeout = timeout;
+    this.#token = token;
+    this.combines = combine;
+    const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+    // `endpoints` must hear any cluster, to notice that an address has passed to another one.
+    const ask: AskNode = async (url, path) =>
+      this.#documentOf(url, path, await this.#ask(url, path, askMs, "sendToAny"));
+    this.endpoints = new Endpoints(urls, ask, options.zone);
+    this.transport = new NoticingTransport(transport, this.endpoints);
+    this.#combiner = new Combiner(this.transport, this.closing);
+  }
+
+  /** Token for reads with `consistency: "session"`. */
+  get session(): string | null {
+    return this.#session.token;
+  }
+
+  /** Aborted when the client is closed. */
+  get closing(): AbortSignal {
+    return this.#closing.signal;
+  }
+
+  /** Time limit of a call that has none of its own. */
+  get timeoutMs(): number {
+    return milliseconds(this.#timeout);
+  }
+
+  /** Whether the token comes from a function that has returned an accepted one before. */
+  get mayGetValidToken(): boolean {
+    return typeof this.#token === "function" && this.#wasAccepted;
+  }
+
+  /** Ends all calls and closes all connections. */
+  async close(): Promise<void> {
+    this.#closing.abort(new NotDoneError(closed));
+    await Promise.allSettled(this.#unfinished);
+    this.transport.close();
+  }
+
+  /** Makes `close` wait for `work`, which must end soon after `closing` is aborted. */
+  beforeClose<Result>(work: Promise<Result>): Promise<Result> {
+    this.#unfinished.add(work);
+    return work.finally(() => this.#unfinished.delete(work));
+  }
+
+  /**
+   * Returns the answer to a request. Rejects with a `NotDoneError` or an `OutcomeUnknownError` if
+   * the request does not succeed, or with the reason of the caller's signal. The error describes
+   * the most informative of all attempts.
+   */
+  async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
+    const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
+    const isWrite = request.kind === "write";
+    const idempotencyKey = isWrite ? nameOf(request, options) : null;
+    const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
+    const signal = options.signal ?? undefined;
+    const signals = signal === undefined ? [closing] : [signal, closing];
+    const waitEndMs = request.waitMs ? now() + request.waitMs : null;
+    const rounds = new Rounds(this.endpoints, waitEndMs);
+    const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
+    let mayCombine = this.combines && request.mayCombine === true;
+    let hasKey = false;
+    let isUnknown = false;
+    let failure: FailureDetails | null = null;
+    // A final answer to a repeated write is also the answer to the earlier attempts.
+    const errorOf = (last: FailureDetails): Error =>
+      isUnknown && !(hasKey && isFinal(last))
+        ? new OutcomeUnknownError(last, hasKey ? idempotencyKey : null)
+        : new NotDoneError(last);
+    const throwIfEnded = (): void => {
+      signal?.throwIfAborted();
+      if (closing.aborted) {
+        throw errorOf(closed);
+      }
+    };
+    for (let attempt = 0; ;) {
+      const place = await this.#gates.enter(choose, {
+        kind: kindOf(request, attempt),
+        bytes: request.body?.length ?? 0,
+        isAlone: !mayCombine,
+        lastStartMs,
+        signals,
+      });
+      if (place === null) {
+        throwIfEnded();
+        throw errorOf(failure ?? unsent);
+      }
+      hasKey = isWrite && this.#mayHaveKey(options, isUnknown);
+      const name = hasKey ? idempotencyKey : null;
+      const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
+      const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
+      const outcome = await this.#attempt(place, rest, how);
+      if (outcome === null) {
+        mayCombine = false;
+        continue;
+      }
+      if ("body" in outcome) {
+        return isUnknown ? { ...outcome, followsLostAnswer: true } : outcome;
+      }
+      isUnknown ||= outcome.applied === "unknown" && mayChange(request);
+      request = outcome.applied === "no" ? request : ((await request.afterLoss?.()) ?? request);
+      throwIfEnded();
+      // A proxy may have kept the answer until a slower part of the request was answered.
+      mayCombine &&= outcome.failure.code !== "timeout";
+      const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
+      attempt += Number(outcome.failure.code !== "rate_limited");
+      failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
+      const mayRetry = !request.isAhead && (!isWrite || hasKey || !isUnknown);
+      if (!outcome.isRetryable || !mayRetry || now() + pauseMs >= lastStartMs(0)) {
+        throw errorOf(failure);
+      }
+      this.onRetry?.(failure);
+      await pause(pauseMs, signals);
+      // In a busy program, the pause can last much longer.
+      if (now() >= lastStartMs(0)) {
+        throwIfEnded();
+        throw errorOf(failure);
+      }
+    }
+  }
+
+  /** Asks all nodes that can be reached, and returns the answers of those that answer soon. */
+  async askAll(path: string, limitMs = askMs): Promise<readonly NodeAnswer[]> {
+    const asked = await Promise.allSettled(
+      this.endpoints.urls.map(async (url) => ({ url, ...(await this.#ask(url, path, limitMs)) })),
+    );
+    return asked.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
+  }
+
+  /**
+   * Waits until another stream may be opened on the node that `choose` returns. The caller must
+   * leave the place when the node has answered. Resolves to null if `signal` is aborted first.
+   */
+  placeToOpen(choose: () => Endpoint, signal: AbortSignal): Promise<Place | null> {
+    const applicant = { bytes: 0, isAlone: true, lastStartMs: () => Infinity, signals: [signal] };
+    return this.#gates.enter(choose, { kind: "opening", ...applicant });
+  }
+
+  /**
+   * Opens a stream of data from the given node. Rejects if the node does not accept the request.
+   * `signal` ends the stream.
+   */
+  async open(
+    endpoint: Endpoint,
+    path: string,
+    headers: Readonly<Record<string, string>>,
+    signal: AbortSignal,
+    method: "GET" | "POST" = "GET",
+  ): Promise<HttpAnswer> {
+    const request = { method, url: `${endpoint.url}${path}`, body: null, isPatient: true };
+    for (let isFirst = true; ; isFirst = false) {
+      const identity = await this.identity([signal]);
+      const answer = await this.transport.send(
+        { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
+        signal,
+      );
+      if (answer.status < 300) {
+        this.#wasAccepted = true;
+        return answer;
+      }
+      const refusal = failureOf(answer, await answer.bytes());
+      const { failure, isRetryable } = await this.reconsider(refusal, identity, [signal]);
+      if (!(isFirst && isRetryable && failure.code === "unauthenticated")) {
+        throw new NotDoneError(failure);
+      }
+    }
+  }
+
+  /** Makes the refusal of a token retryable if the client has another one by now. */
+  async reconsider(
+    miss: Miss,
+    sent: Readonly<Record<string, string>>,
+    signals: readonly AbortSignal[],
+    deadlineMs = Infinity,
+  ): Promise<Miss> {
+    if (miss.failure.code !== "unauthenticated") {
+      return miss;
+    }
+    const current = await this.identity(signals, deadlineMs).catch(() => sent);
+    const name = headerNames.authorization;
+    return { ...miss, isRetryable: current[name] !== sent[name] };
+  }
+
+  /** Returns whether a node answers soon, and does not say that it cannot serve requests. */
+  isReady(url: string): Promise<boolean> {
+    const check =
+      this.#checks.get(url) ??
+      this.#ask(url, paths.ready)
+        // A proxy may refuse this path although the node works.
+        .then(({ status }) => status < 500 && !this.endpoints.isClosed(url))
+        .catch(() => false)
+        .finally(() => this.#checks.delete(url));
+    this.#checks.set(url, check);
+    return check;
+  }
+
+  /**
+   * Returns whether to send an idempotency key. The cluster stores a limited number of idempotency
+   * keys for each client. When it refuses to store more, writes are sent without one, and are not
+   * repeated after an attempt with an unknown outcome.
+   */
+  #mayHaveKey(options: WriteOptions, isUnknown: boolean): boolean {
+    return options.idempotencyKey !== undefined || isUnknown || now() >= this.#keylessUntilMs;
+  }
+
+  /** Makes one attempt, and leaves its place. Resolves to null like `Combiner.send`. */
+  async #attempt(
+    { endpoint, gate, leave }: Place,
+    request: ApiRequest,
+    how: {
+      readonly signal: AbortSignal | undefined;
+      readonly closing: AbortSignal;
+      readonly idempotencyKey: string | null;
+      /** The end of the whole call. */
+      readonly deadlineMs: number;
+      /** Number of earlier attempts. */
+      readonly attempt: number;
+      readonly mayCombine: boolean;
+    },
+  ): Promise<ApiAnswer | Miss | null> {
+    const { url } = endpoint;
+    const headers: Record<string, string> = { ...request.headers };
+    if (how.idempotencyKey !== null) {
+      headers[headerNames.idempotencyKey] = how.idempotencyKey;
+    }
+    try {
+      const { signal, closing } = how;
+      const signals = signal ? [signal, closing] : [closing];
+      const identity = await this.identity(signals, how.deadlineMs);
+      const deadlineMs = Math.min(how.deadlineMs, now() + limitMsOf(request, how.attempt));
+      const isPatient = (request.waitMs ?? 0) > 0;
+      const attempt = {
+        url,
+        identity,
+        gate,
+        deadlineMs,
+        signal,
+        isPatient,
+        isInBurst: request.isInBurst,
+      };
+      const { method, path, body = null } = request;
+      const sent = { method, path, headers, body };
+      const answer = await (how.mayCombine
+        ? this.#combiner.send(sent, attempt)
+        : this.#combiner.sendAlone(sent, attempt, how.closing));
+      if (answer === null) {
+        return null;
+      }
+      this.note(endpoint, request, answer);
+      this.#wasAccepted ||= answer.status !== 401;
+      if (answer.status < 300 && request.isTooEarly?.(answer.body) === true) {
+        return this.#refused(endpoint, notJoined(url));
+      }
+      if (answer.status < 300) {
+        return { url, body: answer.body, header: (name) => answer.header(name) };
+      }
+      const miss = this.#refused(endpoint, failureOf(answer, answer.body));
+      return await this.reconsider(miss, identity, signals, how.deadlineMs);
+    } catch (error) {
+      // The reason of `closing` ends requests that were sent.
+      if (error instanceof NotDoneError && error !== how.closing.reason) {
+        return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
+      }
+      if (!how.closing.aborted && !request.isAhead) {
+        this.endpoints.failed(endpoint, error instanceof AttemptTimeout);
+      }
+      return unanswered(url, error);
+    } finally {
+      leave();
+    }
+  }
+
+  #refused(endpoint: Endpoint, miss: Miss): Miss {
+    if (miss.failure.code === "too_many_idempotency_keys") {
+      this.#keylessUntilMs = now() + keylessMs;
+      return { ...miss, retryAfterMs: 0 };
+    }
+    // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the
+    // request, either.
+    if (
+      miss.failure.status === 503 &&
+      !["no_leader", "key_locked", "key_moving"].includes(miss.failure.code)
+    ) {
+      this.endpoints.failed(endpoint);
+    }
+    return miss;
+  }
+
+  /** Learns the session and the leader from an answer. */
+  note(endpoint: Endpoint, { key, kind }: Pick<ApiRequest, "key" | "kind">, answer: Head): void {
+    const session = answer.header(answerNames.session);
+    const shard = answer.header(answerNames.shard);
+    if (session !== null) {
+      this.#session.add(session);
+    }
+    this.endpoints.answered(endpoint, {
+      key: key ?? null,
+      isWrite: kind === "write",
+      shard: shard === null ? null : Number(shard),
+      servedBy: answer.header(answerNames.servedBy),
+    });
+  }
+
+  /** Returns the headers that name the client and its cluster. The arguments limit the wait. */
+  async identity(
+    signals: readonly AbortSignal[] = [],
+    deadlineMs = Infinity,
+  ): Promise<Readonly<Record<string, string>>> {
+    const cluster = this.clusterId === null ? {} : { [headerNames.clusterId]: this.clusterId };
+    if (this.#token === undefined) {
+      return cluster;
+    }
+    let token: string;
+    try {
+      const given = typeof this.#token === "string" ? this.#token : this.#token();
+      token = (typeof given === "string" ? given : await inTime(given, signals, deadlineMs)).trim();
+    } catch (cause) {
+      const message = `the function for the token has failed: ${reasonOf(cause)}`;
+      throw new NotDoneError({ code: "no_token", message, problem: { retryable: false }, cause });
+    }
+    return { ...cluster, [headerNames.authorization]: `Bearer ${headerText("the token", token)}` };
+  }
+
+  async #ask(
+    url: string,
+    path: string,
+    limitMs = askMs,
+    send: "send" | "sendToAny" = "send",
+  ): Promise<Omit<NodeAnswer, "url">> {
+    await this.transport.prepare(url, this.closing);
+    const time = limit(limitMs, [this.closing]);
+    try {
+      const headers = { ...currentNamesOnly, ...(await this.identity([time.signal])) };
+      const request = { method: "GET", url: `${url}${path}`, headers, body: null };
+      const answer = await this.transport[send](request, time.signal);
+      return { status: answer.status, body: await answer.bytes() };
+    } catch (error) {
+      throw time.hasPassed() ? new Error(`${url} has not answered in time`) : error;
+    } finally {
+      time.end();
+    }
+  }
+
+  /** Asks one node once for a JSON document. Rejects if it does not send one within `limitMs`. */
+  async askDocument(url: string, path: string, limitMs = askMs): Promise<Document> {
+    return this.#documentOf(url, path, await this.#ask(url, path, limitMs));
+  }
+
+  #documentOf(url: string, path: string, { status, body }: Omit<NodeAnswer, "url">): Document {
+    if (status !== 200) {
+      const detail = problemOf(body)?.["detail"] ?? `${path} returned status ${status}`;
+      throw new Error(`${url}: ${text(detail)}`);
+    }
+    this.#wasAccepted = true;
+    return parseDocument(body);
+  }
+}
+
+/** Maximum length of a token. With the name of its header, it fits the usual limit of a proxy. */
+const sessionCharactersMax = 8000;
+
+/**
+ * The newest revision of each shard that this client has seen. A read with `consistency: "session"`
+ * sends these revisions. Any node can then return an answer that is at least as new.
+ */
+class Session {
+  readonly #revisions = new Map<string, number>();
+
+  /** The token for the next request, or null if nothing was seen yet. */
+  get token(): string | null {
+    const pairs = [...this.#revisions].map(
+      ([shard, revision]) => `${shard}-${revision.toString(36)}`,
+    );
+    const token = pairs.join(".");
+    // No node knows this arc move, so each answers linearizably.
+    const everything = `0-${Number.MAX_SAFE_INTEGER.toString(36)}`;
+    return token.length > sessionCharactersMax ? everything : token || null;
+  }
+
+  /** Adds the token of an answer. Answers can arrive in any order. */
+  add(token: string): void {
+    for (const pair of token.split(".")) {
+      const [shard = "", revision = ""] = pair.split("-");
+      const seen = parseInt(revision, 36);
+      if (seen > (this.#revisions.get(shard) ?? -1)) {
+        this.#revisions.set(shard, seen);
+      }
+    }
+  }
+}
+
+/** Returns the end of a call that begins now, and the last start of an attempt. */
+function timesOf({ waitMs = 0 }: ApiRequest, timeout: Duration) {
+  const timeoutMs = milliseconds(timeout);
+  const deadlineMs = now() + waitMs + timeoutMs;
+  const lastStartMs = (answerMs: number): number =>
+    deadlineMs - Math.min(Math.max(answerMsMin, 2 * answerMs), answerShareMax * timeoutMs);
+  return { deadlineMs, lastStartMs };
+}
+
+/** A repeated request waits only for the rest of its time. Otherwise, the call would time out. */
+function restOf(request: ApiRequest, waitEndMs: number): ApiRequest {
+  const leftMs = Math.max(1, Math.ceil(waitEndMs - now()));
+  return { ...request, path: request.path.replace(/(?<=[?&]wait=)\d+(?=ms)/, String(leftMs)) };
+}
+
+async function inTime<T>(work: Promise<T>, signals: readonly AbortSignal[], deadlineMs: number) {
+  const time = limit(deadlineMs - now(), signals);
+  return unlessAborted(Promise.resolve(work), [time.signal]).finally(() => time.end());
+}
+
+function nameOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
+  return idempotencyKey ?? name ?? randomName();
+}
+
+function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt: number): number {
+  return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
+}
+
+function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
+  if (isUrgent || waitMs > 0) {
+    return "urgent";
+  }
+  return attempt === 0 ? "first" : "repeated";
+}
+
+function mayChange({ method, kind }: ApiRequest): boolean {
+  return method !== "GET" && kind !== "read";
+}
+
+/** Makes a request with `sent` as its JSON, and returns that of the answer. */
+export async function callJson(
+  caller: Caller,
+  method: ApiRequest["method"],
+  path: string,
+  options?: CallOptions,
+  sent?: object,
+): Promise<Document> {
+  const kind = method === "GET" ? "repeatable" : "write";
+  const request = { method, path, kind, ...(sent && jsonBody(sent)) } as const;
+  return parseDocument((await caller.call(request, options)).body);
+}

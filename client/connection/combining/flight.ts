@@ -1,0 +1,206 @@
+import { after, now, timeoutError, type Timer } from "../../base/time.ts";
+import { ConnectError, type HttpAnswer, type Transport } from "../transport/transport.ts";
+import { headerNames } from "../http/wire.ts";
+import {
+  AnswerReader,
+  combinedPath,
+  combinedType,
+  isCombined,
+  joinFrames,
+  type Frame,
+  type WholeAnswer,
+} from "./frames.ts";
+
+/** The limits of one attempt of a call. */
+export interface Terms {
+  /** The end of the attempt, on the clock of `now`. */
+  readonly deadlineMs: number;
+  /** The signal that the program has given to the call. */
+  readonly signal: AbortSignal | undefined;
+}
+
+/** The attempt has got no answer within its time limit. `cause` says whether it was sent. */
+export class AttemptTimeout extends Error {
+  override readonly name = "AttemptTimeout";
+
+  constructor(cause: unknown) {
+    super("the attempt has timed out", { cause });
+  }
+}
+
+/** An attempt that is waiting for a combined request or for its answer. */
+export class Passenger {
+  readonly frame: Frame;
+  /** Resolves to null if the request was not executed and must be sent alone. */
+  readonly answer: Promise<WholeAnswer | null>;
+  /** Called when the time limit passes or the signal is aborted. Must settle the attempt. */
+  onEnd: (reason: unknown) => void = (cause) =>
+    this.fail(new ConnectError("the request was not sent", { cause }));
+  isSettled = false;
+  hasTimedOut = false;
+  /** Whether `onEnd` was called. */
+  hasEnded = false;
+  readonly #signal: AbortSignal | undefined;
+  readonly #timer: Timer;
+  #resolve: (answer: WholeAnswer | null) => void = ignore;
+  #reject: (error: unknown) => void = ignore;
+
+  /** The signal of `terms` must not be aborted yet. */
+  constructor(frame: Frame, { deadlineMs, signal }: Terms) {
+    this.frame = frame;
+    this.answer = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    const limitMs = Math.ceil(deadlineMs - now());
+    this.#timer = after(limitMs, () => {
+      this.hasTimedOut = true;
+      this.#end(timeoutError(limitMs));
+    });
+    this.#signal = signal;
+    signal?.addEventListener("abort", this);
+  }
+
+  /** Listens to the signal. */
+  handleEvent(): void {
+    this.#end(this.#signal?.reason);
+  }
+
+  /** Ends the attempt with its answer. Does nothing if the attempt is settled. */
+  settle(answer: WholeAnswer | null): void {
+    this.#stop();
+    this.#resolve(answer);
+  }
+
+  /** Ends the attempt with an error. Does nothing if the attempt is settled. */
+  fail(error: unknown): void {
+    this.#stop();
+    this.#reject(this.hasTimedOut ? new AttemptTimeout(error) : error);
+  }
+
+  #end(reason: unknown): void {
+    this.hasEnded = true;
+    this.onEnd(reason);
+  }
+
+  #stop(): void {
+    this.isSettled = true;
+    this.#timer.cancel();
+    this.#signal?.removeEventListener("abort", this);
+  }
+}
+
+function ignore(): void {}
+
+/**
+ * A reason to send no combined requests to an address for a while:
+ *
+ * - `refused`: the node or a proxy does not take them.
+ * - `troubled`: one has failed or stayed silent, which single requests might not have.
+ */
+export type Verdict = "refused" | "troubled";
+
+/** One combined request. It settles each of its attempts as soon as the answer to it arrives. */
+export class Flight {
+  readonly #passengers: readonly Passenger[];
+  readonly #controller = new AbortController();
+  readonly #onVerdict: (verdict: Verdict) => void;
+  #isConnecting = false;
+  /** Whether the request was given up while it had no connection; see `#leave`. */
+  #isRecalled = false;
+  #hasAnswer = false;
+
+  constructor(passengers: readonly Passenger[], onVerdict: (verdict: Verdict) => void) {
+    this.#passengers = passengers;
+    this.#onVerdict = onVerdict;
+    for (const each of passengers) {
+      each.onEnd = (reason) => this.#leave(each, reason);
+    }
+  }
+
+  /** Ends all attempts. */
+  abort(reason: unknown): void {
+    this.#controller.abort(reason);
+  }
+
+  /** Sends the request. Resolves when all attempts are settled. Never rejects. */
+  async run(
+    transport: Transport,
+    url: string,
+    identity: Readonly<Record<string, string>>,
+  ): Promise<void> {
+    try {
+      const request = {
+        method: "POST",
+        url: `${url}${combinedPath}`,
+        headers: { ...identity, [headerNames.contentType]: combinedType },
+        body: joinFrames(this.#passengers.map(({ frame }) => frame)),
+        onConnecting: (isConnecting: boolean) => (this.#isConnecting = isConnecting),
+      };
+      const answer = await transport.send(request, this.#controller.signal);
+      await (isCombined(answer) ? this.#read(answer) : this.#share(answer));
+    } catch (error) {
+      const isUnsent = error instanceof ConnectError;
+      if (!isUnsent && !this.#controller.signal.aborted) {
+        this.#onVerdict("troubled");
+      }
+      for (const each of this.#open()) {
+        if (isUnsent && this.#isRecalled && !each.hasEnded) {
+          each.settle(null);
+        } else {
+          each.fail(error);
+        }
+      }
+    }
+  }
+
+  async #read(answer: HttpAnswer): Promise<void> {
+    const reader = new AnswerReader((each) => this.#passengers[each.part]?.settle(each));
+    for await (const chunk of answer.chunks()) {
+      this.#hasAnswer = true;
+      reader.add(chunk);
+    }
+    if (this.#open().length > 0) {
+      throw new Error("the combined answer has ended too early");
+    }
+  }
+
+  /** Handles an answer to the request as a whole. */
+  async #share(answer: HttpAnswer): Promise<void> {
+    const { status } = answer;
+    const whole = { status, body: await answer.bytes(), header: answer.header.bind(answer) };
+    if (status < 300) {
+      throw new Error(`the answer to a combined request has the status ${status} but no parts`);
+    }
+    // Sending each call again would add to an overload. After an error of a proxy, it could also
+    // apply a write twice. Other refusals may concern only the route or the size.
+    const isForAll = status === 429 || (status >= 500 && status !== 501);
+    if (!isForAll) {
+      this.#onVerdict(status === 401 || status === 408 ? "troubled" : "refused");
+    } else if (answer.header(headerNames.contentType)?.includes("problem+json") !== true) {
+      this.#onVerdict("troubled");
+    }
+    this.#open().forEach((each) => each.settle(isForAll ? whole : null));
+  }
+
+  #leave(passenger: Passenger, reason: unknown): void {
+    if (this.#isConnecting) {
+      // Give up the request, so that this call is certainly not done. The others go alone.
+      this.#isRecalled = true;
+      this.abort(reason);
+      return;
+    }
+    if (passenger.hasTimedOut && !this.#hasAnswer) {
+      // A proxy may keep all answers until the slowest has arrived.
+      this.#onVerdict("troubled");
+    }
+    passenger.fail(reason);
+    if (this.#passengers.every(({ isSettled }) => isSettled)) {
+      this.abort(reason);
+    }
+  }
+
+  #open(): readonly Passenger[] {
+    return this.#passengers.filter(({ isSettled }) => !isSettled);
+  }
+}

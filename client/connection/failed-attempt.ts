@@ -1,0 +1,134 @@
+import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
+import { AttemptTimeout } from "./combining/flight.ts";
+import { OutcomeUnknownError, type FailureDetails } from "../base/errors.ts";
+import { ConnectError, type HttpAnswer } from "./transport/transport.ts";
+import { textOf } from "../base/values.ts";
+import { answerNames, parseDocument, text, type Document } from "./http/wire.ts";
+
+/** The result of one attempt that did not succeed. */
+export interface Miss {
+  readonly failure: FailureDetails;
+  readonly applied: "no" | "unknown";
+  /** Whether the same request may succeed later, or on another node. */
+  readonly isRetryable: boolean;
+  /** Time after which this node can be asked again. Other nodes can be asked earlier. */
+  readonly retryAfterMs: number;
+}
+
+/** Codes for which a node may say `retryable`, although the call must end at once. */
+const reportedCodes: readonly unknown[] = [
+  // The program decides whether to ask again.
+  "locked",
+  "queue_empty",
+  // Somebody must make room first. Nodes of release 0.2.0 call this retryable.
+  "disk_full",
+];
+
+/** Statuses of a proxy that depend on the request, and say that it has not passed it on. */
+const unsupportedStatuses = [501, 505];
+
+/** Returns whether the client should repeat a request that has got this error document. */
+export function isWorthRepeating(problem: Document): boolean {
+  return problem["retryable"] === true && !reportedCodes.includes(problem["code"]);
+}
+
+/** Describes an attempt that has ended with an error instead of an answer. */
+export function unanswered(url: string, thrown: unknown): Miss {
+  const isTimeout = thrown instanceof AttemptTimeout;
+  const error = isTimeout ? thrown.cause : thrown;
+  return {
+    applied: error instanceof ConnectError ? "no" : "unknown",
+    isRetryable: true,
+    retryAfterMs: 0,
+    failure: {
+      code: isTimeout ? "timeout" : "unreachable",
+      message: `${url} ${isTimeout ? "has not answered in time" : "cannot be reached"}: ${reasonOf(error)}`,
+      cause: error,
+    },
+  };
+}
+
+/** Describes the answer of a node that does not know its cluster yet. */
+export function notJoined(url: string): Miss {
+  const message = `${url} has not joined a cluster yet`;
+  const failure = { code: "starting", status: 503, message };
+  return { applied: "no", isRetryable: true, retryAfterMs: 0, failure };
+}
+
+/** Reads an error answer. Proxies send errors without the document of the API. */
+export function failureOf(answer: Pick<HttpAnswer, "status" | "header">, bytes: Uint8Array): Miss {
+  const { status } = answer;
+  const problem = problemOf(bytes);
+  const isServerError = status >= 500 && !unsupportedStatuses.includes(status);
+  const retryable = (isServerError && status !== 507) || status === 429;
+  const retryAfterMs =
+    problem?.["retry_after_ms"] ?? Number(answer.header(answerNames.retryAfter) ?? 0) * 1000;
+  return {
+    applied:
+      (problem?.["applied"] ?? (isServerError ? "unknown" : "no")) === "no" ? "no" : "unknown",
+    isRetryable: isWorthRepeating({ retryable, ...problem }),
+    retryAfterMs: Number(retryAfterMs),
+    failure: {
+      code: problem === null ? "bad_answer" : text(problem["code"]),
+      message:
+        problem === null
+          ? proxyRefusal(status, bytes)
+          : text(problem["detail"] ?? problem["title"]),
+      status,
+      problem: problem ?? undefined,
+    },
+  };
+}
+
+/** Explains an answer that does not come from a node. */
+function proxyRefusal(status: number, bytes: Uint8Array): string {
+  if (status === 413) {
+    return "a proxy has refused the request as too large (413): raise its limit, such as client_max_body_size of nginx";
+  }
+  const settings = { url: "", caSetting: "", certificateSetting: "the settings cert and key" };
+  const fault = status === 400 ? connectionFault(textOf(bytes.subarray(0, 1024)), settings) : null;
+  return fault?.isPermanent === true
+    ? `${fault.cause}. ${fault.advice}`
+    : `the answer has the status ${status} and no explanation`;
+}
+
+/** Returns the error document in a body, or null if it has none. */
+export function problemOf(bytes: Uint8Array): Document | null {
+  try {
+    const document = parseDocument(bytes);
+    return typeof document["code"] === "string" ? document : null;
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Returns the document of a successful answer. Throws if it lacks a member that a node always
+ * sends, because a proxy can answer 200 with a page of its own.
+ */
+export function answerWith(
+  { url, body }: { readonly url: string; readonly body: Uint8Array },
+  member: string,
+): Document {
+  try {
+    const document = parseDocument(body);
+    // A key that is not UTF-8 is in `key64`.
+    if (member in document || `${member}64` in document) {
+      return document;
+    }
+  } catch {
+    // The error below says more.
+  }
+  throw foreignAnswer(url);
+}
+
+/** Returns the error for an answer that reports success, but does not come from a node. */
+export function foreignAnswer(url: string): OutcomeUnknownError {
+  const message = `the answer from ${url} does not come from a Flotilla node`;
+  return new OutcomeUnknownError({ code: "bad_answer", message }, null);
+}
+
+/** Returns the message of an error. */
+export function reasonOf(error: unknown): string {
+  return isError(error) ? error.message : String(error);
+}

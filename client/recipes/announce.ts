@@ -1,0 +1,166 @@
+import type { Caller } from "../connection/caller.ts";
+import type { PutOptions } from "../calls/shared/options.ts";
+import { afterChange, hasCode } from "../base/errors.ts";
+import { isStreamed } from "../calls/large/source.ts";
+import { Setbacks } from "../connection/transient-errors.ts";
+import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
+import { encodeValue, keyBytes, type Value } from "../base/values.ts";
+import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
+
+/** How to renew and to end an announcement. */
+interface Upkeep {
+  /** The key, or the name of the group. */
+  readonly name: string;
+  readonly ttlMs: number;
+  /** Aborted when the client is closed. */
+  readonly closing: AbortSignal;
+  readonly renew: () => Promise<unknown>;
+  readonly remove: () => Promise<unknown>;
+}
+
+/**
+ * Keys that exist as long as this program runs. They disappear when their time to live has passed
+ * after the end of the program, or at once with `await using` or `end`.
+ */
+export class Announcement implements AsyncDisposable {
+  readonly #upkeep: Upkeep;
+  readonly #setbacks: Setbacks;
+  readonly #forget: () => void;
+  #timer: Timer;
+  #renewing: Promise<unknown> = Promise.resolve();
+  #isEnded = false;
+  #aliveUntilMs: number;
+
+  /**
+   * Do not call this constructor. `Flotilla.announce` and `Flotilla.announceAll` store the keys
+   * first.
+   */
+  constructor(upkeep: Upkeep) {
+    this.#upkeep = upkeep;
+    this.#setbacks = new Setbacks(`the announcement of ${upkeep.name}`);
+    this.#aliveUntilMs = now() + upkeep.ttlMs;
+    this.#timer = this.#renewLater();
+    this.#forget = onAbort(upkeep.closing, () => this.#timer.cancel());
+  }
+
+  /** False after `end`, and while the keys may have expired because no renewal has succeeded. */
+  get isAlive(): boolean {
+    return !this.#isEnded && now() < this.#aliveUntilMs;
+  }
+
+  /**
+   * Deletes the keys. If the client is already closed, the keys expire after their time to live.
+   */
+  async end(): Promise<void> {
+    if (!this.#isEnded) {
+      this.#isEnded = true;
+      this.#timer.cancel();
+      this.#forget();
+      // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
+      await this.#renewing;
+      await this.#upkeep.remove().catch((error: unknown) => {
+        if (!hasCode(error, "closed")) {
+          throw error;
+        }
+      });
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.end();
+  }
+
+  #renewLater(): Timer {
+    return after(this.#upkeep.ttlMs / 3, () => {
+      this.#renewing = this.#renew();
+    });
+  }
+
+  async #renew(): Promise<void> {
+    const sentMs = now();
+    try {
+      await this.#upkeep.renew();
+      this.#aliveUntilMs = sentMs + this.#upkeep.ttlMs;
+    } catch (error) {
+      if (hasCode(error, "closed")) {
+        return;
+      }
+      this.#setbacks.report(error);
+    }
+    if (!this.#isEnded && !this.#upkeep.closing.aborted) {
+      this.#timer = this.#renewLater();
+    }
+  }
+}
+
+/** The methods of a client that an announcement needs. */
+export interface AnnouncedKeys {
+  readonly closing: AbortSignal;
+  put(key: string, value: Value, options: PutOptions): Promise<unknown>;
+  touch(key: string, ttl: Duration, options: { readonly timeout: Duration }): Promise<boolean>;
+  delete(key: string): Promise<unknown>;
+}
+
+/** Announces one key. */
+export async function announce(
+  keys: AnnouncedKeys,
+  key: string,
+  value: Value,
+  ttl: Duration,
+): Promise<Announcement> {
+  const ttlMs = milliseconds(ttl);
+  // A renewal stores the value of this call again, even if the program has changed it.
+  const fixed = isStreamed(value) ? null : encodeValue(value);
+  const options = { ttl: ttlMs, ...(fixed && { contentType: fixed.contentType }) };
+  const store = (): Promise<unknown> => keys.put(key, fixed?.bytes ?? value, options);
+  await store();
+  return new Announcement({
+    name: key,
+    ttlMs,
+    closing: keys.closing,
+    // The key may have expired, for example while this machine was asleep.
+    renew: async () => (await keys.touch(key, ttlMs, { timeout: ttlMs })) || store(),
+    remove: () => keys.delete(key),
+  });
+}
+
+/** Time to live that makes a key a member of a TTL group. */
+export type GroupTtl = `group:${string}`;
+
+/** Announces several keys, which share a TTL group: they are renewed and disappear together. */
+export async function announceAll(
+  caller: Caller,
+  group: string,
+  ttl: Duration,
+  store: (ttl: GroupTtl) => Promise<void>,
+): Promise<Announcement> {
+  const ttlMs = milliseconds(ttl);
+  const send = async (method: "PUT" | "DELETE", timeout: Duration) => {
+    const path = groupPath(group, method === "PUT" ? { ttl: ttlText(ttlMs) } : {});
+    // A renewal with an idempotency key is refused when the kept answers fill their space.
+    const kind = method === "PUT" ? "repeatable" : "write";
+    const request = { method, path, kind, key: keyBytes(group) } as const;
+    return caller.call({ ...request, isUrgent: true }, { timeout });
+  };
+  /** Earliest time at which the group can expire. */
+  let aliveUntilMs = -Infinity;
+  const renew = async (): Promise<void> => {
+    await caller.endpoints.discover();
+    const sentMs = now();
+    const { created } = parseDocument((await send("PUT", ttlMs)).body);
+    // After `aliveUntilMs`, the group may be new even if `created` is false: an earlier attempt may
+    // have created it, and its answer was lost.
+    if (created === true || now() >= aliveUntilMs) {
+      // If `store` fails, the next renewal calls it again.
+      aliveUntilMs = -Infinity;
+      await store(`group:${group}`);
+    }
+    aliveUntilMs = sentMs + ttlMs;
+  };
+  const remove = (): Promise<unknown> => send("DELETE", ttlMs);
+  const upkeep = { name: group, ttlMs, closing: caller.closing, renew, remove };
+  // An earlier run of this program may have left the group behind. Delete its old keys.
+  await upkeep.remove();
+  await renew().catch((error: unknown) => Promise.reject(afterChange(error)));
+  return new Announcement(upkeep);
+}

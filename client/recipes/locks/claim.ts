@@ -1,0 +1,348 @@
+import type { Caller } from "../../connection/caller.ts";
+import { lockKey } from "../../base/binary-keys.ts";
+import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
+import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
+import { pause } from "../../base/cancellation.ts";
+import { limitedPauseMs } from "../../connection/backoff.ts";
+import {
+  afterChange,
+  FlotillaError,
+  hasCode,
+  moreInformative,
+  NotDoneError,
+} from "../../base/errors.ts";
+import { signalsOf } from "../../calls/large/attempts.ts";
+import type { Fence } from "../../base/operations.ts";
+import { mayHeal, setbackPauseMs, type Setbacks } from "../../connection/transient-errors.ts";
+import {
+  after,
+  inBackground,
+  milliseconds,
+  now,
+  unlessAborted,
+  type Timer,
+} from "../../base/time.ts";
+import { keyBytes, textOf } from "../../base/values.ts";
+import {
+  jsonBody,
+  keyOf,
+  listOf,
+  lockPath,
+  parseDocument,
+  paths,
+  pathWith,
+  text,
+} from "../../connection/http/wire.ts";
+import type { ClaimOptions } from "../../calls/shared/options.ts";
+
+/** A lock with its owner. A job that was taken from a queue is a lock with the name of its key. */
+export interface Claim extends Fence {
+  readonly owner: string;
+}
+
+/** How a worker or a candidate waits for a claim. */
+export interface Persistence {
+  /** Gets every error that a wait may heal. Without it, the wait outlasts only brief ones. */
+  readonly setbacks?: Setbacks;
+}
+
+/** One request for a claim. */
+export interface Ask {
+  /** Time for which the request may wait. */
+  readonly waitMs: number;
+  /** Whether this is the last request, even if it does not get the claim. */
+  readonly isLast: boolean;
+  /** The end of the whole wait, on the clock of `now`. */
+  readonly endMs: number;
+  /** Options of the call. */
+  readonly call: { readonly timeout: number; readonly signal: AbortSignal };
+}
+
+/** The answer to an `Ask`. */
+export interface ClaimGrant {
+  readonly claim: Claim;
+  /** When the request has left, if it has waited in the client. */
+  readonly sentMs?: number;
+}
+
+/** Longest wait of one request. A longer wait needs several requests. */
+const waitMsMax = 10_000;
+/** Time for the answer to a request, beyond the time that the request waits. */
+export const answerMsMax = 10_000;
+/** Time that the client spends at least on releasing a claim or leaving its queue. */
+export const leaveMsMin = 2000;
+/** Shortest pause between two attempts while no node can be reached. */
+export const pauseMsMin = 100;
+/** Limits of the random pauses while the queue of a lock is full. A full one takes seconds. */
+const fullPauseMsMin = 2000;
+const fullPauseMsMax = 16_000;
+/** Shortest time after which a renewal without an answer is sent to another node. */
+const renewalAttemptMsMin = 250;
+
+/** Error codes after which a later request may get the claim. */
+const busyCodes = ["locked", "lock_lost", "queue_empty"];
+
+/** Returns the time to live of a claim. */
+export function ttlOf({ ttl = "10s" }: ClaimOptions): number {
+  return milliseconds(ttl);
+}
+
+/**
+ * Asks for a claim until `ask` succeeds or the wait is over. Returns the result with the time until
+ * which nobody else can have the claim.
+ *
+ * @param undo runs after a failure. It gives back what may have been granted, and resolves to
+ *   whether a node has confirmed that.
+ */
+export async function waitForClaim<Result extends ClaimGrant>(
+  caller: Caller,
+  options: ClaimOptions,
+  ask: (how: Ask) => Promise<Result>,
+  undo: (error: unknown, mayHold: boolean) => Promise<boolean>,
+): Promise<Result & { readonly validUntilMs: number }> {
+  let mayHold = false;
+  const noted = async (how: Ask): Promise<Result> => {
+    const before = mayHold;
+    mayHold = true;
+    return ask(how).catch((error: unknown) => {
+      // `locked` also answers the earlier requests of this owner.
+      mayHold = !hasCode(error, "locked") && (before || !(error instanceof NotDoneError));
+      throw error;
+    });
+  };
+  try {
+    return await waitAndReport(caller, options, noted);
+  } catch (error) {
+    if (!(await undo(error, mayHold)) && mayHold) {
+      throw afterChange(error);
+    }
+    throw hasCode(error, "closed") ? new NotDoneError(error) : error;
+  }
+}
+
+async function waitAndReport<Result extends ClaimGrant>(
+  caller: Caller,
+  options: ClaimOptions,
+  ask: (how: Ask) => Promise<Result>,
+): Promise<Result & { readonly validUntilMs: number }> {
+  // The node that grants the claim may fail at once. Only another node can then renew the claim.
+  await unlessAborted(caller.endpoints.discover(), signalsOf(caller, options));
+  const reporter = new ConnectionReporter(options.onConnection);
+  const checks = checkNodes(caller, options.onConnection === undefined ? null : reporter);
+  try {
+    const result = await askUntilGranted(caller, options, ask);
+    options.signal?.throwIfAborted();
+    caller.closing.throwIfAborted();
+    reporter.connected();
+    void caller.endpoints.discover();
+    return result;
+  } finally {
+    reporter.end();
+    checks.cancel();
+  }
+}
+
+/** Reports whether any node works, until it is cancelled. A waiting request cannot tell. */
+function checkNodes(caller: Caller, reporter: ConnectionReporter | null): Timer {
+  const check = async (): Promise<void> => {
+    void caller.endpoints.discover();
+    if (reporter !== null) {
+      const { urls } = caller.endpoints;
+      if ((await Promise.all(urls.map((url) => caller.isReady(url)))).includes(true)) {
+        reporter.connected();
+      } else {
+        reporter.failed(`no node is ready at ${urls.join(", ")}`);
+      }
+    }
+    timer &&= after(checkMs, () => void check());
+  };
+  let timer: Timer | null = after(checkMs, () => void check());
+  return {
+    cancel: () => {
+      timer?.cancel();
+      timer = null;
+    },
+  };
+}
+
+async function askUntilGranted<Result extends ClaimGrant>(
+  caller: Caller,
+  options: ClaimOptions & Persistence,
+  ask: (how: Ask) => Promise<Result>,
+): Promise<Result & { readonly validUntilMs: number }> {
+  const { signal = caller.closing, setbacks } = options;
+  const ttlMs = ttlOf(options);
+  const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
+  /** The most informative failure since a node has last served the request. */
+  let best: FlotillaError | null = null;
+  let failures = 0;
+  /** Number of requests in a row for which the queue of a lock has had no room. */
+  let refusals = 0;
+  for (;;) {
+    const sentMs = now();
+    // If no node has answered yet, ask without waiting, so that a wrong address fails in time.
+    const isFirstContact = !caller.endpoints.hasAnswered;
+    const waitMs = Math.floor(
+      Math.max(0, Math.min(endMs - sentMs, isFirstContact ? 0 : waitMsMax)),
+    );
+    const isLast = sentMs + waitMs >= endMs - 1;
+    try {
+      const call = { timeout: isFirstContact ? caller.timeoutMs : answerMsMax, signal };
+      const result = await ask({ waitMs, isLast, endMs, call });
+      // After a wait, the client does not know how long ago the claim was granted. Renew the claim,
+      // so that its remaining time is known.
+      const sinceMs = result.sentMs ?? sentMs;
+      const hasWaited = now() - sinceMs > ttlMs / 3;
+      const validUntilMs = hasWaited
+        ? await renew(caller, result.claim, ttlMs, answerMsMax)
+        : sinceMs + ttlMs;
+      return { ...result, validUntilMs };
+    } catch (error) {
+      // The reason of a signal can be any error, also one that would be waited out.
+      const isBusy = !signal.aborted && hasCode(error, ...busyCodes);
+      const isTemporary =
+        !signal.aborted &&
+        !isBusy &&
+        mayHeal(caller, error) &&
+        (setbacks !== undefined || passesSoon(error));
+      best = isTemporary ? moreInformative(best, error) : null;
+      failures = isTemporary ? failures + 1 : 0;
+      if (isLast || !(isTemporary || isBusy)) {
+        // An earlier failure must not hide that the last attempt may have been applied.
+        throw best === null || (error instanceof FlotillaError && error.applied !== best.applied)
+          ? error
+          : best;
+      }
+      if (isTemporary) {
+        setbacks?.report(error);
+      }
+      // A node at its limit of waiting requests answers at once.
+      const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
+      const hasNoPlace = hasCode(error, "locked") && error.problem["position"] === undefined;
+      refusals = waitMs > 0 && hasNoPlace ? refusals + 1 : 0;
+      let pauseMs = isEarly ? pauseMsMin : 0;
+      if (isTemporary) {
+        pauseMs = pauseAfter(error, failures - 1, now() - sentMs);
+      } else if (refusals > 0) {
+        pauseMs = Math.min(fullPauseMsMax, fullPauseMsMin * 2 ** refusals) * Math.random();
+      }
+      await pause(Math.max(0, Math.min(pauseMs, endMs - now())), [signal, caller.closing]);
+    }
+  }
+}
+
+/** Returns whether an error passes without an operator, so that a single call can wait it out. */
+function passesSoon({ code, status = 503, problem }: FlotillaError): boolean {
+  const isRetryable = problem["retryable"] ?? (status >= 500 || status === 429);
+  return isRetryable === true && code !== "upgrade_pending";
+}
+
+/** A call that has failed slowly has already paused between its own attempts. */
+function pauseAfter({ code, problem }: FlotillaError, earlier: number, tookMs: number): number {
+  return code === "rate_limited"
+    ? limitedPauseMs(problem["retry_after_ms"], Infinity)
+    : Math.max(pauseMsMin, setbackPauseMs(earlier) - tookMs);
+}
+
+/** Renews a claim. Returns the time until which nobody else can have it. */
+export async function renew(
+  caller: Caller,
+  claim: Claim,
+  ttlMs: number,
+  timeout: number,
+): Promise<number> {
+  const sentMs = now();
+  const name = lockKey(claim);
+  const body = jsonBody(lockJson({ owner: claim.owner, ttlMs, token: claim.token }));
+  const request = { method: "PUT", path: lockPath(name), kind: "repeatable", ...body } as const;
+  // A node that does not answer must not use up the time that the claim has left.
+  const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
+  void caller.endpoints.discover();
+  const how = { key: keyBytes(name), attemptMs, isUrgent: true };
+  answerWith(await caller.call({ ...request, ...how }, { timeout }), "token");
+  return sentMs + ttlMs;
+}
+
+/**
+ * Releases a claim, or leaves the queue for it. Resolves to false if no node confirms that. The
+ * claim then expires after its time to live.
+ */
+export async function leave(
+  caller: Caller,
+  claim: Omit<Claim, "token"> & { readonly token?: string },
+  timeout: number,
+): Promise<boolean> {
+  const leaving = caller.call({ ...leaveRequest(claim, timeout), isCleanUp: true }, { timeout });
+  return caller.beforeClose(leaving).then(
+    () => true,
+    (error: unknown) => hasCode(error, "lock_lost"),
+  );
+}
+
+/**
+ * Repeats a release that no node has confirmed, until the claim has expired or the client is
+ * closed. Otherwise an outage of seconds would keep a lock for its whole time to live. The token
+ * keeps a late release from ending a later claim.
+ */
+export async function leaveLater(caller: Caller, claim: Claim, untilMs: number): Promise<void> {
+  for (let failures = 0; now() < untilMs; failures++) {
+    await inBackground(setbackPauseMs(failures));
+    try {
+      await caller.call(leaveRequest(claim, leaveMsMin), { timeout: leaveMsMin });
+      return;
+    } catch (error) {
+      if (hasCode(error, "lock_lost") || !mayHeal(caller, error)) {
+        return;
+      }
+    }
+  }
+}
+
+function leaveRequest(claim: Omit<Claim, "token"> & { readonly token?: string }, timeout: number) {
+  const { owner, token } = claim;
+  const name = lockKey(claim);
+  const path = lockPath(name, { owner, token });
+  // A token names one hold of the lock, so a repetition cannot end a later one.
+  const kind = token === undefined ? "write" : "repeatable";
+  const how = { key: keyBytes(name), attemptMs: timeout / 4, isUrgent: true };
+  return { method: "DELETE", path, kind, ...how } as const;
+}
+
+/**
+ * Releases the claims of some owners below a prefix, whose names were lost with their answers.
+ * Resolves like `leave`.
+ */
+export async function leaveAll(
+  caller: Caller,
+  prefix: string,
+  owners: ReadonlySet<string>,
+): Promise<boolean> {
+  const endMs = now() + leaveMsMin;
+  const how = {
+    kind: "repeatable",
+    attemptMs: leaveMsMin / 4,
+    isCleanUp: true,
+    isUrgent: true,
+  } as const;
+  let cursor: string | undefined;
+  let isConfirmed = true;
+  do {
+    const path = pathWith(paths.locks, { prefix, cursor });
+    const page = await caller
+      .call({ method: "GET", path, ...how }, { timeout: Math.max(0, endMs - now()) })
+      .then(({ body }) => parseDocument(body))
+      .catch((_error: unknown) => null);
+    const left = await Promise.all(
+      listOf(page?.["items"]).flatMap((item) => {
+        const owner = holderOf(item)?.owner ?? "";
+        const name = keyOf(item);
+        const claim = { name: textOf(name), nameBytes: name, owner };
+        return owners.has(owner) ? [leave(caller, claim, leaveMsMin)] : [];
+      }),
+    );
+    isConfirmed &&= page !== null && left.every(Boolean);
+    cursor = page?.["more"] === true ? text(page["next_cursor"]) : undefined;
+  } while (cursor !== undefined && now() < endMs);
+  return isConfirmed && cursor === undefined;
+}

@@ -1,0 +1,201 @@
+import { isError } from "../../cluster/diagnosis/connection.ts";
+import type { Caller } from "../connection/caller.ts";
+import { changedKey, idOf } from "../base/binary-keys.ts";
+import { callSafely, logError, type ConnectionState } from "../connection/connection-state.ts";
+import { NotDoneError } from "../base/errors.ts";
+import { MirrorLoader } from "./mirror-loader.ts";
+import type { Scope } from "../base/scope.ts";
+import { mayHeal, warn } from "../connection/transient-errors.ts";
+import { keyBytes, textOf, type Entry, type Key } from "../base/values.ts";
+import { watch } from "../calls/keys/watch.ts";
+import type { MirrorOptions } from "../calls/shared/options.ts";
+
+/**
+ * A copy of some keys in memory. The client applies every change to the copy as soon as it receives
+ * the change. Reads need no request to the cluster.
+ */
+export class Mirror implements AsyncDisposable, Iterable<Entry> {
+  readonly #closing = new AbortController();
+  readonly #options: MirrorOptions;
+  #entries = new Map<string, Entry>();
+  #failure: Error | null = null;
+  #following: Promise<void> = Promise.resolve();
+  #hasContact = true;
+  /** Whether the copy is complete, and the watch has not ended. */
+  #isFollowing = false;
+
+  private constructor(options: MirrorOptions) {
+    this.#options = options;
+  }
+
+  /** Resolves when the copy is complete. Applications call `Flotilla.mirror` instead. */
+  static async open(caller: Caller, options: MirrorOptions, scope?: Scope): Promise<Mirror> {
+    const { signal } = options;
+    const mirror = new Mirror(options);
+    const close = (): void => mirror.#closing.abort();
+    signal?.addEventListener("abort", close);
+    if (signal?.aborted === true) {
+      close();
+    }
+    await new Promise<void>((resolve, reject) => {
+      let onFailure: (error: unknown) => void = reject;
+      const onSynced = (): void => {
+        onFailure = (error) => mirror.#report(error);
+        resolve();
+      };
+      mirror.#following = mirror
+        .#follow(caller, onSynced, scope)
+        .catch((error: unknown) => {
+          mirror.#failure = isError(error) ? error : new Error(String(error));
+          onFailure(error);
+        })
+        .finally(() => {
+          mirror.#isFollowing = false;
+          signal?.removeEventListener("abort", close);
+        });
+    });
+    return mirror;
+  }
+
+  /**
+   * Whether the copy receives changes. While this is false, reads return the last known entries,
+   * which may be outdated.
+   */
+  get isConnected(): boolean {
+    return this.#hasContact && this.#isFollowing && this.#failure === null;
+  }
+
+  /** Number of keys. */
+  get size(): number {
+    return this.#present().size;
+  }
+
+  /** Returns an entry, or null if there is no such key. */
+  get(key: Key): Entry | null {
+    return this.#present().get(idOf(key)) ?? null;
+  }
+
+  /** Iterates over all entries, in no particular order. */
+  [Symbol.iterator](): Iterator<Entry> {
+    return this.#present().values();
+  }
+
+  /** Stops following the changes. */
+  async close(): Promise<void> {
+    this.#closing.abort();
+    await this.#following;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  /**
+   * Returns the entries. Throws if the watch has ended with an error, because the entries are then
+   * no longer updated.
+   */
+  #present(): ReadonlyMap<string, Entry> {
+    if (this.#failure !== null) {
+      throw this.#failure;
+    }
+    return this.#entries;
+  }
+
+  async #follow(caller: Caller, onSynced: () => void, scope?: Scope): Promise<void> {
+    /** The state that arrives after a reset. It replaces the current one when it is complete. */
+    let arriving: Map<string, Entry> | null = new Map();
+    let isComplete = false;
+    const { prefix, key, onConnection: listener } = this.#options;
+    const what = {
+      ...(prefix === undefined ? {} : { prefix }),
+      ...(key === undefined ? {} : { key }),
+    };
+    const onConnection = (state: ConnectionState): unknown => {
+      this.#hasContact = state.isConnected;
+      if (listener === undefined && isComplete && !state.isConnected) {
+        warn(`a mirror is not connected, and keeps trying: ${state.reason}`);
+      }
+      return listener?.(state);
+    };
+    const { signal } = this.#closing;
+    const how = { initial: true, signal, onConnection, largeBytesMax: 0 };
+    const loader = new MirrorLoader(caller, signal, this.#options.largeBytesMax);
+    // A program that waits for the first copy must learn why there is none.
+    const outlasts = (error: unknown): boolean =>
+      (isComplete || listener !== undefined) && mayHeal(caller, error);
+    const events = watch(caller, { ...what, ...how }, listener !== undefined, outlasts);
+    for await (const event of events) {
+      if (event.type === "reset") {
+        arriving = new Map();
+        loader.reset();
+        this.#isFollowing = false;
+      } else if (event.type === "synced") {
+        this.#isFollowing = true;
+        this.#replace(arriving ?? this.#entries, isComplete);
+        isComplete = true;
+        arriving = null;
+        onSynced();
+      } else {
+        const whole = await loader.entryAfter(event);
+        if (whole === undefined) {
+          continue;
+        }
+        const entry = scope?.result(whole) ?? whole;
+        const changed = scope?.shortKey(changedKey(event)) ?? changedKey(event);
+        if (arriving === null) {
+          this.#set(changed, entry);
+        } else if (entry === null) {
+          arriving.delete(idOf(changed));
+        } else {
+          arriving.set(idOf(entry.keyBytes), entry);
+        }
+      }
+    }
+    if (!isComplete) {
+      throw new NotDoneError({
+        code: "closed",
+        message: "the mirror was closed before it was complete",
+      });
+    }
+  }
+
+  #onChange(key: Key, entry: Entry | null): void {
+    const bytes = keyBytes(key);
+    callSafely(
+      () => this.#options.onChange?.(textOf(bytes), entry, bytes),
+      (error) => this.#report(error),
+    );
+  }
+
+  #report(error: unknown): void {
+    callSafely(() => (this.#options.onError ?? logError)(error));
+  }
+
+  #set(key: Key, entry: Entry | null): void {
+    if (entry === null) {
+      this.#entries.delete(idOf(key));
+    } else {
+      this.#entries.set(idOf(key), entry);
+    }
+    this.#onChange(key, entry);
+  }
+
+  /** Replaces all entries. If `reports` is true, reports the differences as changes. */
+  #replace(next: ReadonlyMap<string, Entry>, reports: boolean): void {
+    const before = this.#entries;
+    this.#entries = new Map(next);
+    if (!reports) {
+      return;
+    }
+    for (const [id, entry] of before) {
+      if (!next.has(id)) {
+        this.#onChange(entry.keyBytes, null);
+      }
+    }
+    for (const [id, entry] of next) {
+      if (before.get(id)?.revision !== entry.revision) {
+        this.#onChange(entry.keyBytes, entry);
+      }
+    }
+  }
+}

@@ -1,0 +1,230 @@
+/** The requests that take and finish a job. */
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
+import { isText, lockKey } from "../../base/binary-keys.ts";
+import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
+import { optionalText } from "./queue-admin.ts";
+import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
+import { randomName } from "../../base/encoding.ts";
+import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { now } from "../../base/time.ts";
+import { keyBytes, textOf, type Entry } from "../../base/values.ts";
+import {
+  answerNames,
+  documentOf,
+  entryOf,
+  headerNames,
+  keyOf,
+  listOf,
+  queuePath,
+  text,
+  type Document,
+} from "../../connection/http/wire.ts";
+import { LostTakes, type Loss } from "./lost-takes.ts";
+import { TakeLine } from "./take-line.ts";
+
+/** The claim of a job, with the job's earlier failures. */
+export interface JobClaim extends Claim {
+  readonly attempt: number;
+  readonly lastError: string | undefined;
+}
+
+/** The queue and the terms of a take. */
+export interface Take {
+  readonly prefix: string;
+  readonly ttlMs: number;
+  readonly policy: {
+    readonly attempts: number | undefined;
+    readonly backoff: string | undefined;
+    readonly failed: string | undefined;
+  };
+}
+
+/** A job that a node has granted. */
+export interface Taken extends ClaimGrant {
+  readonly entry: Entry;
+  readonly claim: JobClaim;
+  /** Whether this is the stored answer to an earlier take with the same idempotency key. */
+  readonly isReplayed: boolean;
+}
+
+/**
+ * A finish deletes its job only once in any case. As a `write`, its answer is also kept, so that a
+ * repetition does not get `lock_lost`. That costs each replica a row.
+ */
+export type FinishKind = "write" | "repeatable";
+
+/** A node grants at most this many jobs to one request. */
+const countMax = 100;
+/** Time for which takes go alone after a node has refused to combine them. */
+const aloneMs = 60_000;
+/** Time after the end of its wait in which a request may still claim a job. */
+const lateClaimMs = 1000;
+
+/** Sends the takes and finishes of one client, and combines concurrent ones. */
+export class QueueRequests {
+  static readonly #ofCallers = new WeakMap<Caller, QueueRequests>();
+  readonly #caller: Caller;
+  /** By prefix and options. */
+  readonly #lines = new Map<string, TakeLine<Taken>>();
+  /** By prefix. */
+  readonly #lost = new Map<string, LostTakes>();
+  #aloneUntilMs = 0;
+  /** Older nodes refuse a whole combined request that has a finish. */
+  #combinesFinishes = false;
+
+  private constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Returns the same instance for each call with this client. */
+  static of(caller: Caller): QueueRequests {
+    const requests = QueueRequests.#ofCallers.get(caller) ?? new QueueRequests(caller);
+    QueueRequests.#ofCallers.set(caller, requests);
+    return requests;
+  }
+
+  /** Asks for a job. Rejects with the code `queue_empty` if there is none within `waitMs`. */
+  take(take: Take, ask: Ask): Promise<Taken> {
+    const name = JSON.stringify([take, ask.call.timeout]);
+    const line = this.#lines.get(name) ?? this.#newLine(name, take);
+    return line.take(ask);
+  }
+
+  /** Like `take`, with an idempotency key. A repetition must have the same owner. */
+  async takeOnce(take: Take, owner: string, name: string, { waitMs, call }: Ask): Promise<Taken> {
+    const headers = { [headerNames.idempotencyKey]: name };
+    const answer = await this.#caller.call({ ...requestOf(take, owner, 1, waitMs), headers }, call);
+    const isReplayed = answer.header(answerNames.replayed) !== null;
+    return { ...takenOf(answerWith(answer, "record"), owner), isReplayed };
+  }
+
+  /** Returns whether a job of this queue may still be claimed for a request without an answer. */
+  mayHaveLost(prefix: string): boolean {
+    return this.#lost.get(prefix)?.isConfirmed === false;
+  }
+
+  /** Deletes a job and ends its claim. Rejects with the code `lock_lost` if the claim has ended. */
+  async finish(claim: Claim, kind: FinishKind): Promise<void> {
+    const path = queuePath(lockKey(claim), { token: claim.token });
+    const key = keyBytes(lockKey(claim));
+    // A finish that left ahead of its neighbours would also split the next take.
+    const combining = { mayCombine: this.#combinesFinishes, isInBurst: true };
+    const how = { kind, isUrgent: true, ...combining } as const;
+    answerWith(await this.#caller.call({ method: "DELETE", path, key, ...how }), "key");
+  }
+
+  #newLine(name: string, take: Take): TakeLine<Taken> {
+    const line = new TakeLine({
+      send: (count, ask) => this.#send(take, count, ask),
+      giveBack: ({ claim }) => leave(this.#caller, claim, leaveMsMin),
+      countMax: () => (this.#caller.combines && now() >= this.#aloneUntilMs ? countMax : 1),
+      waitMsMax: waitMsFor(take.ttlMs),
+      onRequest: (work) => this.#caller.beforeClose(work),
+      onEmpty: () => this.#lines.delete(name),
+    });
+    this.#lines.set(name, line);
+    return line;
+  }
+
+  /** Each attempt has an owner of its own, so the claims of a lost answer can be told apart. */
+  async #send(
+    take: Take,
+    count: number,
+    { waitMs, call }: Pick<Ask, "waitMs" | "call">,
+  ): Promise<readonly Taken[]> {
+    const { prefix, ttlMs } = take;
+    const waitEndMs = now() + waitMs;
+    let owner = "";
+    let sentMs = 0;
+    const afterLoss = async (): Promise<ApiRequest> => {
+      // The node may not know that its client has left, unless the client has told it.
+      const openUntilMs = call.signal.aborted ? now() : Math.max(now(), waitEndMs) + lateClaimMs;
+      await this.#giveBack(prefix, { owner, ttlMs, openUntilMs });
+      return nextRequest();
+    };
+    const nextRequest = (): ApiRequest => {
+      owner = `client-${randomName()}`;
+      sentMs = now();
+      return { ...requestOf(take, owner, count, waitMs), afterLoss };
+    };
+    let answer: ApiAnswer | undefined;
+    try {
+      answer = await this.#caller.call(nextRequest(), call);
+      const jobs = jobsIn(answer, count).map((job) => takenOf(job, owner));
+      this.#combinesFinishes ||= count > 1;
+      return jobs.map((job) => ({ ...job, isReplayed: false, sentMs }));
+    } catch (error) {
+      if (answer !== undefined) {
+        // A proxy may have replaced the answer of a node.
+        await afterLoss();
+      }
+      if (count === 1 || !refusesCount(error)) {
+        throw error;
+      }
+      this.#aloneUntilMs = now() + aloneMs;
+      this.#combinesFinishes = false;
+      return [];
+    }
+  }
+
+  #giveBack(prefix: string, loss: Loss): Promise<void> {
+    const lost =
+      this.#lost.get(prefix) ??
+      new LostTakes(this.#caller, prefix, () => this.#lost.delete(prefix));
+    this.#lost.set(prefix, lost);
+    return lost.add(loss);
+  }
+}
+
+/**
+ * Returns the longest wait of one request. Only its end shows that an answer was lost in silence,
+ * and the claim must still be there then. But a short wait would count toward the user's limit.
+ */
+function waitMsFor(ttlMs: number): number {
+  return Math.max(6000, Math.min(10_000, ttlMs - 4000));
+}
+
+function requestOf(take: Take, owner: string, count: number, waitMs: number): ApiRequest {
+  const { prefix, ttlMs, policy } = take;
+  const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner, ...policy };
+  const path = queuePath(prefix, count > 1 ? { ...query, count } : query);
+  const key = keyBytes(prefix);
+  return { method: "POST", path, kind: "repeatable", key, waitMs, isUrgent: true };
+}
+
+function jobsIn(answer: ApiAnswer, count: number): readonly Document[] {
+  const jobs =
+    count > 1 ? listOf(answerWith(answer, "items")["items"]) : [answerWith(answer, "record")];
+  if (jobs.length === 0) {
+    throw foreignAnswer(answer.url);
+  }
+  return jobs;
+}
+
+function takenOf(document: Document, owner: string): Pick<Taken, "entry" | "claim"> {
+  const name = keyOf(document);
+  return {
+    entry: entryOf(documentOf(document["record"]), name),
+    claim: {
+      name: textOf(name),
+      nameBytes: isText(name) ? undefined : name,
+      owner,
+      token: text(document["token"]),
+      attempt: Number(document["attempt"] ?? 1),
+      lastError: optionalText(document["last_error"]),
+    },
+  };
+}
+
+function refusesCount(error: unknown): boolean {
+  return (
+    error instanceof FlotillaError &&
+    hasCode(error, "unknown_parameter") &&
+    error.problem["parameter"] === "count"
+  );
+}
+
+/** Deletes a job and ends its claim; see `QueueRequests.finish`. */
+export function sendFinish(caller: Caller, claim: Claim, kind: FinishKind): Promise<void> {
+  return QueueRequests.of(caller).finish(claim, kind);
+}

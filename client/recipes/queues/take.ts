@@ -1,0 +1,143 @@
+import type { Caller } from "../../connection/caller.ts";
+import type { LoadOptions, ClaimOptions } from "../../calls/shared/options.ts";
+import { pastLimit } from "../../connection/backoff.ts";
+import { checkSeparator } from "../../base/warnings.ts";
+import {
+  answerMsMax,
+  leave,
+  leaveAll,
+  leaveMsMin,
+  renew,
+  ttlOf,
+  waitForClaim,
+  type Persistence,
+} from "../locks/claim.ts";
+import { afterChange, hasCode, NotDoneError } from "../../base/errors.ts";
+import { load } from "../../calls/large/load.ts";
+import type { Duration } from "../../base/time.ts";
+import { ttlText } from "../../connection/http/wire.ts";
+import { Job } from "./job.ts";
+import { QueueRequests, type Take, type Taken } from "./requests.ts";
+
+/** Options of `take` and `work`. */
+export interface TakeOptions extends ClaimOptions, LoadOptions {
+  /** Number of attempts after which a job moves to `failed`. By default, there is no limit. */
+  readonly attempts?: number | undefined;
+  /** Time after the first failure until a job returns. It doubles with each further failure. */
+  readonly backoff?: Duration | undefined;
+  /** Prefix of the dead letters: the jobs whose last attempt has failed. */
+  readonly failed?: string | undefined;
+  /**
+   * Name of this take. Another take with this name gets the same job, or rejects with the code
+   * `lock_lost` if its claim has ended.
+   */
+  readonly idempotencyKey?: string | undefined;
+}
+
+/** Returns whether the options ask to retry failed jobs. */
+export function hasRetries({ attempts, backoff, failed }: TakeOptions): boolean {
+  return (attempts ?? backoff ?? failed) !== undefined;
+}
+
+/**
+ * Takes the first job that no other worker has taken. Rejects with the code `queue_empty` if no job
+ * is available before `wait` is over.
+ */
+export function take(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  return caller.beforeClose(takeOrLeave(caller, prefix, options));
+}
+
+/** Like `take`, but leaves a large value to `loadValue`. */
+export function claimJob(
+  caller: Caller,
+  prefix: string,
+  options: TakeOptions & Persistence,
+): Promise<Job> {
+  return caller.beforeClose(claimOrLeave(caller, prefix, options));
+}
+
+async function claimOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  options.signal?.throwIfAborted();
+  caller.closing.throwIfAborted();
+  const { attempts, backoff, failed } = options;
+  const policy = {
+    attempts,
+    backoff: backoff === undefined ? undefined : ttlText(backoff),
+    failed,
+  };
+  if (!hasRetries(options)) {
+    checkSeparator(caller, prefix, "queue");
+  }
+  const ttlMs = ttlOf(options);
+  const { entry, claim, isReplayed, ...granted } = await waitForJob(
+    caller,
+    { prefix, ttlMs, policy },
+    options,
+  );
+  // The claim may be much older than this call.
+  const validUntilMs = isReplayed
+    ? await renew(caller, claim, ttlMs, answerMsMax).catch((error: unknown) => {
+        throw hasCode(error, "lock_lost") ? error : afterChange(error);
+      })
+    : granted.validUntilMs;
+  return new Job(caller, entry, claim, ttlMs, validUntilMs);
+}
+
+/** Loads the value of a job, if it is large. The job renews its claim meanwhile. */
+export async function loadValue(
+  caller: Caller,
+  job: Job,
+  options: Pick<TakeOptions, "largeBytesMax" | "signal">,
+): Promise<void> {
+  const signals = [Job.stateOf(job).signal, options.signal ?? caller.closing];
+  await pastLimit(signals, () => load(caller, job.entry, options));
+}
+
+async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
+  const job = await claimOrLeave(caller, prefix, options);
+  try {
+    await loadValue(caller, job, options);
+    return job;
+  } catch (error) {
+    await job.release().catch(() => {});
+    if (hasCode(error, "value_gone")) {
+      return take(caller, prefix, options);
+    }
+    // `release` does not tell whether it has succeeded.
+    throw error instanceof NotDoneError && !(await leave(caller, job, leaveMsMin))
+      ? afterChange(error)
+      : error;
+  }
+}
+
+/** Waits for a job. If it fails, it gives back what a node may have granted. */
+function waitForJob(caller: Caller, wanted: Take, options: TakeOptions) {
+  const requests = QueueRequests.of(caller);
+  const once = options.idempotencyKey;
+  if (once) {
+    const owner = `client-${once.slice(0, 200)}`;
+    return waitForClaim(
+      caller,
+      options,
+      (ask) => requests.takeOnce(wanted, owner, once, ask),
+      async (_error, mayHold) => !mayHold || leaveAll(caller, wanted.prefix, new Set([owner])),
+    );
+  }
+  /** A job that was granted, and has not reached the program, for example for a failed renewal. */
+  let held: Taken | null = null;
+  const giveBack = async (): Promise<boolean> => {
+    const claim = held?.claim;
+    held = null;
+    return claim === undefined || leave(caller, claim, leaveMsMin);
+  };
+  return waitForClaim(
+    caller,
+    options,
+    async (ask) => {
+      await giveBack();
+      held = await requests.take(wanted, ask);
+      return held;
+    },
+    async () => (await giveBack()) && !requests.mayHaveLost(wanted.prefix),
+  );
+}

@@ -1,0 +1,224 @@
+import { checkWriteOptions, fixedFence } from "../../calls/shared/checks.ts";
+import { idOf, lockKey } from "../../base/binary-keys.ts";
+import { toBase64 } from "../../base/encoding.ts";
+import { NotDoneError } from "../../base/errors.ts";
+import type {
+  AppendOperation,
+  Comparison,
+  DeleteOperation,
+  Fence,
+  IncrementOperation,
+  PutOperation,
+} from "../../base/operations.ts";
+import { Job } from "../queues/job.ts";
+import type { Scope } from "../../base/scope.ts";
+import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../../base/values.ts";
+import type { Document } from "../../connection/http/wire.ts";
+import { draftOf, entryAfter, replaces, type Draft, type Write } from "./draft.ts";
+
+type OptionsOf<Of> = Omit<Of, "op" | "key" | "value" | "previous">;
+
+/**
+ * The argument of the function of `Flotilla.transaction`. Reads go to the cluster, and writes stay
+ * in memory until the commit. Every method throws a TypeError after the function has ended.
+ */
+export interface OpenTransaction {
+  /**
+   * Returns an entry, or null if there is no such key. The entry includes the earlier writes of
+   * this transaction; its revisions and its version are then empty, and `expiresInMs` is null.
+   */
+  get(key: Key): Promise<Entry | null>;
+  /** Reads several keys at one moment, with one request. */
+  get<const Keys extends readonly Key[]>(
+    keys: Keys,
+  ): Promise<{ -readonly [At in keyof Keys]: Entry | null }>;
+  /** Stores a value. */
+  put(key: Key, value: Value, options?: OptionsOf<PutOperation>): void;
+  /** Deletes a key, if it exists. */
+  delete(key: Key, options?: OptionsOf<DeleteOperation>): void;
+  /** Adds `by` (default 1) to a number. It does not read the key, so it causes no conflict. */
+  increment(key: Key, options?: OptionsOf<IncrementOperation>): void;
+  /** Adds to the end of a value. It does not read the key, so it causes no conflict. */
+  append(key: Key, value: string | Uint8Array, options?: OptionsOf<AppendOperation>): void;
+  /** Commits only while this lock is held. A transaction has at most one fence. */
+  fence(lock: Fence): void;
+  /** Finishes a job of a queue with the commit. The job becomes the fence. */
+  finish(job: Job): void;
+}
+
+/** Everything that one run of the function has read and written. */
+export interface Footprint {
+  /** Comparisons that hold as long as no key that was read has changed. */
+  readonly compare: readonly Comparison[];
+  /** Whether one request has read all keys, so that they are known to be from one moment. */
+  readonly isOneMoment: boolean;
+  readonly writes: readonly Document[];
+  /** The keys that were read and written, by `nameOf`. Rivals for these keys take turns. */
+  readonly contested: readonly string[];
+  readonly fence: Fence | undefined;
+  readonly job: Job | null;
+}
+
+/** Reads keys at one moment. */
+export type Reader = (keys: readonly Key[]) => Promise<readonly (Entry | null)[]>;
+
+/** No node accepts a transaction with more parts, whatever its settings are. */
+const partsMax = 10_000;
+
+/** Records the reads and writes of one run of a transaction's function. */
+export class TransactionRun implements OpenTransaction {
+  readonly #read: Reader;
+  /** The names of the view that runs the transaction, if any. */
+  readonly #scope: Scope | undefined;
+  /** The keys that were asked for, by `nameOf`. Each key is read once. */
+  readonly #entries = new Map<string, Promise<Entry | null>>();
+  readonly #compare: Comparison[] = [];
+  readonly #drafts = new Map<string, readonly Draft[]>();
+  readonly #writes: Document[] = [];
+  #answers = 0;
+  #fence: Fence | undefined;
+  #job: Job | null = null;
+  #hasEnded = false;
+
+  constructor(read: Reader, fence: Fence | undefined, scope?: Scope) {
+    this.#read = read;
+    this.#scope = scope;
+    this.#fence = fence;
+  }
+
+  get(key: Key): Promise<Entry | null>;
+  get<const Keys extends readonly Key[]>(
+    keys: Keys,
+  ): Promise<{ -readonly [At in keyof Keys]: Entry | null }>;
+  async get(keys: Key | readonly Key[], options?: never): Promise<unknown> {
+    if (options !== undefined) {
+      throw new TypeError("get of a transaction takes one key, or one array of keys");
+    }
+    const isList = Array.isArray(keys);
+    const wanted = ((isList ? keys : [keys]) as readonly Key[]).map((given) => {
+      const key = this.#scope?.key(given) ?? fixedKey(given);
+      const name = nameOf(key);
+      const drafts = this.#drafts.get(name) ?? [];
+      return { key, name, drafts, isKnown: drafts.some(replaces) };
+    });
+    const missing = wanted.filter(({ name, isKnown }) => !isKnown && !this.#entries.has(name));
+    this.#fetch(new Map(missing.map(({ name, key }) => [name, key])));
+    const entries = await Promise.all(
+      wanted.map(async ({ key, name, drafts, isKnown }) => {
+        const stored = isKnown ? null : ((await this.#entries.get(name)) ?? null);
+        const entry = drafts.reduce(
+          (last, draft) => entryAfter(keyBytes(key), last, draft),
+          stored,
+        );
+        return this.#scope?.result(entry) ?? entry;
+      }),
+    );
+    return isList ? entries : entries[0];
+  }
+
+  put(key: Key, value: Value, options: OptionsOf<PutOperation> = {}): void {
+    this.#write({ op: "put", key, value }, options);
+  }
+
+  delete(key: Key, options: OptionsOf<DeleteOperation> = {}): void {
+    this.#write({ op: "delete", key }, options);
+  }
+
+  increment(key: Key, options: OptionsOf<IncrementOperation> = {}): void {
+    this.#write({ op: "increment", key }, options);
+  }
+
+  append(key: Key, value: string | Uint8Array, options: OptionsOf<AppendOperation> = {}): void {
+    this.#write({ op: "append", key, value }, options);
+  }
+
+  fence(lock: Fence): void {
+    this.#requireRoom(0);
+    const given = this.#scope?.fence(fixedFence(lock)) ?? fixedFence(lock);
+    const fence = this.#fence ?? given;
+    const { name, token } = fence;
+    if (idOf(lockKey(fence)) !== idOf(lockKey(given)) || token !== given.token) {
+      throw new TypeError(`a transaction has one fence or job, and this one has ${name} already`);
+    }
+    this.#fence = fence;
+  }
+
+  finish(job: Job): void {
+    if (!(job instanceof Job)) {
+      throw new TypeError("finish needs a job from take or work");
+    }
+    this.fence(job);
+    this.#requireRoom(1);
+    this.#add({ op: "delete", key: lockKey(job) });
+    this.#job = job;
+  }
+
+  /** Refuses further calls. Leaves out unanswered reads, which the function has not seen. */
+  end(): Footprint {
+    this.#hasEnded = true;
+    return {
+      compare: [...this.#compare],
+      isOneMoment: this.#answers <= 1,
+      writes: this.#writes,
+      contested: [...this.#drafts.keys()].filter((name) => this.#entries.has(name)),
+      fence: this.#fence,
+      job: this.#job,
+    };
+  }
+
+  #fetch(keys: ReadonlyMap<string, Key>): void {
+    this.#requireRoom(keys.size);
+    if (keys.size === 0) {
+      return;
+    }
+    const list = [...keys.values()];
+    const reading = this.#read(list).then(
+      (entries) => {
+        this.#answers++;
+        this.#compare.push(...list.map((key, at) => unchanged(key, entries[at] ?? null)));
+        return entries;
+      },
+      (error: unknown) => {
+        keys.forEach((_, name) => this.#entries.delete(name));
+        throw error;
+      },
+    );
+    for (const [at, name] of [...keys.keys()].entries()) {
+      const entry = reading.then((entries) => entries[at] ?? null);
+      this.#entries.set(name, entry);
+    }
+  }
+
+  #write(write: Write, options: object): void {
+    this.#requireRoom(1);
+    checkWriteOptions(write.op, options);
+    const given = { ...options, ...write };
+    this.#add(this.#scope?.operations([given])[0] ?? given);
+  }
+
+  #add(write: Write): void {
+    const name = nameOf(write.key);
+    const draft = draftOf(write);
+    this.#drafts.set(name, [...(this.#drafts.get(name) ?? []), draft]);
+    this.#writes.push(draft.json);
+  }
+
+  #requireRoom(parts: number): void {
+    if (this.#hasEnded) {
+      throw new TypeError("the transaction has ended; await all its work inside its function");
+    }
+    if (this.#entries.size + this.#writes.length + parts > partsMax) {
+      const message = `the transaction has more than ${partsMax} reads and writes`;
+      throw new NotDoneError({ code: "bad_request", message, status: 400 });
+    }
+  }
+}
+
+/** Returns the same text for a key as a string and as bytes. */
+export function nameOf(key: Key): string {
+  return toBase64(keyBytes(key), "base64url");
+}
+
+function unchanged(key: Key, entry: Entry | null): Comparison {
+  return entry === null ? { key, exists: false } : { key, revision: entry.revision };
+}

@@ -1,0 +1,88 @@
+/** Values that are always JSON, and their read-modify-write. */
+import type { Caller } from "../../connection/caller.ts";
+import { idOf } from "../../base/binary-keys.ts";
+import type { PutOptions, UpdateJsonOptions } from "../../calls/shared/options.ts";
+import { warnOnce } from "../../base/warnings.ts";
+import { isStreamed } from "../../calls/large/source.ts";
+import type { OpenTransaction } from "./attempt.ts";
+import { Transact } from "./transact.ts";
+import { bytesOf, jsonInPlaceOf, jsonOf, jsonType } from "../../base/values.ts";
+import type { Entry, Key, Value } from "../../base/values.ts";
+
+/** Computes a value from the current one, which is undefined if there is no such key. */
+export type JsonChange<T> = (current: T | undefined) => T | Promise<T>;
+
+/** Returns the value of an entry, or undefined without one. Throws if the value is not JSON. */
+export function parseEntry<T>(entry: Entry | null): T | undefined {
+  try {
+    return entry?.json<T>();
+  } catch (cause) {
+    const message = `the value of ${entry?.key} is not JSON: store it with putJson, or use get`;
+    throw cause instanceof SyntaxError ? new SyntaxError(message, { cause }) : cause;
+  }
+}
+
+/**
+ * Returns the value and the options with which `update` replaces an entry. They are those of a put,
+ * but JSON in place of JSON keeps its unchanged parts, and a content type of JSON.
+ */
+export function replacementOf(
+  entry: Entry | null,
+  value: Value,
+  options: PutOptions,
+): [Value, PutOptions] {
+  if (entry === null) {
+    return [value, options];
+  }
+  if (entry.expiresInMs !== null && options.ttl === undefined) {
+    warnOnce('update removes the time to live of a key; pass ttl: "keep" or ttl: "none"');
+  }
+  if (typeof value === "string" || bytesOf(value) !== null || isStreamed(value)) {
+    return [value, options];
+  }
+  try {
+    entry.json();
+  } catch {
+    return [value, options];
+  }
+  const type = /[/+]json\s*(;|$)/i.test(entry.contentType) ? entry.contentType : jsonType;
+  const contentType = options.contentType ?? type;
+  return [jsonInPlaceOf(entry.text(), value), { ...options, contentType }];
+}
+
+/**
+ * Runs the calls of `updateJson` of one client. Those for the same key take turns, because only one
+ * of them could succeed at a time. Their time limits bound the queue.
+ */
+export class JsonUpdates {
+  readonly #caller: Caller;
+  /** The end of all calls so far, for each key that has any. */
+  readonly #ends = new Map<string, Promise<unknown>>();
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Resolves to the value that was stored. */
+  run<T>(key: Key, change: JsonChange<T>, options: UpdateJsonOptions): Promise<T> {
+    const body = async (tx: OpenTransaction): Promise<T> => {
+      const entry = await tx.get(key);
+      const value = await change(parseEntry<T>(entry));
+      const wanted = options.ttl ?? "keep";
+      // A node refuses `keep` for a new key.
+      const ttl = wanted === "keep" && entry === null ? "none" : wanted;
+      const contentType = entry?.contentType ?? jsonType;
+      tx.put(key, jsonOf(value, entry?.text()), { contentType, ttl });
+      return value;
+    };
+    const id = idOf(key);
+    const earlier = this.#ends.get(id);
+    const transact = new Transact(this.#caller, body, options);
+    const result = earlier === undefined ? transact.run() : transact.runAfter(earlier);
+    const end: Promise<unknown> = Promise.allSettled([earlier, result]).then(
+      () => this.#ends.get(id) === end && this.#ends.delete(id),
+    );
+    this.#ends.set(id, end);
+    return result;
+  }
+}

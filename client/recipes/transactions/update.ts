@@ -1,0 +1,65 @@
+import type { Caller } from "../../connection/caller.ts";
+import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
+import { NotDoneError } from "../../base/errors.ts";
+import { signalsOf } from "../../calls/large/attempts.ts";
+import type { PutResult } from "../../base/operations.ts";
+import { milliseconds, now, unlessAborted } from "../../base/time.ts";
+import type { Entry, Key, Value } from "../../base/values.ts";
+import { AnswerTimes } from "./answer-times.ts";
+import { nameOf } from "./attempt.ts";
+import { pauseLimitMs } from "./transact.ts";
+import { CallTurn, turnQueuesOf } from "./turns.ts";
+
+/** The steps of one attempt of `Flotilla.update`. */
+export interface UpdateSteps {
+  readonly read: () => Promise<Entry | null>;
+  readonly change: (entry: Entry | null) => Value | Promise<Value>;
+  readonly swap: (entry: Entry | null, value: Value) => Promise<CasResult>;
+}
+
+/** Repeats the steps until there is no conflict, with the turns and pauses of transactions. */
+export async function untilSwapped(
+  caller: Caller,
+  key: Key,
+  options: PutOptions,
+  { read, change, swap }: UpdateSteps,
+): Promise<Omit<PutResult, "created">> {
+  const timeoutMs = milliseconds(options.timeout ?? Infinity);
+  const deadlineMs = now() + timeoutMs;
+  const signals = signalsOf(caller, options);
+  const turn = new CallTurn(turnQueuesOf(caller), timeoutMs, signals);
+  const answers = new AnswerTimes();
+  const names = [nameOf(key)];
+  try {
+    for (let conflicts = 0, mayGoOn = true; mayGoOn;) {
+      const startedMs = now();
+      const entry = await answers.ofRead(read());
+      if (!turn.mayWrite(names)) {
+        // A call may have no time limit. Its reads make it fail if the cluster is gone.
+        mayGoOn = await turn.wait(names, 0, caller.timeoutMs);
+        continue;
+      }
+      const value = await turn.during(() => unlessAborted(Promise.resolve(change(entry)), signals));
+      const result = await answers.ofWrite(swap(entry, value));
+      if (result.swapped) {
+        const { swapped: _, ...stored } = result;
+        return stored;
+      }
+      conflicts++;
+      const attemptMs = now() - startedMs;
+      const leftMs = deadlineMs - now();
+      const limitMs = pauseLimitMs({
+        conflicts,
+        attemptMs,
+        leftMs,
+        overloadMs: answers.overloadMs,
+      });
+      mayGoOn = await turn.wait(names, Math.random() * limitMs, caller.timeoutMs);
+    }
+  } finally {
+    turn.end();
+  }
+  signals.forEach((signal) => signal.throwIfAborted());
+  const message = "others have changed the key until the time was over; nothing was done";
+  throw new NotDoneError({ code: "conflict", message });
+}
