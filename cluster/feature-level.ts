@@ -142,7 +142,7 @@ export const featureLevels = {
   switchover: 6,
   /** An Idempotency-Key protects requests on a prefix: a new job, a take and a deletion. */
   kept_choices: 6,
-  /** A key can have a delay and failed attempts. A claim has terms, and spares a newer value. */
+  /** A key can have a delay and failed attempts. A claim has a state, and spares a newer value. */
   job_states: 6,
   /** A user can have login rules and a limit. */
   user_terms: 6,

@@ -40,7 +40,7 @@ interface Taker {
   readonly fail: (error: unknown) => void;
 }
 
-interface SearchTerms {
+interface KeySearchOptions {
   readonly deadlineMs: number;
   readonly lastMove: number;
   readonly isConfirmed: boolean;
@@ -163,7 +163,7 @@ export class FreeKeys {
     shard: ShardId,
     prefix: Uint8Array,
     takers: readonly Taker[],
-    { deadlineMs, lastMove, isConfirmed }: SearchTerms,
+    { deadlineMs, lastMove, isConfirmed }: KeySearchOptions,
   ): Promise<{ readonly shares: readonly Uint8Array[][]; readonly isUnsettled: boolean } | null> {
     const { localReads, machine, clock } = this.#options;
     try {

@@ -51,7 +51,7 @@ export interface LocalRead {
  * The deadline and the abort signal of a read, and the function that reserves memory for its
  * answer.
  */
-export type ReadTerms = Pick<RequestContext, "deadlineMs" | "signal" | "hold">;
+export type ReadContext = Pick<RequestContext, "deadlineMs" | "signal" | "hold">;
 
 /**
  * Maximum number of scans that run at the same time. LevelDB runs four in parallel. The limit also
@@ -154,7 +154,7 @@ export class LocalReads {
     shard: ShardId,
     query: Query,
     consistency: Consistency,
-    terms: ReadTerms,
+    context: ReadContext,
   ): Promise<LocalRead | null> {
     const replica = this.#options.multiRaft.replica(shard);
     const machine = this.#options.machine(shard);
@@ -171,13 +171,13 @@ export class LocalReads {
       replica.isStopped ||
       this.#isTooOld(replica, consistency) ||
       ((needsOpening || !this.#mayAnswerNow(replica, consistency)) &&
-        !(await this.confirm(shard, terms.deadlineMs)))
+        !(await this.confirm(shard, context.deadlineMs)))
     ) {
       return null;
     }
     if (machine.isLoading && !isAboutLoad(query)) {
       // The replica may be behind. Only a confirmed state proves that the restore is incomplete.
-      if (!(await this.confirm(shard, terms.deadlineMs))) {
+      if (!(await this.confirm(shard, context.deadlineMs))) {
         return null;
       }
       if (machine.isLoading) {
@@ -186,7 +186,7 @@ export class LocalReads {
     }
     const writers = machine.writersOf(query);
     const mustWait = writers.length > 0 && consistency.type !== "stale";
-    if (mustWait && !(await this.outwait(machine, writers, terms.deadlineMs))) {
+    if (mustWait && !(await this.outwait(machine, writers, context.deadlineMs))) {
       return null;
     }
     const stalenessMs = consistency.type === "stale" ? this.#options.stalenessMs(replica) : 0;
@@ -198,7 +198,7 @@ export class LocalReads {
       return null;
     }
     try {
-      const answer = this.#answer(machine, query, terms);
+      const answer = this.#answer(machine, query, context);
       const value = answer instanceof Promise ? await answer : answer;
       return { value, stalenessMs: machine.isClosed ? Infinity : stalenessMs };
     } catch (error) {
@@ -247,11 +247,11 @@ export class LocalReads {
   #answer(
     machine: KvStateMachine,
     query: Query,
-    terms: ReadTerms,
+    context: ReadContext,
   ): QueryResult | Promise<QueryResult> {
     if (query.type !== "scan" && query.type !== "locks") {
       const bytes = machine.answerBytesOf(query);
-      pay(terms, bytes);
+      pay(context, bytes);
       // A quorum confirms many reads together. `runWork` runs the large ones one after the other,
       // so that they do not block the event loop.
       return runWork(bytes, () => machine.query(query));
@@ -260,14 +260,14 @@ export class LocalReads {
       const { clock } = this.#options;
       await this.#pace.begin(query.limit);
       // The client has disconnected or the deadline has passed, so nobody needs the result.
-      if (terms.signal?.aborted || clock() > terms.deadlineMs) {
+      if (context.signal?.aborted || clock() > context.deadlineMs) {
         throw tooManyReads(machine.shard);
       }
       const result = await machine.query(query);
       this.#pace.ended(result.type === "scan" ? result.items.length : 0);
       // Finish large scans one at a time, so that other requests can run between them.
       const bytes = bytesOfList(result);
-      await runWork(bytes, () => pay(terms, bytes));
+      await runWork(bytes, () => pay(context, bytes));
       return result;
     });
   }
@@ -342,7 +342,7 @@ export class LocalReads {
 }
 
 /** Reserves memory for an answer. Throws when a limit of the node or of the client is reached. */
-function pay({ hold }: ReadTerms, bytes: number): void {
+function pay({ hold }: ReadContext, bytes: number): void {
   const refusal = bytes > freeBytes ? hold(bytes) : null;
   if (refusal !== null) {
     throw refusal;

@@ -20,7 +20,7 @@ import {
   type Token,
   type User,
   type UserLimit,
-  type UserTerms,
+  type UserSettings,
 } from "./access.ts";
 
 /* Encoding of users and roles, in commands and in the state of the meta shard. */
@@ -65,16 +65,16 @@ export const userField: Field<User> = field.struct({
   tokens: list(token),
 });
 
-const storedTerms = field.struct({
+const storedSettings = field.struct({
   logins: list(field.struct<LoginRule>({ id: uint, issuer: text, claims })),
   limit: field.optional(field.struct<UserLimit>({ operations: nullable, bytes: nullable })),
 });
 
 /** The login rules and the limit of a user. */
-export const termsField: Field<UserTerms> = new Field<UserTerms>(
-  (writer, { logins = [], limit = null }) => storedTerms.write(writer, { logins, limit }),
+export const settingsField: Field<UserSettings> = new Field<UserSettings>(
+  (writer, { logins = [], limit = null }) => storedSettings.write(writer, { logins, limit }),
   (reader) => {
-    const { logins, limit } = storedTerms.read(reader);
+    const { logins, limit } = storedSettings.read(reader);
     return { ...(logins.length > 0 && { logins }), ...(limit !== null && { limit }) };
   },
 );
@@ -83,9 +83,9 @@ export const termsField: Field<UserTerms> = new Field<UserTerms>(
 export const wholeUserField: Field<User> = new Field<User>(
   (writer, user) => {
     userField.write(writer, user);
-    termsField.write(writer, user);
+    settingsField.write(writer, user);
   },
-  (reader) => ({ ...userField.read(reader), ...termsField.read(reader) }),
+  (reader) => ({ ...userField.read(reader), ...settingsField.read(reader) }),
 );
 
 /** A role. */

@@ -57,14 +57,14 @@ export interface UserLimit {
 }
 
 /** The login rules and the limit of a user. A field is absent if it would be empty. */
-export interface UserTerms {
+export interface UserSettings {
   /** Oldest first. */
   readonly logins?: readonly LoginRule[];
   readonly limit?: UserLimit;
 }
 
 /** A person or program with tokens and roles. */
-export interface User extends UserTerms {
+export interface User extends UserSettings {
   readonly name: string;
   /** Names of the user's roles, without duplicates. */
   readonly roles: readonly string[];
@@ -73,7 +73,7 @@ export interface User extends UserTerms {
 }
 
 /** Returns whether a user has login rules or a limit, and so needs the feature `user_terms`. */
-export function hasTerms({ logins, limit }: UserTerms): boolean {
+export function hasSettings({ logins, limit }: UserSettings): boolean {
   return logins !== undefined || limit !== undefined;
 }
 

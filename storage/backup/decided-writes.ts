@@ -7,7 +7,7 @@ import { planDecided } from "../machine/keys/branch-plan.ts";
 import { type BranchOperation, withHolders } from "../machine/locks/claims.ts";
 import type { FrozenShard } from "../machine/frozen-shard.ts";
 import { decodeStoredRecord, type StoredRecord } from "../machine/keys/key-table.ts";
-import { type ClaimTerms, decodeStoredLock } from "../machine/locks/lock-row.ts";
+import { type ClaimState, decodeStoredLock } from "../machine/locks/lock-row.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { isLateCopy, partOf } from "../transactions/rows.ts";
 
@@ -79,17 +79,17 @@ async function withClaims(
   level: FeatureLevel,
 ): Promise<readonly BranchOperation[]> {
   const branch = withHolders(operations, () => true);
-  const jobs = new Map<string, { record: StoredRecord | null; terms: ClaimTerms | undefined }>();
+  const jobs = new Map<string, { record: StoredRecord | null; claim: ClaimState | undefined }>();
   for (const { key } of branch.filter(({ spares }) => spares)) {
     const lock = await shard.state.get(stateTable.locks, key);
     const row = await shard.state.get(stateTable.keys, key);
-    const terms = lock === null ? undefined : decodeStoredLock(lock).terms;
-    jobs.set(latin1Of(key), { record: row && decodeStoredRecord(row), terms });
+    const claim = lock === null ? undefined : decodeStoredLock(lock).claim;
+    jobs.set(latin1Of(key), { record: row && decodeStoredRecord(row), claim });
   }
   const isOfJob = ({ key }: TransactionOperation): boolean => jobs.has(latin1Of(key));
-  const termsOf = (key: Uint8Array) => jobs.get(latin1Of(key))?.terms;
+  const claimOf = (key: Uint8Array) => jobs.get(latin1Of(key))?.claim;
   const find = (key: Uint8Array) => ({ record: jobs.get(latin1Of(key))?.record ?? null });
-  const state = { level: shard.level, find, termsOf, lastTermsOf: termsOf };
+  const state = { level: shard.level, find, claimOf, lastClaimOf: claimOf };
   const plan = planDecided(branch.filter(isOfJob), level, state);
   return [...plan.branch, ...branch.filter((each) => !isOfJob(each))];
 }

@@ -5,9 +5,9 @@ import { roleField, userField, wholeUserField } from "../access/access-codec.ts"
 import {
   type AccessRole,
   type AccessState,
-  hasTerms,
+  hasSettings,
   type User,
-  type UserTerms,
+  type UserSettings,
 } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import {
@@ -29,13 +29,13 @@ import {
   type NamespaceItem,
 } from "./namespace-records.ts";
 import {
-  answerOfTerms,
+  answerOfSettings,
   type ChangeRecord,
   type DropRecord,
   jobOfAnswer,
   segmentForms,
   type SegmentRecord,
-  termsOfAnswer,
+  settingsOfAnswer,
 } from "./segment-records.ts";
 import {
   type MaybeJob,
@@ -167,7 +167,11 @@ export const recordField: field.Field<BackupRecord> = field.union<BackupRecord>(
     code: 4,
     fields: { user: userField },
     // Only for requests and temporary folds, too; see `recordsOfAccess`.
-    later: { code: 18, isNeeded: ({ user }) => hasTerms(user), fields: { user: wholeUserField } },
+    later: {
+      code: 18,
+      isNeeded: ({ user }) => hasSettings(user),
+      fields: { user: wholeUserField },
+    },
   },
   group: { code: 5, fields: { name: bytes, ttlMs: uint, remainingMs: uint } },
   key: {
@@ -194,8 +198,10 @@ export function recordsOfAccess({ isOn, epoch, roles, users }: AccessState): Bac
     ...[...roles.values()].map((role) => ({ type: "role", role }) as const),
     ...[...users.values()].flatMap((whole): BackupRecord[] => {
       const { logins: _logins, limit: _limit, ...user } = whole;
-      const terms = hasTerms(whole) ? [{ type: "answer", ...answerOfTerms(whole) } as const] : [];
-      return [...terms, { type: "user", user }];
+      const settings = hasSettings(whole)
+        ? [{ type: "answer", ...answerOfSettings(whole) } as const]
+        : [];
+      return [...settings, { type: "user", user }];
     }),
   ];
 }
@@ -271,7 +277,7 @@ export function isFailure(block: Uint8Array, at = 0): boolean {
  * Decodes a stream that arrives in chunks of any size. Throws CodecError unless the stream has
  * `begin` first and `end` last, with true counts, whole large values and whole namespaces. Bytes in
  * records are views of the chunks. The record of `answerOfJob` becomes a part of its key, and that
- * of `answerOfTerms` a part of its user.
+ * of `answerOfSettings` a part of its user.
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
@@ -285,7 +291,7 @@ export class RecordReader {
   /** The state of a job whose key has not followed yet. */
   #announced: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
   /** The login rules and the limit of the user that follows. */
-  #terms: UserTerms | undefined;
+  #settings: UserSettings | undefined;
 
   /** Returns the records that end in this chunk. */
   push(chunk: Uint8Array): BackupRecord[] {
@@ -302,16 +308,16 @@ export class RecordReader {
     let at = 0;
     while (at + (this.#neededBytes = frameBytesAt(input, at)) <= input.length) {
       const record = this.#decode(input.subarray(at + lengthBytes, at + this.#neededBytes));
-      const terms = record.type === "answer" ? termsOfAnswer(record) : undefined;
-      const job = record.type === "answer" && terms === undefined && jobOfAnswer(record);
+      const settings = record.type === "answer" ? settingsOfAnswer(record) : undefined;
+      const job = record.type === "answer" && settings === undefined && jobOfAnswer(record);
       if (job) {
         this.#announced = { key: record.resource, job };
       } else if (record.type === "user") {
-        records.push({ type: "user", user: { ...record.user, ...this.#terms } });
-      } else if (terms === undefined) {
+        records.push({ type: "user", user: { ...record.user, ...this.#settings } });
+      } else if (settings === undefined) {
         records.push(this.#withAnnounced(record));
       }
-      this.#terms = terms;
+      this.#settings = settings;
       at += this.#neededBytes;
     }
     this.#restBytes = input.length - at;

@@ -1,5 +1,5 @@
-import { termsField } from "../access/access-codec.ts";
-import type { User, UserTerms } from "../access/access.ts";
+import { settingsField } from "../access/access-codec.ts";
+import type { User, UserSettings } from "../access/access.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { RestoredAnswer } from "../commands/restore-commands.ts";
@@ -94,19 +94,23 @@ export function jobOfAnswer({ name, outcome }: RestoredAnswer): QueueJobState | 
   return name.length === 0 ? decodeWith(jobStateField.read, outcome) : undefined;
 }
 
-/** Tells the record of `answerOfTerms` from that of `answerOfJob`. */
-const termsClient = "user";
+/** Tells the record of `answerOfSettings` from that of `answerOfJob`. */
+const settingsClient = "user";
 
 /** Returns the fields of the `answer` record that precedes a user with login rules or a limit. */
-export function answerOfTerms(user: User): RestoredAnswer {
-  const [resource, outcome] = [Buffer.from(user.name), encodeWith(termsField.write, user)];
-  return { name: new Uint8Array(0), resource, client: termsClient, fingerprint: "", outcome };
+export function answerOfSettings(user: User): RestoredAnswer {
+  const [resource, outcome] = [Buffer.from(user.name), encodeWith(settingsField.write, user)];
+  return { name: new Uint8Array(0), resource, client: settingsClient, fingerprint: "", outcome };
 }
 
-/** Reverses `answerOfTerms`, or returns undefined for another answer. Throws like `jobOfAnswer`. */
-export function termsOfAnswer({ name, client, outcome }: RestoredAnswer): UserTerms | undefined {
-  return name.length === 0 && client === termsClient
-    ? decodeWith(termsField.read, outcome)
+/** Reverses `answerOfSettings`, or returns undefined for others. Throws like `jobOfAnswer`. */
+export function settingsOfAnswer({
+  name,
+  client,
+  outcome,
+}: RestoredAnswer): UserSettings | undefined {
+  return name.length === 0 && client === settingsClient
+    ? decodeWith(settingsField.read, outcome)
     : undefined;
 }
 

@@ -26,7 +26,7 @@ export interface EntryPayload {
   readonly stamp?: FeedStamp | undefined;
 }
 
-/** The time of a log entry, and the terms on which it removes old rows of the feed. */
+/** The time of a log entry, and the limits by which it removes old rows of the feed. */
 export interface FeedStamp {
   /** The leader's time of day. */
   readonly atMs: number;

@@ -144,7 +144,7 @@ export interface FailCommand {
   readonly plan?: FailurePlan | undefined;
 }
 
-/** The terms of a failure, besides the policy of its claim. */
+/** What follows a failure, besides what the policy of its claim says. */
 export interface FailurePlan {
   /** Whether no attempt follows. The result is `no_dead_letter` if the claim names none. */
   readonly isFinal: boolean;

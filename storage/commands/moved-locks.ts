@@ -10,11 +10,11 @@ export interface MovedLock extends LockParty {
   /** Never less than the true remaining time. */
   readonly remainingMs: number;
   readonly isClaim: boolean;
-  readonly terms: MovedTerms | null;
+  readonly terms: MovedClaim | null;
 }
 
-/** The `ClaimTerms` of a claim, without the revision, which differs in the next cluster. */
-export interface MovedTerms {
+/** The `ClaimState` of a claim, without the revision, which differs in the next cluster. */
+export interface MovedClaim {
   readonly policy: RetryPolicy | null;
   readonly lane: string | null;
   readonly isPostponed: boolean;
@@ -46,7 +46,7 @@ export interface RestoreLocksCommand {
 
 const { bool, bytes, list, optional, revision, struct, text, uint } = field;
 
-const termsField = struct<MovedTerms>({
+const claimField = struct<MovedClaim>({
   policy: optional(policyField),
   lane: optional(text),
   isPostponed: bool,
@@ -62,7 +62,7 @@ export const movedLockField: field.Field<MovedLock> = struct<MovedLock>({
   ttlMs: uint,
   remainingMs: uint,
   isClaim: bool,
-  terms: optional(termsField),
+  terms: optional(claimField),
 });
 
 /** The binary form of `HeldLocks`. */

@@ -4,7 +4,7 @@ import { awaitedBackupId } from "../../cluster/sharding/cluster-map.ts";
 import { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { roleField, userField, wholeUserField } from "../access/access-codec.ts";
-import { type AccessRole, hasTerms, type User } from "../access/access.ts";
+import { type AccessRole, hasSettings, type User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { always, changed, type Descriptions, empty, ofNodes } from "./description.ts";
 import {
@@ -571,9 +571,9 @@ const markCommand = {
 };
 
 /** The form of a command that adds users with login rules or limits. */
-const termsMarkForm = {
+const settingsMarkForm = {
   code: 72,
-  isNeeded: ({ access }: RestoreMarkCommand) => access?.users.some(hasTerms) === true,
+  isNeeded: ({ access }: RestoreMarkCommand) => access?.users.some(hasSettings) === true,
   fields: {
     mark: markField,
     access: optional(struct({ isOn: bool, roles: list(roleField), users: list(wholeUserField) })),
@@ -590,9 +590,9 @@ export const markCommandForm: field.Form<RestoreMarkCommand> = {
   fields: markCommand as field.Fields<Omit<RestoreMarkCommand, "type">>,
   later: {
     code: 20,
-    isNeeded: (command) => command.users !== undefined || termsMarkForm.isNeeded(command),
+    isNeeded: (command) => command.users !== undefined || settingsMarkForm.isNeeded(command),
     fields: { ...markCommand, users: bytes as field.Field<Uint8Array | undefined> },
-    later: termsMarkForm,
+    later: settingsMarkForm,
   },
 };
 

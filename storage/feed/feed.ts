@@ -149,8 +149,8 @@ export class StoredFeed {
 
   /** Returns whether rows wait for a log entry with this stamp, which would remove them. */
   needsEntry(stamp: (() => FeedStamp | undefined) | undefined): boolean {
-    const terms = this.#head && stamp?.();
-    const late = terms ? { ...terms, keepMs: terms.keepMs + idleDelayMs } : undefined;
+    const current = this.#head && stamp?.();
+    const late = current ? { ...current, keepMs: current.keepMs + idleDelayMs } : undefined;
     return this.#head !== null && this.#mayTrim(this.#head, late);
   }
 

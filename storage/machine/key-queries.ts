@@ -533,6 +533,6 @@ function isInLane(body: Uint8Array, lane: string | undefined): boolean {
   if (lane === undefined) {
     return true;
   }
-  const own = decodeStoredLock(body).terms?.lane;
+  const own = decodeStoredLock(body).claim?.lane;
   return own !== undefined && sharesLane(own, lane);
 }

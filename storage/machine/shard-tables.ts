@@ -172,8 +172,8 @@ function dataTablesOf(
     features,
     onWakeup: (lock, owner) => options.onLockWakeup?.(lock, owner),
     onClaimLost: (key) => queues.returned(key),
-    onClaimExpired: (key, terms) => queues.expired(key, terms),
-    onPostponed: (key, terms) => queues.postponed(key, terms),
+    onClaimExpired: (key, claim) => queues.expired(key, claim),
+    onPostponed: (key, claim) => queues.postponed(key, claim),
   });
   const owns = (key: Uint8Array): boolean => arcs().ownership.owns(key);
   const queues: Queues = new Queues({ store, keys, locks, features, owns, nextRevision, clock });

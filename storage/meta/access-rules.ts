@@ -156,7 +156,7 @@ function makeChange(state: AccessState, change: AccessChange, atMs: number): Cha
     case "delete_login":
     case "set_limit": {
       const user = state.users.get(change.user);
-      return user === undefined ? noUser(change.user) : changeTerms(state, user, change);
+      return user === undefined ? noUser(change.user) : changeSettings(state, user, change);
     }
     default:
       return unreachable(change);
@@ -246,7 +246,7 @@ function createToken(
   return { ...changed(withUser(state, { ...user, tokens }), true), tokenId: id };
 }
 
-function changeTerms(
+function changeSettings(
   state: AccessState,
   user: User,
   change: Extract<AccessChange, { type: "add_login" | "delete_login" | "set_limit" }>,

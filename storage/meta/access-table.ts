@@ -2,7 +2,7 @@ import {
   type AccessCommand,
   type AccessOutcome,
   type AccessState,
-  hasTerms,
+  hasSettings,
   openAccess,
   type AccessRole,
   type User,
@@ -29,7 +29,7 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
 
 const version = 1;
 /** Version of the row of a user with login rules or a limit. */
-const termsVersion = 2;
+const settingsVersion = 2;
 /** Number of changes whose answers are kept. A node repeats a command for a few seconds at most. */
 const answersMax = 32;
 
@@ -173,16 +173,16 @@ function readVersioned<T>(read: (reader: ByteReader) => T) {
 }
 
 function writeUser(writer: ByteWriter, user: User): void {
-  writer.u8(hasTerms(user) ? termsVersion : version);
-  (hasTerms(user) ? wholeUserField : userField).write(writer, user);
+  writer.u8(hasSettings(user) ? settingsVersion : version);
+  (hasSettings(user) ? wholeUserField : userField).write(writer, user);
 }
 
 function readUser(reader: ByteReader): User {
   const found = reader.u8();
-  if (found !== version && found !== termsVersion) {
+  if (found !== version && found !== settingsVersion) {
     throw new CodecError("unsupported_version", `the row of a user has the version ${found}`);
   }
-  return (found === termsVersion ? wholeUserField : userField).read(reader);
+  return (found === settingsVersion ? wholeUserField : userField).read(reader);
 }
 
 function writeHead(

@@ -24,7 +24,7 @@ export async function recordBackup(
   const [data, target, keyFile] = [join(folder, "data"), join(folder, "to"), join(folder, "key")];
   const key = "0123456789abcdef".repeat(4);
   await writeFile(keyFile, key);
-  const addTerms = async (write: Write, name: string): Promise<void> => {
+  const addSettings = async (write: Write, name: string): Promise<void> => {
     if (hasLevel6) {
       await write(`PUT /v1/kv/jobs/${name}?delay=365d`, "delayed");
       await write(`PUT /v1/users/${name}`, { roles: [] });
@@ -33,7 +33,7 @@ export async function recordBackup(
   };
   await checkout.run(data, async (url) => {
     await beforeBase(writerTo(url, {}));
-    await addTerms(writerTo(url, {}), "base");
+    await addSettings(writerTo(url, {}), "base");
   });
   const flags = [`--backup-target=${target}`, `--backup-key-file=${keyFile}`];
   flags.push("--backup-continuous", "--backup-segment-interval=1s");
@@ -41,7 +41,7 @@ export async function recordBackup(
     const write = writerTo(url, {});
     await untilArchived(write);
     await firstChanges(write);
-    await addTerms(write, "segment");
+    await addSettings(write, "segment");
     // Users and roles are those of the last segment before a moment.
     await untilArchived(write);
     const earlier = { at: await untilArchived(write), state: await stateOf(url) };

@@ -31,7 +31,7 @@ export const contents: readonly Content[] = [
   { route: "PUT /v1/namespaces/{}", store: namespaces },
   { route: "POST /v1/restores", store: payloads },
   { route: "GET /v1/terraform-versions/{}", store: terraformVersions },
-  { route: "PUT /v1/users/{}/limit", needs: "issuer", store: accessTerms },
+  { route: "PUT /v1/users/{}/limit", needs: "issuer", store: accessSettings },
   { route: "PUT /v1/queues/{}", level: 7, store: appointments },
   { route: "POST /v1/batch", level: 7, store: answersOfOtherRoutes },
   // Last, so that the feeds are as continuous backup has left them.
@@ -208,7 +208,7 @@ async function terraformVersions(write: Write): Promise<readonly Probe[]> {
   ];
 }
 
-async function accessTerms(write: Write): Promise<readonly Probe[]> {
+async function accessSettings(write: Write): Promise<readonly Probe[]> {
   const claims = [{ name: "sub", value: "checkout" }];
   await write("POST /v1/users/app/logins", { issuer: "corp", claims });
   await write("PUT /v1/users/app/limit", { operations: 1000, bytes: 2 ** 20 });

@@ -24,10 +24,10 @@ export async function* listEntries(
   const size = new PageSize(caller.closing, given.limit);
   const readPage: PageReader = async (cursor, { signal: ended, isAhead }) => {
     const time = limit(Infinity, options.signal ? [ended, options.signal] : [ended]);
-    const terms = { signal: time.signal, isAhead };
+    const pageOptions = { signal: time.signal, isAhead };
     const query = { keys_only: keysOnly, reverse, cursor };
-    const send = (items?: number) => read({ ...query, limit: items }, terms.signal, isAhead);
-    return size.read(cursor, terms, send).finally(() => time.end());
+    const send = (items?: number) => read({ ...query, limit: items }, pageOptions.signal, isAhead);
+    return size.read(cursor, pageOptions, send).finally(() => time.end());
   };
   for await (const page of pagesOf(readPage, undefined, () => size.needsNext)) {
     const run: Entry[] = [];

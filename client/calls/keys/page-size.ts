@@ -1,5 +1,5 @@
 import { FlotillaError } from "../../base/errors.ts";
-import type { PageTerms } from "./pages.ts";
+import type { PageOptions } from "./pages.ts";
 import { afterLimit } from "../../connection/backoff.ts";
 
 /** The usual page, and the largest one that nodes allow by default. */
@@ -33,7 +33,7 @@ export class PageSize {
   /** Reads the page at `cursor`. After a long page that is refused or too slow, none is long. */
   async read(
     cursor: string | undefined,
-    { signal, isAhead }: PageTerms,
+    { signal, isAhead }: PageOptions,
     send: (limit?: number) => Promise<Uint8Array>,
   ): Promise<Uint8Array> {
     const isShort = this.#mayBeShort && this.left < (this.#limit ?? usualPageItems);

@@ -2,15 +2,15 @@ import { soon } from "../../base/time.ts";
 import { textOf } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
 
-/** The terms of the request for a page. */
-export interface PageTerms {
+/** The options of the request for a page. */
+export interface PageOptions {
   readonly signal: AbortSignal;
   /** See `ApiRequest.isAhead`. */
   readonly isAhead: boolean;
 }
 
 /** Reads the page of a list at `cursor`. Resolves to its body. */
-export type PageReader = (cursor: string | undefined, terms: PageTerms) => Promise<Uint8Array>;
+export type PageReader = (cursor: string | undefined, options: PageOptions) => Promise<Uint8Array>;
 
 /**
  * Yields the pages of a list. Many callers want only the first one. From the second one on, the

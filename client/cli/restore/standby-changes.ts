@@ -47,14 +47,14 @@ export function outlineAfter({ head, state }: SegmentOutline): BackupRecord[] {
 /** Reads segments, and returns their change: the last version of each key that they have. */
 export async function changeOfSegments(segments: Segments): Promise<Change> {
   const { manifest } = await segments.open(segments.last);
-  const terms = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
+  const foldOptions = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
   const storedBytes = new Map<number, number>();
   const open = async (number: number): Promise<Backup> => {
     const segment = await segments.open(number);
     storedBytes.set(number, storedBytesOf(segment.manifest));
     return segment;
   };
-  const changes = await LastChanges.find({ ...segments, open }, terms);
+  const changes = await LastChanges.find({ ...segments, open }, foldOptions);
   const whole = changes.whole as SegmentOutline;
   const { namespaces } = whole.state;
   const kept = namespaces.filter(({ shard }) => !changes.created.has(shard));

@@ -22,7 +22,7 @@ import { post } from "./requests.ts";
 import { StandbySource } from "./standby-source.ts";
 import type { Standby } from "./standby-steps.ts";
 import { explainingEnd } from "./unfinished.ts";
-import { finishWhole, termsOf } from "./whole.ts";
+import { finishWhole, restoreQueryOf } from "./whole.ts";
 
 /** Makes an empty cluster a standby, or continues one. Keeps it up to date until it is promoted. */
 export async function follow(input: Input, caller: Caller): Promise<void> {
@@ -64,8 +64,8 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   const open = async ({ target }: Standby) =>
     sourceOf(input, isNamed ? await targetOf(input, "read") : await openTarget(target, note), keys);
   const recoversAdministrator = input.has("recoverAdministrator");
-  const terms = {
-    ...termsOf(input, randomName(), recoversAdministrator ? "" : null),
+  const finishQuery = {
+    ...restoreQueryOf(input, randomName(), recoversAdministrator ? "" : null),
     dry_run: true,
   };
   const follower = new StandbyFollower(optionsOf(input, caller, keys, roles.promotion));
@@ -73,7 +73,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
     recoversAdministrator,
-    check: () => post(caller, pathWith(`${paths.restores}/finish`, terms), new Uint8Array(0)),
+    check: () => post(caller, pathWith(`${paths.restores}/finish`, finishQuery), new Uint8Array(0)),
     onSource: async (source, found) => {
       const ageMs = await source.signAgeMs(found, Date.now());
       if (ageMs !== null) {

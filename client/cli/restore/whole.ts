@@ -73,9 +73,9 @@ async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise
   await checkRequestSize(caller, needs.request.bytes);
   const run = randomName();
   // Only the last request decides about tokens.
-  const terms = termsOf(input, run, input.has("recoverAdministrator") ? "" : null);
+  const restoreQuery = restoreQueryOf(input, run, input.has("recoverAdministrator") ? "" : null);
   const room = input.has("skipSizeCheck") ? {} : { ...times, disk_bytes: diskBytes };
-  const query = { ...terms, ...largest, ...room, dry_run: input.has("dryRun") };
+  const query = { ...restoreQuery, ...largest, ...room, dry_run: input.has("dryRun") };
   const advice = query.dry_run
     ? "Nothing was changed."
     : `If the cluster is closed now, ${sameCommand(input, backup)}.`;
@@ -114,7 +114,11 @@ export async function finishWhole(
     // Show the token before it is needed, so that no interruption can lock the operator out.
     await showToken(input, token);
   }
-  await post(caller, pathWith(`${paths.restores}/finish`, termsOf(input, run, token)), outline);
+  await post(
+    caller,
+    pathWith(`${paths.restores}/finish`, restoreQueryOf(input, run, token)),
+    outline,
+  );
   if (!input.has("keepTokens")) {
     noteDropped(outline);
   }
@@ -138,7 +142,7 @@ function noteDropped(outline: Uint8Array): void {
 }
 
 /** Returns the parameters that decide about tokens and revisions. */
-export function termsOf(input: Input, run: string, token: string | null) {
+export function restoreQueryOf(input: Input, run: string, token: string | null) {
   const administrator = token !== null && hash("sha256", token, "hex");
   return {
     run,

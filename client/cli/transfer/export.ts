@@ -1,7 +1,7 @@
 import { counted } from "../../../cluster/plural.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { PageSize } from "../../calls/keys/page-size.ts";
-import { pagesOf, type PageTerms } from "../../calls/keys/pages.ts";
+import { pagesOf, type PageOptions } from "../../calls/keys/pages.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { download } from "../../calls/large/download.ts";
 import { Entry } from "../../base/values.ts";
@@ -114,7 +114,7 @@ async function* keysOf(
   const size = new PageSize(caller.closing);
   const query = { prefix, consistency: "linearizable" };
   for await (const page of salvage?.pages() ??
-    pagesOf((cursor, terms) => readPage(caller, size, query, cursor, terms))) {
+    pagesOf((cursor, options) => readPage(caller, size, query, cursor, options))) {
     const items = wire.listOf(page["items"]);
     yield items.map((item) =>
       item["large"] === undefined
@@ -129,10 +129,10 @@ async function readPage(
   size: PageSize,
   query: wire.QueryParameters,
   cursor: string | undefined,
-  terms: PageTerms,
+  options: PageOptions,
 ): Promise<Uint8Array> {
-  const { signal, isAhead } = terms;
-  return size.read(cursor, terms, async (limit) => {
+  const { signal, isAhead } = options;
+  return size.read(cursor, options, async (limit) => {
     const path = wire.pathWith(wire.paths.range, { ...query, cursor, limit });
     const request = { method: "GET", kind: "repeatable", path, isAhead } as const;
     return (await caller.call(request, { signal })).body;
@@ -320,31 +320,31 @@ class Salvage {
   }
 
   /** Gives up the first shard only after the usual retries, because its node may be restarting. */
-  async #page(cursor: string | undefined, terms: PageTerms): Promise<Uint8Array> {
+  async #page(cursor: string | undefined, options: PageOptions): Promise<Uint8Array> {
     if (this.missing.length + this.lostRanges.size > 0) {
-      return this.#read(cursor, true, terms);
+      return this.#read(cursor, true, options);
     }
     try {
-      return await this.#read(cursor, false, terms);
+      return await this.#read(cursor, false, options);
     } catch (error) {
       const mayBeLost = ["no_leader", "timeout", "damaged"].some((code) => hasCode(error, code));
-      if (terms.isAhead || !mayBeLost) {
+      if (options.isAhead || !mayBeLost) {
         throw error;
       }
-      return this.#read(cursor, true, terms).catch((second: unknown) => {
+      return this.#read(cursor, true, options).catch((second: unknown) => {
         // Nodes of older releases refuse the parameter.
         throw second instanceof FlotillaError && second.status === 400 ? error : second;
       });
     }
   }
 
-  #read(cursor: string | undefined, partial: boolean, terms: PageTerms): Promise<Uint8Array> {
+  #read(cursor: string | undefined, partial: boolean, options: PageOptions): Promise<Uint8Array> {
     const query = {
       prefix: this.#prefix,
       consistency: "stale",
       partial,
       skip_shard: this.missing,
     };
-    return readPage(this.#caller, this.#size, query, cursor, terms);
+    return readPage(this.#caller, this.#size, query, cursor, options);
   }
 }

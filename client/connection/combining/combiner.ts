@@ -2,7 +2,7 @@ import { largeOfAnswer } from "../http/large-headers.ts";
 import { limit, now, soon } from "../../base/time.ts";
 import { ConnectError, type Transport } from "../transport/transport.ts";
 import { currentNamesOnly, headerNames } from "../http/wire.ts";
-import { AttemptTimeout, Flight, Passenger, type Terms, type Verdict } from "./flight.ts";
+import { AttemptTimeout, Flight, Passenger, type CallBounds, type Verdict } from "./flight.ts";
 import { frameOf, type PlainRequest, type WholeAnswer } from "./frames.ts";
 import type { CombiningGate } from "./gate.ts";
 
@@ -17,7 +17,7 @@ const aloneMs: Readonly<Record<Verdict, number>> = { refused: 60_000, troubled: 
 type Identity = Readonly<Record<string, string>>;
 
 /** One attempt of a call: its node, its token and its limits. */
-export interface CallAttempt extends Terms {
+export interface CallAttempt extends CallBounds {
   readonly url: string;
   readonly identity: Identity;
   /** The gate that has admitted the attempt. */

@@ -12,7 +12,7 @@ import {
 } from "./frames.ts";
 
 /** The limits of one attempt of a call. */
-export interface Terms {
+export interface CallBounds {
   /** The end of the attempt, on the clock of `now`. */
   readonly deadlineMs: number;
   /** The signal that the program has given to the call. */
@@ -45,8 +45,8 @@ export class Passenger {
   #resolve: (answer: WholeAnswer | null) => void = ignore;
   #reject: (error: unknown) => void = ignore;
 
-  /** The signal of `terms` must not be aborted yet. */
-  constructor(frame: Frame, { deadlineMs, signal }: Terms) {
+  /** The signal must not be aborted yet. */
+  constructor(frame: Frame, { deadlineMs, signal }: CallBounds) {
     this.frame = frame;
     this.answer = new Promise((resolve, reject) => {
       this.#resolve = resolve;

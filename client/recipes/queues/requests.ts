@@ -28,7 +28,7 @@ export interface JobClaim extends Claim {
   readonly lastError: string | undefined;
 }
 
-/** The queue and the terms of a take. */
+/** The queue and the options of a take. */
 export interface Take {
   readonly prefix: string;
   readonly ttlMs: number;

@@ -25,11 +25,11 @@ export interface NamespaceOperations {
     once?: KeyedChange,
   ): Promise<NamespaceShardRecord>;
   /** Deletes a namespace with all its keys. Resolves to false if there was none. */
-  delete(name: string, deadlineMs: number, terms?: DeletionTerms): Promise<boolean>;
+  delete(name: string, deadlineMs: number, options?: DeletionOptions): Promise<boolean>;
 }
 
 /** The options of the deletion of a namespace. */
-export interface DeletionTerms {
+export interface DeletionOptions {
   /** Only this shard is deleted, and no later namespace with its name. */
   readonly shard?: ShardId;
   readonly once?: KeyedChange | undefined;

@@ -63,7 +63,7 @@ export interface RecoveryResult {
 }
 
 /** The operator's choices that most recoveries do not need. */
-export interface RecoveryTerms {
+export interface RecoveryChoices {
   /** The revived shards continue above this revision. */
   readonly minRevision?: number;
   /** The shards that may open without all keys of a restore. */
@@ -85,6 +85,6 @@ export interface RecoveryService {
     id: string,
     empty: readonly ShardId[],
     deadlineMs: number,
-    terms?: RecoveryTerms,
+    choices?: RecoveryChoices,
   ): Promise<RecoveryResult>;
 }

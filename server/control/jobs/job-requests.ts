@@ -62,7 +62,7 @@ interface Decision<T> {
 }
 
 /** The limits of a request: its deadline, and the key with which it applies only once. */
-interface Terms {
+interface RequestOptions {
   readonly deadlineMs: number;
   readonly once?: KeyedChange | undefined;
 }
@@ -165,7 +165,7 @@ export class JobRequests implements ClusterOperations {
   /** Makes each step for all nodes of a machine before the next one. Resolves to their jobs. */
   #forMachine(
     name: string,
-    { deadlineMs, once }: Terms,
+    { deadlineMs, once }: RequestOptions,
     steps: readonly NodeStep[],
   ): Promise<ClusterJob[]> {
     const ids = nodesOn(this.#map(), name).map(({ id }) => id);
@@ -173,8 +173,8 @@ export class JobRequests implements ClusterOperations {
       const results: (ClusterJob | null)[] = [];
       for (const [at, step] of steps.entries()) {
         for (const id of ids) {
-          const terms = { deadlineMs, once: once?.step(`${at} ${id}`) };
-          const decided = this.#decide(terms, (map, jobs) => {
+          const requestOptions = { deadlineMs, once: once?.step(`${at} ${id}`) };
+          const decided = this.#decide(requestOptions, (map, jobs) => {
             // The job of an earlier request may have removed the node meanwhile.
             const node = map.nodes.find((each) => each.id === id);
             return node === undefined ? nothing : step(node, map, jobs);
@@ -374,7 +374,7 @@ export class JobRequests implements ClusterOperations {
    * resulting command. If the map or the jobs have changed in the meantime, repeats both steps.
    */
   #decide<T>(
-    { deadlineMs, once }: Terms,
+    { deadlineMs, once }: RequestOptions,
     decide: (map: ClusterMap, jobs: readonly ClusterJob[]) => Decision<T>,
   ): Promise<T> {
     const { clock, propose } = this.#options;

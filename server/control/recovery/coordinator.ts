@@ -10,7 +10,7 @@ import type {
   RecoveryPlan,
   RecoveryResult,
   RecoveryService,
-  RecoveryTerms,
+  RecoveryChoices,
 } from "../../base/api/recovery.ts";
 import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { Writes } from "../../base/api/writes.ts";
@@ -85,7 +85,7 @@ export class MajorityRecovery implements RecoveryService {
     id: string,
     empty: readonly ShardId[],
     deadlineMs: number,
-    { minRevision = 0, halfLoaded = [] }: RecoveryTerms = {},
+    { minRevision = 0, halfLoaded = [] }: RecoveryChoices = {},
   ): Promise<RecoveryResult> {
     return Writes.during(async (writes) => {
       const { recovery } = this.#core.meta;
@@ -178,7 +178,7 @@ export class MajorityRecovery implements RecoveryService {
   async #ban(
     id: string,
     empty: readonly ShardId[],
-    { minRevision, halfLoaded }: Required<RecoveryTerms>,
+    { minRevision, halfLoaded }: Required<RecoveryChoices>,
     writes: Writes,
   ): Promise<void> {
     const census = await this.#census(this.#map());

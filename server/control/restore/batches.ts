@@ -171,7 +171,7 @@ export class RestoreBatches {
   #addAnswer(answer: RestoredAnswer): void {
     const { name, resource, outcome } = answer;
     if (name.length === 0) {
-      // The command of release 0.4.0 passes on the records of `answerOfJob` and `answerOfTerms`.
+      // The command of release 0.4.0 passes on the records of `answerOfJob` and `answerOfSettings`.
       return;
     }
     const stamped = checkedLock(answer);

@@ -14,7 +14,7 @@ import {
   accessLimits,
   type AccessState,
   adminRole,
-  hasTerms,
+  hasSettings,
   type User,
 } from "../../../storage/access/access.ts";
 import type { RestoredAccess } from "../../../storage/commands/restore-commands.ts";
@@ -128,11 +128,11 @@ export function accessOf(
 }
 
 /** Throws if users have login rules or limits that some nodes of the cluster could not read. */
-export function requireTerms(
+export function requireSettingsFeature(
   map: { featureLevel: FeatureLevel },
   outline: RestoreRequest["outline"],
 ): void {
-  if (outline.some((each) => each.type === "user" && hasTerms(each.user))) {
+  if (outline.some((each) => each.type === "user" && hasSettings(each.user))) {
     requireFeature(map, "user_terms", "a user with login rules or a limit");
   }
 }

@@ -216,7 +216,7 @@ export class Settlement {
     // Clients may have written to an open shard, so it stays as it is.
     const closed = shards.filter(({ stage }) => stage !== "open");
     const attempt = Math.max(decided?.attempt ?? 0, ...shards.map((each) => each.attempt));
-    const terms = { attempt, revision: Revision(0) };
+    const command = { attempt, revision: Revision(0) };
     let mark = decided;
     if (mark?.phase === "discarding") {
       const halfwayMs = (clock() + deadlineMs) / 2;
@@ -224,8 +224,8 @@ export class Settlement {
       // A shard that has other arcs than the map lists no keys until it is aligned.
       const { lastMoves } = router.table;
       const work = workOn(closed.filter((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0)));
-      await work.stage(terms, "closed");
-      if (!(await work.discard(terms, hasTime)) || !(await namespaces.discard(hasTime))) {
+      await work.stage(command, "closed");
+      if (!(await work.discard(command, hasTime)) || !(await namespaces.discard(hasTime))) {
         return "unfinished";
       }
       mark = await this.#advance(mark, { phase: "withdrawing" });
@@ -246,7 +246,7 @@ export class Settlement {
       }
       return lacksUsers(mark) ? "closed" : "settled";
     }
-    await workOn(closed).stage(terms, "open");
+    await workOn(closed).stage(command, "open");
     if (isRestoring(mark)) {
       const done = { phase: "done", lineage: lineageOf(mark) } as const;
       await this.#advance(mark, hasRecords(mark) ? done : { phase: "withdrawn" });

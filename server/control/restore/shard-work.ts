@@ -37,7 +37,7 @@ export type ShardProgress = RestoreProgress & {
 };
 
 type Attempt = Pick<RestoreMark, "attempt" | "revision">;
-type Terms = Pick<RestoreLoadCommand, "attempt" | "overwrites" | "incomplete">;
+type LoadOptions = Pick<RestoreLoadCommand, "attempt" | "overwrites" | "incomplete">;
 
 /** Maximum number of shards on which one request works at the same time. */
 const shardsAtOnce = 16;
@@ -130,15 +130,15 @@ export class ShardWork {
   }
 
   /** Stores records. An `upload` record counts as a written key if its chunks are needed. */
-  async load(loads: RestoreBatches, terms: Terms): Promise<RestoreCounts> {
+  async load(loads: RestoreBatches, options: LoadOptions): Promise<RestoreCounts> {
     await eachOf([...loads.drops], ([shard, drops]) =>
-      this.#drop(shard, drops, terms.attempt ?? 0),
+      this.#drop(shard, drops, options.attempt ?? 0),
     );
     let needed = 0;
     for (const part of loads.parts) {
-      needed += await this.#loadPart(part, terms);
+      needed += await this.#loadPart(part, options);
     }
-    const counts = await this.#loadKeys(loads, terms);
+    const counts = await this.#loadKeys(loads, options);
     return { ...counts, written: counts.written + needed };
   }
 
@@ -174,11 +174,11 @@ export class ShardWork {
   }
 
   /** Resolves to the number of uploads that are open for their chunks. */
-  async #loadPart(part: RestoreBatches["parts"][number], terms: Terms): Promise<number> {
+  async #loadPart(part: RestoreBatches["parts"][number], options: LoadOptions): Promise<number> {
     const send = (routingKey: Uint8Array, command: Command) =>
       this.#resultOf(this.#router.execute(routingKey, command, this.#context, null));
     if (part.type === "upload") {
-      const result = await send(part.key, { ...part, ...terms, type: "restore_upload" });
+      const result = await send(part.key, { ...part, ...options, type: "restore_upload" });
       return expected(result, "restored").written;
     }
     if (part.index % chunksPerKeep === 0) {
@@ -189,15 +189,15 @@ export class ShardWork {
     return 0;
   }
 
-  #loadKeys(loads: RestoreBatches, terms: Terms): Promise<RestoreCounts> {
-    const isLive = terms.attempt === null;
+  #loadKeys(loads: RestoreBatches, options: LoadOptions): Promise<RestoreCounts> {
+    const isLive = options.attempt === null;
     return count(loads, async (shard, load, counts) => {
       const { groups, answers } = load;
       const keys =
-        isLive && !terms.overwrites
-          ? await this.#withoutKept(shard, load, terms, counts)
+        isLive && !options.overwrites
+          ? await this.#withoutKept(shard, load, options, counts)
           : load.keys;
-      let command: RestoreLoadCommand = { type: "restore_load", ...terms, groups, answers, keys };
+      let command: RestoreLoadCommand = { type: "restore_load", ...options, groups, answers, keys };
       do {
         const sent = isLive ? withJoinedGroups(command) : command;
         const result = await this.#execute(shard, sent, "restored");
@@ -215,7 +215,7 @@ export class ShardWork {
   async #withoutKept(
     shard: ShardId,
     { keys }: RestoreBatch,
-    { incomplete }: Terms,
+    { incomplete }: LoadOptions,
     counts: RestoreCounts,
   ) {
     const members = keys.filter(({ group }) => group !== null);

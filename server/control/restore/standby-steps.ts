@@ -19,7 +19,7 @@ import type { RestoreMarks } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { noRun, standbyMark } from "./next-mark.ts";
-import { requireTerms } from "./outline.ts";
+import { requireSettingsFeature } from "./outline.ts";
 import { ShardWork } from "./shard-work.ts";
 
 /** The dependencies of `StandbySteps`. */
@@ -77,7 +77,7 @@ export class StandbySteps {
     const { router, read, change, era, wallClock, checkRoom } = this.#options;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
-    requireTerms(router, outline);
+    requireSettingsFeature(router, outline);
     if (asked.hasDiverged || asked.place?.stamp !== undefined) {
       requireFeature(router, "standby_descent", "the stamp or the divergence of a standby");
     }
@@ -94,9 +94,9 @@ export class StandbySteps {
     const flaw = isDoubtful ? await namespaces.checkAll(outline).then(() => null, asFlaw) : null;
     // Only a difference mends a state that its segments have not made whole.
     const request = flaw && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
-    const terms = { era: era(), atMs: wallClock(), level: this.#options.jumpLevel() };
+    const markOptions = { era: era(), atMs: wallClock(), level: this.#options.jumpLevel() };
     const mark = await change(
-      (now) => standbyMark(now, request, terms),
+      (now) => standbyMark(now, request, markOptions),
       this.#usersAfter(request),
       context.writes,
     );

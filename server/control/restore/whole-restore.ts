@@ -16,11 +16,11 @@ import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Router } from "../../routing/router.ts";
 import { RestoreBatches } from "./batches.ts";
-import { type FinishTerms, finishTerms } from "./finish-terms.ts";
+import { type FinishConditions, finishConditions } from "./finish-conditions.ts";
 import { lineageOf } from "./marks.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
-import { accessOf, requireTerms, summaryOf } from "./outline.ts";
+import { accessOf, requireSettingsFeature, summaryOf } from "./outline.ts";
 import type { PrefixRestoreOptions } from "./prefix-restore.ts";
 import { checkRoom } from "./room.ts";
 import type { SettlementOptions } from "./settlement.ts";
@@ -57,7 +57,7 @@ export class WholeRestore {
   async begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
     const { router, loads, keyDeadlineBytesMax, wallClock } = this.#options;
     requireFeature(router, "restore", "a restore");
-    requireTerms(router, request.outline);
+    requireSettingsFeature(router, request.outline);
     const found = await this.#attempts.settledMark(context);
     const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
     const summary = summaryOf(request, wallClock(), this.#options.jumpLevel(), used);
@@ -214,13 +214,13 @@ export class WholeRestore {
   async finish(request: RestoreRequest, context: WritingContext): Promise<void> {
     const { wallClock } = this.#options;
     const mark = await this.#attempts.read();
-    const terms = finishTerms(mark, request, this.#options.standbyUsers, wallClock());
-    requireTerms(this.#options.router, terms.users);
-    const users = { ...request, outline: terms.users };
+    const conditions = finishConditions(mark, request, this.#options.standbyUsers, wallClock());
+    requireSettingsFeature(this.#options.router, conditions.users);
+    const users = { ...request, outline: conditions.users };
     if (request.isDryRun) {
       return void accessOf(users, this.#keptAccess(), context.principal, wallClock());
     }
-    if (mark?.run !== request.run || mark.backupId !== terms.backupId) {
+    if (mark?.run !== request.run || mark.backupId !== conditions.backupId) {
       throw superseded();
     }
     if (mark.phase === "done") {
@@ -230,27 +230,27 @@ export class WholeRestore {
       throw superseded();
     }
     refuseLateMinimum(mark, request);
-    if (terms.refusal !== null) {
-      throw terms.refusal;
+    if (conditions.refusal !== null) {
+      throw conditions.refusal;
     }
     const restored = accessOf(users, this.#keptAccess(), context.principal, wallClock());
     const opening =
-      mark.phase === "loading" ? await this.#endLoading(mark, request, terms, context) : mark;
-    await this.#open(opening, terms, restored, context);
+      mark.phase === "loading" ? await this.#endLoading(mark, request, conditions, context) : mark;
+    await this.#open(opening, conditions, restored, context);
   }
 
   /** Checks that all keys have arrived, and gives the shards their final revision. */
   async #endLoading(
     loading: RestoreMark,
     request: RestoreRequest,
-    terms: FinishTerms,
+    conditions: FinishConditions,
     context: WritingContext,
   ) {
     const { router, wallClock } = this.#options;
     const work = new ShardWork(router, context);
     const keys = await work.stage(loading, "loading");
-    if (terms.keys !== null && keys !== terms.keys) {
-      const detail = `the cluster has ${keys} of the backup's ${terms.keys} keys; run \`flotilla restore\` again`;
+    if (conditions.keys !== null && keys !== conditions.keys) {
+      const detail = `the cluster has ${keys} of the backup's ${conditions.keys} keys; run \`flotilla restore\` again`;
       throw new ServiceError("cluster_refuses", detail);
     }
     await this.#namespaces(context).checkAll(request.outline);
@@ -271,12 +271,16 @@ export class WholeRestore {
   /** Opens the namespaces and the shards, and then adds the users. */
   async #open(
     mark: RestoreMark,
-    terms: FinishTerms,
+    conditions: FinishConditions,
     access: RestoredAccess,
     context: WritingContext,
   ): Promise<void> {
     const { router, wallClock } = this.#options;
-    const closed = await this.#namespaces(context).openAll(terms.namespaces, mark, wallClock());
+    const closed = await this.#namespaces(context).openAll(
+      conditions.namespaces,
+      mark,
+      wallClock(),
+    );
     const keys = await new ShardWork(router, context).stage(mark, "open");
     const lineage = lineageOf(mark);
     await this.#attempts.change(
@@ -292,9 +296,9 @@ export class WholeRestore {
       (name) =>
         `the namespace ${name}: delete it if it exists, and bring it back with \`flotilla restore --namespace ${name}\``,
     );
-    if (terms.keys !== null && keys < terms.keys) {
+    if (conditions.keys !== null && keys < conditions.keys) {
       losses.unshift(
-        `up to ${terms.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
+        `up to ${conditions.keys - keys} keys of the backup: bring them back with \`flotilla restore --prefix "" --on-conflict skip\``,
       );
     }
     if (losses.length > 0) {

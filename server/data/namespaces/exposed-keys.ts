@@ -89,8 +89,8 @@ export class ExposedKeys {
     const { localReads, clock } = this.#options;
     const end = endOfPrefix(root);
     const scan = { type: "scan", start, end, limit: 1, bytesMax: 4096, keysOnly: true } as const;
-    const terms = ownContext(clock() + intervalMs);
-    const read = await localReads.read(shard, scan, { type: "stale" }, terms);
+    const context = ownContext(clock() + intervalMs);
+    const read = await localReads.read(shard, scan, { type: "stale" }, context);
     return read?.value.type === "scan" ? read.value.items[0]?.key : undefined;
   }
 }

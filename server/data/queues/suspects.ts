@@ -58,12 +58,18 @@ export async function inLane<T>(
     lock: lockOfLanes(prefix),
     owner: `${lane} ${Buffer.from(key).toString("base64url")}`,
   };
-  const terms = { value: new Uint8Array(0), ttlMs: lockMs, wait: false, token: null, served: null };
+  const options = {
+    value: new Uint8Array(0),
+    ttlMs: lockMs,
+    wait: false,
+    token: null,
+    served: null,
+  };
   // The first look needs no write, and finds the lane busy for as long as a suspect runs.
   if (!(await isFree(own(shortStepMs)).catch(unlessRefused))) {
     return null;
   }
-  const acquire = { type: "lock_acquire", ...holder, ...terms } as const;
+  const acquire = { type: "lock_acquire", ...holder, ...options } as const;
   const locked = await router.execute(holder.lock, acquire, own(stepMs), null).catch(unlessRefused);
   const result = locked?.value.result;
   if (result?.type !== "lock_held") {

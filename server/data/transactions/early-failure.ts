@@ -25,10 +25,12 @@ export async function seemsToFail(
   { deadlineMs, signal }: RequestContext,
 ): Promise<boolean> {
   // The verdicts are dropped at once, so they need no memory of the request.
-  const terms = { deadlineMs, signal, hold: () => null };
+  const readContext = { deadlineMs, signal, hold: () => null };
   const fails = async ({ shard, command }: Part): Promise<boolean> => {
     const query = { type: "txn_judge", part: command } as const;
-    const read = await localReads.read(shard, query, { type: "stale" }, terms).catch(asNoAnswer);
+    const read = await localReads
+      .read(shard, query, { type: "stale" }, readContext)
+      .catch(asNoAnswer);
     if (read?.value.type !== "txn_judge" || isOutdated(read.value, command)) {
       return false;
     }

@@ -7,7 +7,7 @@ import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.t
 import { envelopeField } from "../../../storage/namespace/message-codec.ts";
 
 /** The facts from which a leader decides how to raise the revisions of its shard. */
-export interface RaiseTerms {
+export interface RaiseOptions {
   readonly level: FeatureLevel;
   readonly nowMs: number;
   /** The revision of the shard if it is a namespace that can take a command, otherwise null. */
@@ -20,7 +20,7 @@ export interface RaiseTerms {
  * their directories, and would then use the revisions of lost writes again. Nobody can tell, so the
  * raise must do no harm if they do not.
  */
-export function raiseOf({ level, nowMs, namespaceRevision, acceptsOldCopy }: RaiseTerms): Raise {
+export function raiseOf({ level, nowMs, namespaceRevision, acceptsOldCopy }: RaiseOptions): Raise {
   const floor = Revision(hasFeature(level, "clock_jumps") ? revisionOfClock(nowMs) : 0);
   if (namespaceRevision === null || namespaceRevision >= floor) {
     return { floor, commands: [] };

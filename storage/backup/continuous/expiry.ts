@@ -12,7 +12,7 @@ import {
 } from "../timeline.ts";
 
 /** The history whose segments expire, and the time for which its points stay. */
-export interface ExpiryTerms {
+export interface SegmentExpiryOptions {
   readonly clusterId: string;
   readonly branch: number;
   readonly keepMs: number;
@@ -49,19 +49,19 @@ const refusalsMax = 100;
  */
 export async function expireSegments(
   { histories, backups }: Archive,
-  terms: ExpiryTerms,
+  options: SegmentExpiryOptions,
   { signal, onProgress }: Work,
 ): Promise<KeptBackups> {
   const work: Expiry = { signal, onProgress, refusals: [] };
-  const branches = histories.filter(({ clusterId }) => clusterId === terms.clusterId);
-  const own = branches.find(({ branch }) => branch === terms.branch);
+  const branches = histories.filter(({ clusterId }) => clusterId === options.clusterId);
+  const own = branches.find(({ branch }) => branch === options.branch);
   const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
   const chains = line.flatMap((it) => it.chains).sort((a, b) => b.chain.number - a.chain.number);
   // A base that the target has not shown must not count as one that no segment needs.
   const needed = backups.filter(({ problem }) => problem?.code === "target");
   const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
   const hidden = foreign.flatMap((it) => it.chains).filter((it) => it.refusal && !it.head);
-  let leftMs = terms.keepMs;
+  let leftMs = options.keepMs;
   for (const survey of chains) {
     if (leftMs < 0) {
       await deleteSegments(survey.chain, Infinity, work);
@@ -69,11 +69,11 @@ export async function expireSegments(
     }
     let oldest: Base | null = null;
     for (const span of survey.spans.toReversed()) {
-      const lengthMs = lengthOf(span, terms.intervalMs);
+      const lengthMs = lengthOf(span, options.intervalMs);
       if (leftMs >= 0 && lengthMs > leftMs) {
         // Segments without a lineage are at least one interval apart.
         const last =
-          span.last - Math.ceil(span.kind === "unwatched" ? leftMs / terms.intervalMs : 0);
+          span.last - Math.ceil(span.kind === "unwatched" ? leftMs / options.intervalMs : 0);
         oldest = await expireBefore(survey, [span.first, last], span.until_ms - leftMs, work);
       }
       leftMs -= lengthMs;

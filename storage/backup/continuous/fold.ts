@@ -10,7 +10,7 @@ import type { Segments } from "./open-segment.ts";
 import {
   type ChangedKeys,
   earliestIn,
-  type FoldTerms,
+  type FoldOptions,
   LastChanges,
   ofAnswers,
 } from "./last-changes.ts";
@@ -19,7 +19,7 @@ import { takenAtMs } from "../timeline.ts";
 import { withJob } from "../../commands/job-state.ts";
 
 /** The state that a fold shall give. */
-export interface FoldRequest extends Omit<FoldTerms, "baseRevision"> {
+export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {
   readonly base: Backup;
   /** They begin with the first one that the base needs, and end with that of the moment. */
   readonly segments: Segments;
@@ -43,10 +43,10 @@ interface FoldedNamespace {
  */
 export async function* foldBackup(request: FoldRequest): AsyncGenerator<Uint8Array> {
   const { base, segments } = request;
-  const terms = { ...request, baseRevision: base.manifest.revision };
+  const options = { ...request, baseRevision: base.manifest.revision };
   const { manifest } = await segments.open(segments.first);
   const baseMs = Math.max(takenAtMs(base.manifest), earliestIn(manifest));
-  const fold = new Fold(request, await LastChanges.find(segments, terms), baseMs);
+  const fold = new Fold(request, await LastChanges.find(segments, options), baseMs);
   const writer = new RecordWriter();
   const counts = { ...noRecords };
   for await (const records of fold.records()) {

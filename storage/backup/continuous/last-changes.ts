@@ -65,7 +65,7 @@ export interface MomentCut {
 }
 
 /** The moment up to which changes count, and the revision of a base that has the earlier ones. */
-export interface FoldTerms {
+export interface FoldOptions {
   readonly atMs: number;
   readonly baseRevision: number;
   /** Without it, all segments count. `atMs` then only ages times to live. */
@@ -88,34 +88,34 @@ export class LastChanges {
   /** The namespaces at the end of the segment in which the moment lies. */
   later: readonly SegmentNamespace[] = [];
   readonly #segments: Segments;
-  readonly #terms: FoldTerms;
+  readonly #options: FoldOptions;
   readonly #oldAnswers: Horizon;
   #count = 0;
 
-  private constructor(segments: Segments, terms: FoldTerms, last: Manifest) {
-    this.#oldAnswers = horizonOf(last, terms.atMs);
+  private constructor(segments: Segments, options: FoldOptions, last: Manifest) {
+    this.#oldAnswers = horizonOf(last, options.atMs);
     this.#segments = segments;
-    this.#terms = terms;
+    this.#options = options;
   }
 
   /** Reads and checks them. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
-  static async find(segments: Segments, terms: FoldTerms): Promise<LastChanges> {
-    const found = new LastChanges(segments, terms, (await segments.open(segments.last)).manifest);
-    const bounds = terms.cut ? await found.#boundsOf(terms.cut) : null;
+  static async find(segments: Segments, options: FoldOptions): Promise<LastChanges> {
+    const found = new LastChanges(segments, options, (await segments.open(segments.last)).manifest);
+    const bounds = options.cut ? await found.#boundsOf(options.cut) : null;
     let before: Manifest | null = null;
     for await (const segment of readSegments(segments, numbersOf(segments))) {
       checkSuccessor(before, segment.manifest);
       await found.#add(segment, bounds);
       before = segment.manifest;
-      terms.onSegment?.();
+      options.onSegment?.();
     }
     return found;
   }
 
   async #add(segment: OpenSegment, bounds: ReadonlyMap<number, number> | null): Promise<void> {
     const { manifest, number } = segment;
-    const isAfterBase = manifest.revision > this.#terms.baseRevision;
-    const isWhole = !this.#terms.cut?.isInside || number < this.#segments.last;
+    const isAfterBase = manifest.revision > this.#options.baseRevision;
+    const isWhole = !this.#options.cut?.isInside || number < this.#segments.last;
     const first = this.#count;
     const outline = await outlineOf(manifest, segment.records(), (record) => {
       if (record.type !== "change") {
@@ -148,7 +148,7 @@ export class LastChanges {
    * whatever their own times say, so the state is never torn. An impossible time is ignored.
    */
   async #boundsOf({ lateMs, isInside, sinceMs, untilMs }: MomentCut): Promise<Map<number, number>> {
-    const { atMs, baseRevision } = this.#terms;
+    const { atMs, baseRevision } = this.#options;
     const { first, last } = this.#segments;
     const bounds = new Map([[0, baseRevision]]);
     const doubts = new Map<number, number>();
@@ -238,7 +238,7 @@ export class LastChanges {
 
   /** Returns what is left at the moment of a time that was measured at `sinceMs`. */
   timeLeft({ ttlMs, remainingMs }: RestoredTime, sinceMs: number): RestoredTime {
-    const { atMs, steadyMs = 0 } = this.#terms;
+    const { atMs, steadyMs = 0 } = this.#options;
     return {
       ttlMs,
       remainingMs: Math.max(0, remainingMs - Math.max(0, atMs - Math.max(steadyMs, sinceMs))),

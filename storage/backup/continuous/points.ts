@@ -307,8 +307,8 @@ async function pointOfSegment(
   }
   // The name of a segment names its branch, but writing into another cluster needs `--cluster`.
   const given = choice.given ?? (choice.isWhole ? history.clusterId : undefined);
-  const terms = { ...choice, given, ownBranch: undefined };
-  chooseHistory({ ...archive, histories: [history] }, terms);
+  const wanted = { ...choice, given, ownBranch: undefined };
+  chooseHistory({ ...archive, histories: [history] }, wanted);
   return point;
 }
 

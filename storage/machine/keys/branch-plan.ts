@@ -11,7 +11,7 @@ import { latin1Of } from "../../disk/key-ranges.ts";
 import { type BranchOperation, isSpared, withHolders } from "../locks/claims.ts";
 import { changeOf, type Joining, spared, updateAnswer, updateOf } from "./key-commands.ts";
 import { type FoundKey, type KeyChange, recordAfter, type StoredRecord } from "./key-table.ts";
-import type { ClaimTerms } from "../locks/lock-row.ts";
+import type { ClaimState } from "../locks/lock-row.ts";
 import { updated } from "./value-changes.ts";
 
 type Read = Pick<FoundKey, "record">;
@@ -120,9 +120,9 @@ export function write<Found extends Read>(
 export interface LockedState<Found> {
   readonly level: FeatureLevel;
   readonly find: (key: Uint8Array) => Found;
-  readonly termsOf: (key: Uint8Array) => ClaimTerms | undefined;
-  /** Like `termsOf`, but also for a claim that a recovery has ended. */
-  readonly lastTermsOf: (key: Uint8Array) => ClaimTerms | undefined;
+  readonly claimOf: (key: Uint8Array) => ClaimState | undefined;
+  /** Like `claimOf`, but also for a claim that a recovery has ended. */
+  readonly lastClaimOf: (key: Uint8Array) => ClaimState | undefined;
 }
 
 /**
@@ -139,19 +139,19 @@ export function planDecided<Found extends Read>(
   level: FeatureLevel,
   state: LockedState<Found>,
 ): BranchPlan<Found> {
-  const { find, termsOf, lastTermsOf } = state;
-  const planBy = (rules: FeatureLevel, terms: typeof termsOf): BranchPlan<Found> | null => {
+  const { find, claimOf, lastClaimOf } = state;
+  const planBy = (rules: FeatureLevel, findClaim: typeof claimOf): BranchPlan<Found> | null => {
     const branch = withHolders(operations, (key, isPostponed) =>
-      isSpared(rules, terms(key), find(key).record, isPostponed),
+      isSpared(rules, findClaim(key), find(key).record, isPostponed),
     );
     const plan = planBranch(branch, find, Infinity);
     return plan.refusal === null ? plan : null;
   };
   const plan =
-    (hasFeature(state.level, "prepared_rules") ? null : planBy(level, termsOf)) ??
-    planBy(level, lastTermsOf) ??
+    (hasFeature(state.level, "prepared_rules") ? null : planBy(level, claimOf)) ??
+    planBy(level, lastClaimOf) ??
     // A rise to level 7 leaves no record in a part.
-    planBy(featureLevels.job_states, lastTermsOf);
+    planBy(featureLevels.job_states, lastClaimOf);
   assert(plan !== null, "the keys of a prepared part stay as they were judged");
   return plan;
 }

@@ -95,7 +95,7 @@ export class KeyCommands {
       return refusal;
     }
     const { locks, features } = this.#tables;
-    if (isByHolder(command) && isSpared(features.level, locks.termsOf(command.key), found.record)) {
+    if (isByHolder(command) && isSpared(features.level, locks.claimOf(command.key), found.record)) {
       locks.endClaim(command.key, command.fence, true);
       return { ...spared, revision: this.#revision() };
     }
@@ -221,7 +221,7 @@ export function refusalOf(
   }
   // The holder of a job must not replace a newer value that no worker has seen.
   const isBlind = write.type === "put" && isByHolder(write);
-  if (condition ? !isMet(condition, record) : isBlind && isRewritten(locks.termsOf(key), record)) {
+  if (condition ? !isMet(condition, record) : isBlind && isRewritten(locks.claimOf(key), record)) {
     return { type: "condition_failed", current: record === null ? null : metadataOf(record) };
   }
   if (expiresFirst(write, record, keys)) {

@@ -97,8 +97,8 @@ export class Transactions {
     const plan = planDecided(succeeded ? part.success : part.failure, level, {
       level: features.level,
       find: this.#find,
-      termsOf: (key) => locks.termsOf(key),
-      lastTermsOf: (key) => locks.lastTermsOf(key),
+      claimOf: (key) => locks.claimOf(key),
+      lastClaimOf: (key) => locks.lastClaimOf(key),
     });
     this.#apply(plan, revision, prepared.attempt.home, level);
   }
@@ -109,7 +109,7 @@ export class Transactions {
     }
     const { keys, locks, transactionAnswerBytesMax: bytesMax } = this.#options;
     const branch = withHolders(operations, (key, isPostponed) =>
-      isSpared(level, locks.termsOf(key), keys.find(key, false).record, isPostponed),
+      isSpared(level, locks.claimOf(key), keys.find(key, false).record, isPostponed),
     );
     const refusal = this.#preconditionRefusal(branch);
     if (refusal !== null) {

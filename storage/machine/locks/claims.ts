@@ -1,7 +1,7 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import type { Fence, KeyRecord, TransactionOperation } from "../../commands/commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
-import type { ClaimTerms } from "./lock-row.ts";
+import type { ClaimState } from "./lock-row.ts";
 
 /* Tells the writes of a job's holder from those of others; see ../queues/README.md. */
 
@@ -11,8 +11,8 @@ export function isByHolder(write: { key: Uint8Array; fence: Fence | null }): boo
 }
 
 /** Returns whether somebody other than the holder has written a key since it was claimed. */
-export function isRewritten(terms: ClaimTerms | undefined, record: KeyRecord | null): boolean {
-  return terms !== undefined && record !== null && record.modRevision !== terms.revision;
+export function isRewritten(claim: ClaimState | undefined, record: KeyRecord | null): boolean {
+  return claim !== undefined && record !== null && record.modRevision !== claim.revision;
 }
 
 /**
@@ -33,18 +33,18 @@ export function postpones(write: TransactionOperation): boolean | undefined {
  */
 export function isSpared(
   level: FeatureLevel,
-  terms: ClaimTerms | undefined,
+  claim: ClaimState | undefined,
   record: KeyRecord | null,
-  isPostponed: boolean | undefined = terms?.isPostponed,
+  isPostponed: boolean | undefined = claim?.isPostponed,
 ): boolean {
-  if (terms === undefined || record === null) {
+  if (claim === undefined || record === null) {
     return false;
   }
   // Such a job never runs again. If it stayed, its move to the dead letter would copy it.
   if (record.job?.deadLetter && hasFeature(level, "postponed_dead_letters")) {
     return false;
   }
-  return isRewritten(terms, record) || (isPostponed === true && hasFeature(level, "job_starts"));
+  return isRewritten(claim, record) || (isPostponed === true && hasFeature(level, "job_starts"));
 }
 
 /** An operation of a branch. `spares` marks a holder's deletion of a job that stays. */

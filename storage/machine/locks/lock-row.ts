@@ -14,14 +14,14 @@ export interface StoredLock {
    */
   readonly isClaim: boolean;
   /** Present while the taker holds a claim that was made with the feature `job_states`. */
-  readonly terms?: ClaimTerms | undefined;
+  readonly claim?: ClaimState | undefined;
 }
 
 /** A lock whose queue is not decoded, so that a change costs little more than a copy of its row. */
 export type OpenLock = Omit<StoredLock, "waiters"> & { readonly waiters: LockQueue };
 
-/** The terms on which a key was taken. */
-export interface ClaimTerms {
+/** What a claim remembers of the take of its job, and of later writes by the holder. */
+export interface ClaimState {
   /** The revision of the key when it was taken, or after its holder has last written it. */
   readonly revision: Revision;
   readonly policy: RetryPolicy | null;
@@ -40,13 +40,13 @@ const claimVersion = 3;
 /** Versions 4 and 5 are versions 2 and 3 of a row in which a party follows the expiry clock. */
 const clockVersion = 4;
 const clockClaimVersion = 5;
-/** Version 6 is version 5, followed by the terms. */
-const termsVersion = 6;
-const termsField = struct<Pick<ClaimTerms, "revision" | "policy">>({
+/** Version 6 is version 5, followed by the state of the claim. */
+const claimStateVersion = 6;
+const claimField = struct<Pick<ClaimState, "revision" | "policy">>({
   revision,
   policy: optional(policyField),
 });
-/** Version 7 is version 6, followed by the terms of level 7. */
+/** Version 7 is version 6, followed by `lane` and `isPostponed`. */
 const laneVersion = 7;
 const laneField = struct({ lane: optional(text), isPostponed: bool });
 
@@ -59,24 +59,24 @@ export function writeOpenLock(
   writer: ByteWriter,
   { lock, version }: { readonly lock: OpenLock; readonly version: LockRowVersion },
 ): void {
-  const { terms } = lock;
-  const hasClock = terms !== undefined || lock.holder.clockMs !== null || lock.waiters.hasClock();
-  const isLatest = terms?.lane !== undefined || terms?.isPostponed === true;
+  const { claim } = lock;
+  const hasClock = claim !== undefined || lock.holder.clockMs !== null || lock.waiters.hasClock();
+  const isLatest = claim?.lane !== undefined || claim?.isPostponed === true;
   let written: number = lock.isClaim ? claimVersion : version;
   if (isLatest) {
     written = laneVersion;
   } else if (hasClock) {
-    written = terms ? termsVersion : lock.isClaim ? clockClaimVersion : clockVersion;
+    written = claim ? claimStateVersion : lock.isClaim ? clockClaimVersion : clockVersion;
   }
   const form = formOf(written);
   writer.u8(written);
   form.write(writer, lock.holder);
   lock.waiters.write(writer, form);
-  if (terms !== undefined) {
-    termsField.write(writer, terms);
+  if (claim !== undefined) {
+    claimField.write(writer, claim);
   }
   if (isLatest) {
-    laneField.write(writer, { lane: terms.lane ?? null, isPostponed: terms.isPostponed === true });
+    laneField.write(writer, { lane: claim.lane ?? null, isPostponed: claim.isPostponed === true });
   }
 }
 
@@ -95,17 +95,17 @@ export function openLock(body: Uint8Array): OpenLock {
     const form = formOf(version);
     const isClaim = version === claimVersion || version >= clockClaimVersion;
     const holder = form.read(reader);
-    const waiters = LockQueue.read(reader, form, version < termsVersion);
+    const waiters = LockQueue.read(reader, form, version < claimStateVersion);
     const lock = { holder, waiters, isClaim };
-    if (version < termsVersion) {
+    if (version < claimStateVersion) {
       return lock;
     }
-    const terms = termsField.read(reader);
-    if (version === termsVersion) {
-      return { ...lock, terms };
+    const claim = claimField.read(reader);
+    if (version === claimStateVersion) {
+      return { ...lock, claim };
     }
     const { lane, isPostponed } = laneField.read(reader);
-    return { ...lock, terms: { ...terms, lane: lane ?? undefined, isPostponed } };
+    return { ...lock, claim: { ...claim, lane: lane ?? undefined, isPostponed } };
   }, body);
 }
 
@@ -130,7 +130,7 @@ function formOf(version: number): PartyForm {
       return partyForms.plain;
     case clockVersion:
     case clockClaimVersion:
-    case termsVersion:
+    case claimStateVersion:
     case laneVersion:
       return partyForms.clock;
     default:

@@ -15,7 +15,7 @@ import { checkpointed, type StoredTime } from "../deadlines/expiry-clock.ts";
 import type { Deadlines } from "../deadlines/deadlines.ts";
 import { LockQueue, type QueuePlace, type StoredParty } from "./lock-queue.ts";
 import {
-  type ClaimTerms,
+  type ClaimState,
   decodeHolder,
   type LockRowVersion,
   type OpenLock,
@@ -62,10 +62,10 @@ export interface LockTableOptions {
   readonly onWakeup: (lock: Uint8Array, owner: string) => void;
   /** Called when the claim of a key ends, unless it ends because the key was deleted. */
   readonly onClaimLost: (key: Uint8Array) => void;
-  /** Called before a claim with terms expires. Returns true if `onClaimLost` need not follow. */
-  readonly onClaimExpired: (key: Uint8Array, terms: ClaimTerms) => boolean;
+  /** Called before a claim with a state expires. Returns true if `onClaimLost` need not follow. */
+  readonly onClaimExpired: (key: Uint8Array, claim: ClaimState) => boolean;
   /** Called before the claim of a job ends that its holder has postponed, and then finished. */
-  readonly onPostponed: (key: Uint8Array, terms: ClaimTerms) => void;
+  readonly onPostponed: (key: Uint8Array, claim: ClaimState) => void;
 }
 
 /**
@@ -117,38 +117,38 @@ export class LockTable {
    * Claims a key of a queue: acquires the lock with the name of the key. Returns the token, or null
    * if the lock is not free.
    */
-  claim(key: Uint8Array, owner: string, ttlMs: number, terms?: ClaimTerms): Revision | null {
+  claim(key: Uint8Array, owner: string, ttlMs: number, claim?: ClaimState): Revision | null {
     const found = this.#find(key);
     if (found.lock !== null) {
       return null;
     }
     const holder = this.#take(key, { owner, value: noValue, ttlMs });
-    this.#put(found, { ...noQueue, holder, isClaim: true, terms });
+    this.#put(found, { ...noQueue, holder, isClaim: true, claim });
     return holder.token;
   }
 
   /** Gives a lock to its holder in another cluster, with the token that the holder knows. */
-  adopt(lock: MovedLock, terms: ClaimTerms | undefined): void {
+  adopt(lock: MovedLock, claim: ClaimState | undefined): void {
     const { name, owner, value, ttlMs, token, remainingMs, isClaim } = lock;
     const party = { owner, value, ttlMs, token, asked: token, servedBy: "" };
     const revision = this.#options.nextRevision();
     const holder = this.#started(name, "lock_holder", party, revision, remainingMs);
-    this.#put(this.#find(name), { ...noQueue, holder, isClaim, terms });
+    this.#put(this.#find(name), { ...noQueue, holder, isClaim, claim });
   }
 
-  /** Returns the terms of the claim of a key, or undefined without one. */
-  termsOf(key: Uint8Array): ClaimTerms | undefined {
-    return this.#find(key).lock?.terms;
+  /** Returns the state of the claim of a key, or undefined without one. */
+  claimOf(key: Uint8Array): ClaimState | undefined {
+    return this.#find(key).lock?.claim;
   }
 
-  /** Like `termsOf`, but also for a claim that a recovery has ended. */
-  lastTermsOf(key: Uint8Array): ClaimTerms | undefined {
+  /** Like `claimOf`, but also for a claim that a recovery has ended. */
+  lastClaimOf(key: Uint8Array): ClaimState | undefined {
     const { row, lock } = this.#find(key);
     if (lock !== null || this.#changed.has(latin1Of(key))) {
-      return lock?.terms;
+      return lock?.claim;
     }
     const body = this.#options.store.body(row);
-    return body === null ? undefined : openLock(body).terms;
+    return body === null ? undefined : openLock(body).claim;
   }
 
   /**
@@ -163,11 +163,11 @@ export class LockTable {
     postpones?: boolean,
   ): void {
     const found = this.#find(key);
-    const terms = found.lock?.terms;
-    if (found.lock && terms && terms.revision === (before ?? terms.revision)) {
+    const claim = found.lock?.claim;
+    if (found.lock && claim && claim.revision === (before ?? claim.revision)) {
       const mayPostpone = this.#options.features.has("job_starts");
-      const isPostponed = mayPostpone && (postpones ?? terms.isPostponed);
-      this.#put(found, { ...found.lock, terms: { ...terms, revision, isPostponed } });
+      const isPostponed = mayPostpone && (postpones ?? claim.isPostponed);
+      this.#put(found, { ...found.lock, claim: { ...claim, revision, isPostponed } });
     }
   }
 
@@ -179,8 +179,8 @@ export class LockTable {
     if (fence !== null && Buffer.compare(fence.lock, key) === 0) {
       const found = this.#find(key);
       if (found.lock?.isClaim === true) {
-        if (returns && found.lock.terms?.isPostponed === true) {
-          this.#options.onPostponed(key, found.lock.terms);
+        if (returns && found.lock.claim?.isPostponed === true) {
+          this.#options.onPostponed(key, found.lock.claim);
         }
         this.#nextHolder(found, { ...found.lock, isClaim: returns });
       }
@@ -250,8 +250,8 @@ export class LockTable {
     if (found.lock === null || party?.deadlineRevision !== revision) {
       this.#options.deadlines.removeStale({ kind, key: name, owner }, revision);
     } else if (kind === "lock_holder") {
-      const { terms } = found.lock;
-      const hasReturned = terms !== undefined && this.#options.onClaimExpired(name, terms);
+      const { claim } = found.lock;
+      const hasReturned = claim !== undefined && this.#options.onClaimExpired(name, claim);
       const lock = this.#withoutSilent(name, found.lock);
       this.#nextHolder(
         found,
@@ -449,7 +449,7 @@ export class LockTable {
     const { ttlMs, servedBy } = next;
     const forMs = servedBy === "" ? ttlMs : Math.min(ttlMs, lockClaimMs);
     const holder = this.#started(name, "lock_holder", { ...next, token }, token, forMs);
-    this.#put(found, { ...lock, holder, waiters, terms: undefined });
+    this.#put(found, { ...lock, holder, waiters, claim: undefined });
     onWakeup(name, next.owner);
   }
 

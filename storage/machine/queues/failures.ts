@@ -6,7 +6,7 @@ import {
   withStart,
 } from "../../commands/job-state.ts";
 import type { FailurePlan } from "../../commands/lock-commands.ts";
-import type { ClaimTerms } from "../locks/lock-row.ts";
+import type { ClaimState } from "../locks/lock-row.ts";
 
 /** The error of an attempt whose claim has expired. */
 export const expiryError = "the claim expired";
@@ -40,7 +40,7 @@ export function afterReport(
  */
 export function afterExpiry(
   job: QueueJobState,
-  { policy, lane }: ClaimTerms,
+  { policy, lane }: ClaimState,
   lifeMs: number | null,
 ): QueueJobState {
   const isLast = job.attempts > 0 && job.attempts + 1 >= (policy?.limit?.attempts ?? Infinity);

@@ -16,7 +16,7 @@ import type { ShardFeatures } from "../../state/shard-features.ts";
 import { isRewritten } from "../locks/claims.ts";
 import { afterExpiry, afterReport, expiryError } from "./failures.ts";
 import { decodeStoredRecord, type FoundKey, type KeyTable } from "../keys/key-table.ts";
-import type { ClaimTerms } from "../locks/lock-row.ts";
+import type { ClaimState } from "../locks/lock-row.ts";
 import { QueueStart } from "./queue-start.ts";
 import type { LockTable } from "../locks/lock-table.ts";
 
@@ -85,8 +85,8 @@ export class Queues {
       const isLast = job.attempts + 1 >= (policy?.limit?.attempts ?? Infinity);
       return { type: "take_apart", isLast };
     }
-    const terms = { revision: record.modRevision, policy: policy ?? null, lane };
-    const token = locks.claim(key, owner, ttlMs, features.has("job_states") ? terms : undefined);
+    const claim = { revision: record.modRevision, policy: policy ?? null, lane };
+    const token = locks.claim(key, owner, ttlMs, features.has("job_states") ? claim : undefined);
     return token === null ? { type: "take_missed" } : { type: "taken", token, ttlMs, record };
   }
 
@@ -103,9 +103,9 @@ export class Queues {
       locks.endClaim(key, fence);
       return { type: "not_found" };
     }
-    const terms = locks.termsOf(key);
-    const policy = terms?.policy ?? null;
-    const before = stateToCount(found, terms);
+    const claim = locks.claimOf(key);
+    const policy = claim?.policy ?? null;
+    const before = stateToCount(found, claim);
     if (before !== null && plan?.isFinal === true && !policy?.limit) {
       return { type: "no_dead_letter" };
     }
@@ -122,28 +122,28 @@ export class Queues {
   }
 
   /** Judges a job whose claim expires. Returns true if that has reported its return to watches. */
-  expired(key: Uint8Array, terms: ClaimTerms): boolean {
+  expired(key: Uint8Array, claim: ClaimState): boolean {
     const { keys, features } = this.#options;
     const found = keys.find(key);
-    const before = stateToCount(found, terms);
+    const before = stateToCount(found, claim);
     if (before === null) {
       return false;
     }
     if (features.has("suspects")) {
-      const after = afterExpiry(before, terms, keys.storedRestOf(key, "key"));
+      const after = afterExpiry(before, claim, keys.storedRestOf(key, "key"));
       this.#rewrite(found, after, after.attempts === before.attempts);
       return true;
     }
-    if (terms.policy !== null) {
-      this.#rewrite(found, afterReport(before, expiryError, terms.policy));
+    if (claim.policy !== null) {
+      this.#rewrite(found, afterReport(before, expiryError, claim.policy));
     }
     return false;
   }
 
   /** Gives a job all its attempts again, because its holder has postponed it, and has succeeded. */
-  postponed(key: Uint8Array, terms: ClaimTerms): void {
+  postponed(key: Uint8Array, claim: ClaimState): void {
     const found = this.#options.keys.find(key);
-    const job = stateToCount(found, terms);
+    const job = stateToCount(found, claim);
     if (job !== null && (job.attempts > 0 || job.isSuspect)) {
       this.#rewrite(found, unlessNew(withStart(newJob, job)), true);
     }
@@ -201,10 +201,10 @@ export class Queues {
     const offer = (key: Uint8Array): boolean => {
       const holder = locks.holder(key);
       if (holder !== null) {
-        const terms = locks.termsOf(key);
-        if (terms === undefined) {
+        const claim = locks.claimOf(key);
+        if (claim === undefined) {
           onLocked();
-        } else if (terms.lane !== undefined && holder.token > start.lastSuspect.token) {
+        } else if (claim.lane !== undefined && holder.token > start.lastSuspect.token) {
           start.lastSuspect = { key, token: holder.token, seenMs: clock() };
         }
         return true;
@@ -313,7 +313,7 @@ export class Queues {
 }
 
 /** Returns the state of a claimed job, or null if the end of this claim does not count for it. */
-function stateToCount({ record }: FoundKey, terms: ClaimTerms | undefined): QueueJobState | null {
+function stateToCount({ record }: FoundKey, claim: ClaimState | undefined): QueueJobState | null {
   const job = record?.job ?? newJob;
-  return record === null || job.deadLetter !== null || isRewritten(terms, record) ? null : job;
+  return record === null || job.deadLetter !== null || isRewritten(claim, record) ? null : job;
 }

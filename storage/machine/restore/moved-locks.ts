@@ -21,28 +21,28 @@ export interface MovedLocksOptions {
 
 const stampField = versioned("the stamp of moved locks", 1, text);
 const stampRow = Uint8Array.of(2);
-/** The revision in the terms of a rewritten job. No key has it. */
+/** The revision in the claim of a rewritten job. No key has it. */
 const rewritten = Revision(0);
 
 /** Returns a lock as it moves. `clockMs` is the stored time of the shard's expiry clock. */
 export function asMoved(
   name: Uint8Array,
-  { holder, isClaim, terms }: StoredLock,
+  { holder, isClaim, claim }: StoredLock,
   keys: KeyTable,
   clockMs: number,
 ): MovedLock {
   const { owner, value, token, ttlMs } = holder;
   const lock = { name, owner, value, token, ttlMs, remainingMs: remainingAt(holder, clockMs) };
-  if (terms === undefined) {
+  if (claim === undefined) {
     return { ...lock, isClaim, terms: null };
   }
-  const movedTerms = {
-    policy: terms.policy,
-    lane: terms.lane ?? null,
-    isPostponed: terms.isPostponed === true,
-    isRewritten: isRewritten(terms, keys.find(name, false).record),
+  const movedClaim = {
+    policy: claim.policy,
+    lane: claim.lane ?? null,
+    isPostponed: claim.isPostponed === true,
+    isRewritten: isRewritten(claim, keys.find(name, false).record),
   };
-  return { ...lock, isClaim, terms: movedTerms };
+  return { ...lock, isClaim, terms: movedClaim };
 }
 
 /** The locks that a standby has got from its source. They all belong to one segment. */
@@ -72,9 +72,9 @@ export class MovedLocks {
   /** Must be called when a key is loaded, because its claim may have arrived first. */
   loaded(key: Uint8Array, revision: Revision): void {
     const { locks } = this.#options;
-    const terms = this.#stamp === null ? undefined : locks.termsOf(key);
-    if (terms !== undefined && terms.revision !== rewritten) {
-      locks.wrote(key, terms.revision, revision);
+    const claim = this.#stamp === null ? undefined : locks.claimOf(key);
+    if (claim !== undefined && claim.revision !== rewritten) {
+      locks.wrote(key, claim.revision, revision);
     }
   }
 

@@ -35,7 +35,7 @@ export interface ShardRestoreOptions extends MovedLocksOptions {
 }
 
 type Content = Pick<RestoredKey, "value" | "contentType" | "large">;
-type Terms = Pick<RestoreLoadCommand, "overwrites" | "incomplete">;
+type LoadOptions = Pick<RestoreLoadCommand, "overwrites" | "incomplete">;
 
 const progressField = field.versioned("the stage of a restore", 1, field.struct(progressFields));
 
@@ -271,20 +271,20 @@ export class ShardRestore {
   }
 
   /** Returns whether a load would store a value that the key does not have. */
-  #needsChunks(restored: Content & Pick<RestoredKey, "key">, terms: Terms): boolean {
+  #needsChunks(restored: Content & Pick<RestoredKey, "key">, options: LoadOptions): boolean {
     const { record } = this.#options.keys.find(restored.key);
     return (
       record === null ||
-      (hasContent(record, restored) ? isIncomplete(record, terms) : terms.overwrites)
+      (hasContent(record, restored) ? isIncomplete(record, options) : options.overwrites)
     );
   }
 
   /** Returns whether a key cannot be loaded, because the upload of its large value is not open. */
-  #isLost(restored: RestoredKey, terms: Terms): boolean {
+  #isLost(restored: RestoredKey, options: LoadOptions): boolean {
     const { key, large } = restored;
     return (
       large !== undefined &&
-      this.#needsChunks(restored, terms) &&
+      this.#needsChunks(restored, options) &&
       !this.#options.large.uploads.admits(key, large)
     );
   }
@@ -371,7 +371,7 @@ export class ShardRestore {
   }
 }
 
-function isIncomplete({ large }: Content, { incomplete }: Terms): boolean {
+function isIncomplete({ large }: Content, { incomplete }: LoadOptions): boolean {
   return large !== undefined && incomplete?.includes(large.id) === true;
 }
 

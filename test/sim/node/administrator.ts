@@ -104,7 +104,7 @@ export class Administrator {
     while (!this.#isStopped && scenario.access === "changing") {
       await time.pause(random.next() * 600);
       await (random.chance(0.3) ? this.#replaceToken() : this.#revoke());
-      await this.#changeTerms();
+      await this.#changeSettings();
     }
   }
 
@@ -124,12 +124,12 @@ export class Administrator {
   }
 
   /** Changes the login rules or the limit of a user that sends no requests. */
-  async #changeTerms(): Promise<void> {
+  async #changeSettings(): Promise<void> {
     const { asking, onViolation } = this.#options;
     const [random, user] = [this.#random, "team"];
-    const termsOf = (node?: ClusterNode) => node?.access.state.users.get(user);
+    const settingsOf = (node?: ClusterNode) => node?.access.state.users.get(user);
     const [known] = this.#nodesWith(0).values();
-    if (termsOf(known) === undefined) {
+    if (settingsOf(known) === undefined) {
       await this.#must({ type: "put_user", name: user, roles: [] });
     }
     const claims = [{ name: "sub", value: random.pick(["a", "b", "c"]) }];
@@ -137,7 +137,7 @@ export class Administrator {
     const change = random.pick<AccessChange>([
       { type: "add_login", user, issuer: "corp", claims },
       { type: "add_login", user, issuer: "kubernetes", claims },
-      { type: "delete_login", user, id: termsOf(known)?.logins?.[0]?.id ?? 0 },
+      { type: "delete_login", user, id: settingsOf(known)?.logins?.[0]?.id ?? 0 },
       { type: "set_limit", user, ...limit },
     ]);
     // One attempt, because a cluster with old nodes refuses all of them.
@@ -147,7 +147,7 @@ export class Administrator {
       async (node, { principal }) => {
         const outcome = await node.access.change(principal, change);
         const isLatest = outcome.type === "changed" && outcome.epoch === node.access.state.epoch;
-        return isLatest ? { id: outcome.tokenId, ...termsOf(node) } : null;
+        return isLatest ? { id: outcome.tokenId, ...settingsOf(node) } : null;
       },
       this.token,
     );

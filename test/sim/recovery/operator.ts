@@ -4,7 +4,7 @@ import { ServiceError } from "../../../server/base/api/errors.ts";
 import type {
   RecoveryPlan,
   RecoveryResult,
-  RecoveryTerms,
+  RecoveryChoices,
 } from "../../../server/base/api/recovery.ts";
 import type { WatchPositions } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
@@ -27,7 +27,12 @@ export class Operator {
     return this.#run(via, ({ recovery }) => recovery.plan());
   }
 
-  apply(via: string, id: string | null, empty: readonly ShardId[] = [], terms: RecoveryTerms = {}) {
+  apply(
+    via: string,
+    id: string | null,
+    empty: readonly ShardId[] = [],
+    terms: RecoveryChoices = {},
+  ) {
     const { deadlineMs } = this.#cluster.context(via);
     return this.#run(via, ({ recovery }) => recovery.apply(id ?? "", empty, deadlineMs, terms));
   }
@@ -162,7 +167,7 @@ export function bareShards({ shards }: RecoveryPlan): readonly ShardId[] {
 }
 
 /** Returns the terms that let the half-loaded shards of a plan open. */
-export function consentTo({ shards }: RecoveryPlan): RecoveryTerms {
+export function consentTo({ shards }: RecoveryPlan): RecoveryChoices {
   return {
     halfLoaded: shards.filter(({ isHalfLoaded }) => isHalfLoaded).map(({ shard }) => shard),
   };

@@ -29,8 +29,8 @@ export async function* heldLocks(
 }
 
 /** Resolves to whether `heldLocks` yields any. */
-export async function holdsLocks(...terms: Parameters<typeof heldLocks>): Promise<boolean> {
-  for await (const locks of heldLocks(...terms)) {
+export async function holdsLocks(...args: Parameters<typeof heldLocks>): Promise<boolean> {
+  for await (const locks of heldLocks(...args)) {
     if (locks.length > 0) {
       return true;
     }

@@ -1,4 +1,7 @@
-import type { ExpiryTerms, KeptBackups } from "../../../../storage/backup/continuous/expiry.ts";
+import type {
+  SegmentExpiryOptions,
+  KeptBackups,
+} from "../../../../storage/backup/continuous/expiry.ts";
 import type { Inventory } from "../../../../storage/backup/inventory.ts";
 
 /** The target of the schedule, which holds each backup under a name of its own. */
@@ -15,7 +18,7 @@ export interface BackupStore {
   /** Returns the backups whose names pass the test, complete or not. */
   list(isWanted: (name: string) => boolean, work: Work): Promise<readonly StoredBackup[]>;
   /** Deletes the segments of continuous backup that only old points need. */
-  expireChains(terms: ExpiryTerms, work: Work): Promise<KeptBackups>;
+  expireChains(expiry: SegmentExpiryOptions, work: Work): Promise<KeptBackups>;
   /** Lists the backups of all clusters for people. Settles within some seconds. */
   inventory(): Promise<Inventory & { readonly target: string }>;
   /** Deletes the files of a backup. Does nothing if there are none. */

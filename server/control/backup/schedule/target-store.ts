@@ -80,11 +80,11 @@ export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
         return { name, state: "complete", clusterId, keys: allKeysOf(counts), revision };
       });
     },
-    async expireChains(terms, work) {
-      const options = { cluster: terms.clusterId, keys: key ? [key] : [], signal: work.signal };
+    async expireChains(expiry, work) {
+      const options = { cluster: expiry.clusterId, keys: key ? [key] : [], signal: work.signal };
       const hasChains = (await listChains(parent, work.signal)).length > 0;
       return hasChains
-        ? expireSegments(await surveyArchive(parent, options), terms, work)
+        ? expireSegments(await surveyArchive(parent, options), expiry, work)
         : { needed: [], foreign: [] };
     },
     inventory: sharedInventory(parent),

@@ -15,7 +15,7 @@ import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { KeyedChange, MapChangeCommand } from "../../../base/api/meta-changes.ts";
-import type { DeletionTerms, NamespaceOperations } from "../../../base/api/namespaces.ts";
+import type { DeletionOptions, NamespaceOperations } from "../../../base/api/namespaces.ts";
 import { Writes } from "../../../base/api/writes.ts";
 import { requireFeature } from "../../../data/keyspace/shard-rules.ts";
 import type { Log } from "../../../base/runtime/log.ts";
@@ -138,9 +138,9 @@ export class NamespaceRequests implements NamespaceOperations {
   async delete(
     name: string,
     deadlineMs = this.#options.clock() + patienceMs,
-    terms: DeletionTerms = {},
+    options: DeletionOptions = {},
   ): Promise<boolean> {
-    const { shard, once, onUnarchived } = terms;
+    const { shard, once, onUnarchived } = options;
     const { archive, catchUp, log } = this.#options;
     checkName(name);
     if (once !== undefined && (await once.recall()) !== null) {
@@ -158,7 +158,7 @@ export class NamespaceRequests implements NamespaceOperations {
         return Promise.resolve(isAbsent ? { type: "setReplicas", replicas: [] } : null);
       });
       return (
-        namespaceNamed(this.#map(), name) !== undefined && this.delete(name, deadlineMs, terms)
+        namespaceNamed(this.#map(), name) !== undefined && this.delete(name, deadlineMs, options)
       );
     }
     const reason = first.namespace.isOpen

@@ -24,7 +24,7 @@ interface Schema {
 /**
  * Returns the error for a JSON body that does not have the form that its route needs. The message
  * says which part of the body is wrong and which values are allowed. It does not use the
- * validator's own terms.
+ * validator's own words.
  */
 export function formError(errors: readonly SchemaError[]): ServiceError {
   // If all alternatives of a value fail, the last error is about the value as a whole.

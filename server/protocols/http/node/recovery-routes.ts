@@ -99,8 +99,8 @@ export const recoveryRoutes: Routes = (app, kit) => {
     }
     const { deadlineMs } = callOf(request, timeout).context();
     await kit.gate.confirmIfPossible(request);
-    const terms = { minRevision, halfLoaded: half.map(ShardId) };
-    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs, terms);
+    const choices = { minRevision, halfLoaded: half.map(ShardId) };
+    const result = await kit.service.recovery.apply(id, empty.map(ShardId), deadlineMs, choices);
     const shards = result.shards.map((each) => ({ ...each, nodeId: each.node }));
     const answer = jsonOf(recoveryResultSchema, { ...result, planId: id, shards });
     sendJson(reply, request.exchange, 200, answer);

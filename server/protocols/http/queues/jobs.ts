@@ -151,7 +151,7 @@ async function onFail(
     },
     callOf(request, query.timeout),
     // Releases without `final`, `delay` and `at` compare only the reason.
-    idempotencyOf(request, Buffer.concat([text, Buffer.from(termsOf(request.body))])),
+    idempotencyOf(request, Buffer.concat([text, Buffer.from(failureOptionsText(request.body))])),
   );
   const letter = job.deadLetter && jsonKey(job.deadLetter);
   const body = {
@@ -163,7 +163,7 @@ async function onFail(
   sendJson(reply, request.exchange, 200, body, replayHeader(replayed));
 }
 
-function termsOf({ final = false, delay, at }: Fail["Body"]): string {
+function failureOptionsText({ final = false, delay, at }: Fail["Body"]): string {
   return final || (delay ?? at) !== undefined ? JSON.stringify([final, delay, at]) : "";
 }
 

@@ -5,7 +5,7 @@ import type { RestoreRequest } from "../../base/api/restores.ts";
 import { summaryOf } from "./outline.ts";
 
 /** The things in which a promotion differs from the end of a whole restore. */
-export interface FinishTerms {
+export interface FinishConditions {
   /** The backup that the mark must name. */
   readonly backupId: string;
   /** The records with the users and roles. */
@@ -18,13 +18,13 @@ export interface FinishTerms {
   readonly refusal: ServiceError | null;
 }
 
-/** Returns the terms on which a request ends a restore. `kept` reads the users of a standby. */
-export function finishTerms(
+/** Returns the conditions for the end of a restore. `kept` reads the users of a standby. */
+export function finishConditions(
   mark: RestoreMark | null,
   request: RestoreRequest,
   kept: () => readonly BackupRecord[],
   nowMs: number,
-): FinishTerms {
+): FinishConditions {
   if (mark?.standby === undefined) {
     return { ...ofOutline(request, nowMs), keys: mark?.keys ?? 0, refusal: null };
   }
@@ -32,7 +32,7 @@ export function finishTerms(
     request.outline.length > 0
       ? ofOutline(request, nowMs)
       : { backupId: mark.backupId, users: kept(), namespaces: null };
-  const promotion = (reason: string | null): FinishTerms => ({
+  const promotion = (reason: string | null): FinishConditions => ({
     ...source,
     keys: null,
     refusal: reason === null ? null : new ServiceError("cluster_refuses", reason),
