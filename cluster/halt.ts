@@ -1,6 +1,6 @@
 /**
  * Why a replica has halted: applying a log entry has thrown an exception. It names no key and no
- * value, so every client may see it. cluster/multiraft/README.md says what follows.
+ * value, so every client may see it. See cluster/multiraft/replica/README.md.
  */
 export interface Halt {
   /** Index of the entry. */

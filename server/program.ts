@@ -9,7 +9,7 @@ import {
 } from "../cluster/daemon/service-manager.ts";
 import { handleSignals } from "../cluster/daemon/signals.ts";
 import { NodeId } from "../cluster/types.ts";
-import { parseTarget } from "../storage/backup/open-target.ts";
+import { parseTarget } from "../storage/backup/targets/open-target.ts";
 import { removalMarkOf } from "../storage/directory/process-directories.ts";
 import { budgetsOf, memoryWarning } from "./base/config/budgets.ts";
 import { type Config, type ConfigReading, readConfig } from "./base/config/config.ts";

@@ -134,8 +134,8 @@ describe("A planted violation is found:", () => {
     ["cluster/raft/raft.ts", "../multiraft/store.ts"],
     ["cluster/raft/raft.ts", "../sharding/hash.ts"],
     ["cluster/sharding/ring.ts", "../raft/message.ts"],
-    ["cluster/multiraft/replica.ts", "../transport/wire.ts"],
-    ["cluster/multiraft/replica.ts", "../../storage/keys.ts"],
+    ["cluster/multiraft/inbox.ts", "../transport/wire.ts"],
+    ["cluster/multiraft/inbox.ts", "../../storage/keys.ts"],
     ["cluster/transport/wire.ts", "../../storage/keys.ts"],
     ["storage/disk/keys.ts", "../../server/routing/router.ts"],
     ["storage/disk/keys.ts", "../../cluster/transport/wire.ts"],
@@ -199,7 +199,7 @@ describe("A planted violation is found:", () => {
   });
 
   const misplaced: readonly (readonly [importer: string, dependency: string])[] = [
-    ["cluster/multiraft/store.ts", "level"],
+    ["cluster/multiraft/interfaces/store.ts", "level"],
     ["server/node.ts", "classic-level"],
     ["server/node.ts", "@grpc/grpc-js"],
     ["server/routing/router.ts", "fastify"],

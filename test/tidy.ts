@@ -157,7 +157,7 @@ function checkArrows(file: ParsedFile): readonly Finding[] {
 }
 
 function checkLayers(file: ParsedFile): readonly Finding[] {
-  const [top = ""] = file.path.split("/");
+  const top = Object.keys(layers).find((folder) => file.path.startsWith(`${folder}/`)) ?? "";
   const rows = layers[top];
   if (rows === undefined) {
     return [];

@@ -1,7 +1,7 @@
 import type { NodeId } from "../types.ts";
-import type { QuietLinks } from "./quiet-links.ts";
-import type { ForwardRequest, ForwardResponse, Transport } from "./transport.ts";
-import type { TurnLoop } from "./turn-loop.ts";
+import type { ForwardRequest, ForwardResponse, Transport } from "./interfaces/transport.ts";
+import type { QuietLinks } from "./peers/quiet-links.ts";
+import type { TurnLoop } from "./turn/turn-loop.ts";
 
 /** Carries requests and their answers to other nodes, in the frames that Raft uses, too. */
 export class Forwarding {

@@ -1,15 +1,15 @@
 import { assert } from "../assert.ts";
-import { DueProposer } from "./due-proposer.ts";
-import type { Elections } from "./elections.ts";
-import type { GroupsHost } from "./groups-host.ts";
-import type { HandOvers } from "./hand-overs.ts";
+import type { Elections } from "./leadership/elections.ts";
+import type { HandOvers } from "./leadership/hand-overs.ts";
+import type { Sleep } from "./leadership/sleep.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import type { LogTrimmer } from "./long-log/trimmer.ts";
-import type { MemberChanges } from "./member-changes.ts";
-import type { Replica } from "./replica.ts";
-import type { SilentPeers } from "./silent-peers.ts";
-import type { Sleep } from "./sleep.ts";
-import type { TurnLoop } from "./turn-loop.ts";
+import type { MemberChanges } from "./members/member-changes.ts";
+import type { GroupsHost } from "./peers/groups-host.ts";
+import type { SilentPeers } from "./peers/silent-peers.ts";
+import type { Replica } from "./replica/replica.ts";
+import { DueProposer } from "./turn/due-proposer.ts";
+import type { TurnLoop } from "./turn/turn-loop.ts";
 
 /** Dependencies of `Housekeeping`. */
 export interface HousekeepingHost extends GroupsHost {

@@ -1,20 +1,20 @@
 import type { Message } from "../raft/message.ts";
 import type { NodeId, ShardId } from "../types.ts";
-import type { DigestCheck } from "./digest-check.ts";
-import type { Distances } from "./distances.ts";
-import type { Elections } from "./elections.ts";
-import type { HandOvers } from "./hand-overs.ts";
-import type { Heartbeats } from "./heartbeats.ts";
+import type { DigestCheck } from "./digests/digest-check.ts";
+import type { Frame, SnapshotHeader } from "./interfaces/transport.ts";
+import type { Elections } from "./leadership/elections.ts";
+import type { HandOvers } from "./leadership/hand-overs.ts";
+import type { Sleep } from "./leadership/sleep.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import { type MessageFilterHost, mustDrop } from "./message-filter.ts";
-import type { QuietLinks } from "./quiet-links.ts";
-import type { Replica } from "./replica.ts";
-import type { SilentPeers } from "./silent-peers.ts";
-import type { Sleep } from "./sleep.ts";
+import type { Distances } from "./peers/distances.ts";
+import type { Heartbeats } from "./peers/heartbeats.ts";
+import type { QuietLinks } from "./peers/quiet-links.ts";
+import type { SilentPeers } from "./peers/silent-peers.ts";
+import type { Freshness } from "./reads/freshness.ts";
+import type { Replica } from "./replica/replica.ts";
 import type { Snapshots } from "./snapshots/transfers.ts";
-import type { Freshness } from "./staleness/freshness.ts";
-import type { Frame, SnapshotHeader } from "./transport.ts";
-import type { TurnLoop } from "./turn-loop.ts";
+import type { TurnLoop } from "./turn/turn-loop.ts";
 
 /** Dependencies of `PeerInbox`. */
 export interface InboxHost extends MessageFilterHost {

@@ -1,12 +1,11 @@
 import type { Message } from "../raft/message.ts";
-import type { ShardId } from "../types.ts";
-import { metaShard } from "../types.ts";
-import { answerNewerEra, isObsolete, isOfOlderEra } from "./eras.ts";
-import type { GroupsHost } from "./groups-host.ts";
-import type { HostedReplicas } from "./hosted-replicas.ts";
+import { type ShardId, metaShard } from "../types.ts";
 import { isOverfed } from "./long-log/catch-up.ts";
-import type { PeerView } from "./peer-view.ts";
-import type { Replica } from "./replica.ts";
+import type { HostedReplicas } from "./members/hosted-replicas.ts";
+import type { GroupsHost } from "./peers/groups-host.ts";
+import type { PeerView } from "./peers/peer-view.ts";
+import { answerNewerEra, isObsolete, isOfOlderEra } from "./replica/eras.ts";
+import type { Replica } from "./replica/replica.ts";
 
 /** Dependencies of `mustDrop`. */
 export interface MessageFilterHost extends GroupsHost {

@@ -1,20 +1,20 @@
 import { assert } from "../assert.ts";
-import type { NodeId, Revision, ShardId } from "../types.ts";
-import { metaShard } from "../types.ts";
+import { type NodeId, type Revision, type ShardId, metaShard } from "../types.ts";
 import type { Forwarding } from "./forwarding.ts";
-import type { GroupsState } from "./groups-host.ts";
-import type { HostedReplicas } from "./hosted-replicas.ts";
 import type { PeerInbox } from "./inbox.ts";
-import { waitMsOf } from "./leadership.ts";
-import type { DesiredReplicas, MultiRaftOptions } from "./options.ts";
-import type { PeerView } from "./peer-view.ts";
-import type { ProposalDone, ProposalLogged } from "./proposals.ts";
-import type { QuietLinks } from "./quiet-links.ts";
-import type { ReadDone } from "./reads.ts";
-import type { Replica } from "./replica.ts";
+import type { DesiredReplicas } from "./interfaces/desired-replicas.ts";
+import type { MultiRaftOptions } from "./interfaces/options.ts";
+import type { RecoveredShard } from "./interfaces/store.ts";
+import { waitMsOf } from "./leadership/plan.ts";
+import type { HostedReplicas } from "./members/hosted-replicas.ts";
+import type { GroupsState } from "./peers/groups-host.ts";
+import type { PeerView } from "./peers/peer-view.ts";
+import type { QuietLinks } from "./peers/quiet-links.ts";
+import type { Freshness } from "./reads/freshness.ts";
+import type { ProposalDone, ProposalLogged } from "./replica/proposals.ts";
+import type { ReadDone } from "./replica/reads.ts";
+import type { Replica } from "./replica/replica.ts";
 import type { Snapshots } from "./snapshots/transfers.ts";
-import type { Freshness } from "./staleness/freshness.ts";
-import type { RecoveredShard } from "./store.ts";
 import { buildGroupParts, type GroupParts } from "./wiring.ts";
 
 /** Reason why a command or read was refused. Nothing was done. */

@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import { Client, status, type ClientDuplexStream } from "@grpc/grpc-js";
-import type { Hello } from "../multiraft/transport.ts";
+import type { Hello } from "../multiraft/interfaces/transport.ts";
 import type { NodeId } from "../types.ts";
 import { ProvingChannelCredentials, type PeerCredentials } from "./credentials.ts";
 import { openMetadata, readOpen } from "./handshake.ts";

@@ -1,5 +1,5 @@
 import type { Halt } from "../halt.ts";
-import { mayKeepFrame } from "../multiraft/kept-bytes.ts";
+import { mayKeepFrame } from "../multiraft/replica/kept-bytes.ts";
 import type {
   ForwardRequest,
   ForwardResponse,
@@ -7,7 +7,7 @@ import type {
   Leadership,
   ShardDigest,
   ShardMessage,
-} from "../multiraft/transport.ts";
+} from "../multiraft/interfaces/transport.ts";
 import { LogIndex, Revision, type ShardId } from "../types.ts";
 import {
   fromShardMessage,

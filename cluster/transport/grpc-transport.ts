@@ -20,7 +20,7 @@ import type {
   SnapshotHeader,
   Transport,
   TransportHandlers,
-} from "../multiraft/transport.ts";
+} from "../multiraft/interfaces/transport.ts";
 import type { NodeId } from "../types.ts";
 import { peerCredentials, type PeerCredentials } from "./credentials.ts";
 import { obstacle, openClient, reasonOf } from "./dial.ts";

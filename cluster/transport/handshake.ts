@@ -1,5 +1,5 @@
 import { Metadata } from "@grpc/grpc-js";
-import type { Hello, Start } from "../multiraft/transport.ts";
+import type { Hello, Start } from "../multiraft/interfaces/transport.ts";
 import type { NodeId } from "../types.ts";
 import { decodeOpen, encodeOpen, type Open } from "./peer-proto.ts";
 import { WireError } from "./wire.ts";

@@ -1,6 +1,6 @@
 import { assert } from "../assert.ts";
-import { payloadSlabs, uncopiedBytesMin } from "../multiraft/kept-bytes.ts";
-import type { ShardMessage } from "../multiraft/transport.ts";
+import { payloadSlabs, uncopiedBytesMin } from "../multiraft/replica/kept-bytes.ts";
+import type { ShardMessage } from "../multiraft/interfaces/transport.ts";
 import type { AppendEntries, AppendEntriesResponse, Message } from "../raft/message.ts";
 import {
   LogIndex,

@@ -1,7 +1,7 @@
 import type { Socket } from "node:net";
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { assert } from "../assert.ts";
-import type { Frame, Hello, Peer, PeerStatus, Start } from "../multiraft/transport.ts";
+import type { Frame, Hello, Peer, PeerStatus, Start } from "../multiraft/interfaces/transport.ts";
 import type { UnreachableEvidence } from "../raft/ready.ts";
 import type { NodeId } from "../types.ts";
 import type { PeerCredentials } from "./credentials.ts";

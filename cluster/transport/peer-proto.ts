@@ -1,7 +1,7 @@
 import type { MethodDefinition } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { firstFeatureLevel } from "../feature-level.ts";
-import type { TermStart } from "../multiraft/term-history.ts";
+import type { TermStart } from "../multiraft/interfaces/term-history.ts";
 import type {
   Hello,
   HelloRequest,
@@ -9,7 +9,7 @@ import type {
   FoundingProposal,
   Watermark,
   SnapshotHeader,
-} from "../multiraft/transport.ts";
+} from "../multiraft/interfaces/transport.ts";
 import { type NodeId, ShardId } from "../types.ts";
 import { toSnapshot, type WireSnapshot } from "./message-codec.ts";
 import { protoPath, required, toBytes, toNodeId, toNumber, WireError, wireType } from "./wire.ts";

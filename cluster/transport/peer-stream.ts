@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 import type { ClientDuplexStream, ServerDuplexStream } from "@grpc/grpc-js";
-import type { Frame, Hello } from "../multiraft/transport.ts";
+import type { Frame, Hello } from "../multiraft/interfaces/transport.ts";
 import { decodeFrame, encodeClose, type Close, type Received } from "./frame-codec.ts";
 import type { TransportLimits } from "./limits.ts";
 import type { Route } from "./message-codec.ts";

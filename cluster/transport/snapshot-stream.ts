@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { status, type ServerReadableStream, type sendUnaryData } from "@grpc/grpc-js";
 import { InvariantViolation } from "../assert.ts";
 import { messageOf } from "../errors.ts";
-import { ReceiverBusy, type SnapshotHeader } from "../multiraft/transport.ts";
+import { ReceiverBusy, type SnapshotHeader } from "../multiraft/interfaces/transport.ts";
 import { type DialOptions, openClient, reasonOf } from "./dial.ts";
 import { openMetadata } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";

@@ -1,10 +1,15 @@
 import { randomBytes, randomInt } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { Revision } from "../../cluster/types.ts";
-import { chainIn, chainName, segmentId, segmentTarget } from "../../storage/backup/chains.ts";
-import { noRecords } from "../../storage/backup/counts.ts";
-import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
-import { type BackupRecord, RecordWriter } from "../../storage/backup/records.ts";
+import {
+  chainIn,
+  chainName,
+  segmentId,
+  segmentTarget,
+} from "../../storage/backup/archive/chains.ts";
+import { noRecords } from "../../storage/backup/records/counts.ts";
+import { DirectoryTarget } from "../../storage/backup/targets/directory-target.ts";
+import { type BackupRecord, RecordWriter } from "../../storage/backup/records/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 
 const clusterId = "0123456789abcdef";

@@ -1,4 +1,4 @@
-import type { TransportHandlers } from "../../cluster/multiraft/transport.ts";
+import type { TransportHandlers } from "../../cluster/multiraft/interfaces/transport.ts";
 import { metaShard } from "../../cluster/types.ts";
 import { notStarted } from "../base/api/errors.ts";
 import type { ClusterService } from "../base/api/service.ts";

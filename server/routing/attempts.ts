@@ -1,4 +1,4 @@
-import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
+import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { decodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { latin1Of } from "../../storage/disk/key-ranges.ts";

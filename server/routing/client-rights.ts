@@ -1,4 +1,4 @@
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard } from "../../cluster/types.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";

@@ -1,6 +1,9 @@
 import { InFlight } from "../../cluster/in-flight.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
-import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
+import type {
+  ForwardRequest,
+  ForwardResponse,
+} from "../../cluster/multiraft/interfaces/transport.ts";
 import { crc32c } from "../../storage/disk/checksum.ts";
 import type { Identity } from "../../storage/directory/identity-file.ts";
 import type { Timer, Timers } from "../base/runtime/timers.ts";

@@ -1,6 +1,6 @@
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { ShardId, Term } from "../../cluster/types.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import {

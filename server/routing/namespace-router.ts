@@ -1,4 +1,4 @@
-import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
+import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RequestContext } from "../base/api/service.ts";
 import { type AttemptOutcome, type Attempts, routedTo, retryAnywhere } from "./attempts.ts";

@@ -1,7 +1,7 @@
 import type { EventEmitter } from "node:events";
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { ForwardRequest, Start } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest, Start } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";

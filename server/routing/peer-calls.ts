@@ -1,4 +1,4 @@
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { Field } from "../../storage/codec/fields.ts";
 import { decodeWith, encodeWith, unlessMalformed } from "../../storage/codec/wire-codec.ts";

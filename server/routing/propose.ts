@@ -1,6 +1,6 @@
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
-import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
+import type { ProposalOutcome } from "../../cluster/multiraft/replica/proposals.ts";
+import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { WorkObserver } from "../base/api/work-observer.ts";
 import type { EntryTracing } from "../base/tracing/entry-tracing.ts";

@@ -1,4 +1,4 @@
-import type { LeaderLoad as Use } from "../../cluster/multiraft/leadership.ts";
+import type { LeaderLoad as Use } from "../../cluster/multiraft/interfaces/load.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { NodeLoad } from "../base/api/node-load.ts";
 import type { NodeLoads } from "./node-loads.ts";

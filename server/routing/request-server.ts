@@ -1,4 +1,7 @@
-import type { ForwardRequest, ForwardResponse } from "../../cluster/multiraft/transport.ts";
+import type {
+  ForwardRequest,
+  ForwardResponse,
+} from "../../cluster/multiraft/interfaces/transport.ts";
 import { isNamespace } from "../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { decodeCommandEnvelope } from "../../storage/commands/command-codec.ts";

@@ -1,4 +1,4 @@
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { metaShard, type NodeId } from "../../cluster/types.ts";
 import { list, uint } from "../../storage/codec/fields.ts";
 import { unlessMalformed } from "../../storage/codec/wire-codec.ts";

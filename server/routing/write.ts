@@ -1,4 +1,4 @@
-import { lightBytesMax } from "../../cluster/multiraft/turn-limits.ts";
+import { lightBytesMax } from "../../cluster/multiraft/replica/turn-limits.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";

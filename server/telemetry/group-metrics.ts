@@ -2,8 +2,8 @@ import type {
   HandOverReason,
   MultiRaftEvents,
   SnapshotTransfer,
-} from "../../cluster/multiraft/options.ts";
-import type { Replica } from "../../cluster/multiraft/replica.ts";
+} from "../../cluster/multiraft/interfaces/events.ts";
+import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import type { Instruments } from "./instruments.ts";

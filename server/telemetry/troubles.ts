@@ -1,4 +1,4 @@
-import type { PeerStatus } from "../../cluster/multiraft/transport.ts";
+import type { PeerStatus } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 
 /** A trouble lasts if it has cost `secondsMin` in a window, and has shown itself recently. */

@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
-import { BackupError, damaged, hasCode } from "./failure.ts";
-import type { DataFile } from "./manifest.ts";
-import { pathOf, type Target } from "./target.ts";
+import type { DataFile } from "./files/manifest.ts";
+import { BackupError, damaged, hasCode } from "./targets/backup-error.ts";
+import { pathOf, type Target } from "./targets/target.ts";
 
 /** Compares data files with their checksums, a part at a time. Nothing stays open in between. */
 export class GradualCheck {

@@ -3,10 +3,10 @@ import { stat } from "node:fs/promises";
 import { basename, dirname } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { fileHeadBytes, fileKindOf } from "../../cluster/diagnosis/file-kind.ts";
-import { isBelowFile, isLeftover } from "./catalog.ts";
-import { type Inventory, takeInventory } from "./inventory.ts";
-import { manifestFile } from "./manifest.ts";
-import { pathOf, type TargetListing, type Target } from "./target.ts";
+import { type Inventory, takeInventory } from "./archive/inventory.ts";
+import { isBelowFile, isLeftover } from "./files/catalog.ts";
+import { manifestFile } from "./files/manifest.ts";
+import { pathOf, type TargetListing, type Target } from "./targets/target.ts";
 
 /** Number of folders that a message names. */
 const foldersMax = 5;

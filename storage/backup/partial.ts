@@ -1,4 +1,4 @@
-import { frameBytesAt, isFailure, lengthBytes } from "./records.ts";
+import { frameBytesAt, isFailure, lengthBytes } from "./records/records.ts";
 
 /** The manifest of a backup that lacks damaged keys. Under this name, it makes no backup count. */
 export const partialManifestFile = "manifest.partial.json";

@@ -1,13 +1,13 @@
 import { CodecError } from "../codec/wire-codec.ts";
-import { readManifest } from "./catalog.ts";
-import { differingCount } from "./counts.ts";
-import { DataFileReader } from "./data-file.ts";
-import type { BackupKey, Cipher } from "./encryption.ts";
-import { BackupError, damaged, hasCode } from "./failure.ts";
+import { readManifest } from "./files/catalog.ts";
+import { DataFileReader } from "./files/data-file.ts";
+import type { BackupKey, Cipher } from "./files/encryption.ts";
+import { authenticate, keyFor, manifestFile, type Manifest } from "./files/manifest.ts";
 import { explainMissing, type ShowTarget } from "./hints.ts";
-import { authenticate, keyFor, manifestFile, type Manifest } from "./manifest.ts";
-import { BackupAborted, RecordReader, type BackupRecord } from "./records.ts";
-import { pathOf, type Target } from "./target.ts";
+import { differingCount } from "./records/counts.ts";
+import { BackupAborted, RecordReader, type BackupRecord } from "./records/records.ts";
+import { BackupError, damaged, hasCode } from "./targets/backup-error.ts";
+import { pathOf, type Target } from "./targets/target.ts";
 
 /** Options of `readBackup` and `verifyBackup`. */
 export interface ReadOptions {

@@ -1,13 +1,9 @@
 import { createHash, randomBytes } from "node:crypto";
 import { assert } from "../../cluster/assert.ts";
-import type { BeginRecord } from "./begin-record.ts";
-import { isLeftover, readManifest } from "./catalog.ts";
-import { inPieces } from "./chunk-queue.ts";
-import { type EndRecord, sumOf } from "./counts.ts";
-import { dataFileMark, packBlock, plainBytesMax } from "./data-file.ts";
-import { Cipher, cipherName, type BackupKey } from "./encryption.ts";
-import { BackupError, hasCode } from "./failure.ts";
-import type { Lineage } from "./lineage.ts";
+import { isLeftover, readManifest } from "./files/catalog.ts";
+import { dataFileMark, packBlock, plainBytesMax } from "./files/data-file.ts";
+import { Cipher, cipherName, type BackupKey } from "./files/encryption.ts";
+import type { Lineage } from "./files/lineage.ts";
 import {
   type DataFile,
   encodeManifest,
@@ -15,11 +11,15 @@ import {
   type Manifest,
   manifestFile,
   segmentVersion,
-} from "./manifest.ts";
+} from "./files/manifest.ts";
 import { partialManifestFile } from "./partial.ts";
-import { RecordReader } from "./records.ts";
-import type { SegmentRecord } from "./segment-records.ts";
-import { pathOf, type Target } from "./target.ts";
+import type { BeginRecord } from "./records/begin-record.ts";
+import { type EndRecord, sumOf } from "./records/counts.ts";
+import { RecordReader } from "./records/records.ts";
+import type { SegmentRecord } from "./records/segment-records.ts";
+import { BackupError, hasCode } from "./targets/backup-error.ts";
+import { inPieces } from "./targets/chunk-queue.ts";
+import { pathOf, type Target } from "./targets/target.ts";
 
 /** Options of `writeBackup`. */
 export interface WriteOptions {

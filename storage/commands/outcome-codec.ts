@@ -1,6 +1,6 @@
 import { unreachable } from "../../cluster/assert.ts";
 import { type Feature, featureLevels } from "../../cluster/feature-level.ts";
-import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
+import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import {

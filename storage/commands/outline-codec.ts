@@ -1,4 +1,8 @@
-import type { EntryId, LogOutline, TermStart } from "../../cluster/multiraft/term-history.ts";
+import type {
+  EntryId,
+  LogOutline,
+  TermStart,
+} from "../../cluster/multiraft/interfaces/term-history.ts";
 import { type Field, list, struct, uint } from "../codec/fields.ts";
 
 const id = { index: uint, term: uint };

@@ -2,7 +2,7 @@ import { randomFillSync } from "node:crypto";
 import { open, rm, stat, statfs } from "node:fs/promises";
 import { join } from "node:path";
 import { codeOf } from "../../cluster/errors.ts";
-import type { SpaceState } from "../../cluster/multiraft/options.ts";
+import type { SpaceState } from "../../cluster/multiraft/interfaces/options.ts";
 import { storeFailure } from "../disk/failure.ts";
 
 /** The size of a file system and its free space. Both are Infinity if it reports no size. */

@@ -6,7 +6,7 @@ import {
   firstFeatureLevel,
   newestFeatureLevel,
 } from "../../cluster/feature-level.ts";
-import type { FoundingProposal } from "../../cluster/multiraft/transport.ts";
+import type { FoundingProposal } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { isNodeId, NodeId as makeNodeId } from "../../cluster/types.ts";
 import { crc32c } from "../disk/checksum.ts";

@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { StoredTerms, TermStore } from "../../cluster/multiraft/term-history.ts";
+import type { StoredTerms, TermStore } from "../../cluster/multiraft/interfaces/term-history.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { writeDurably } from "../disk/durable-file.ts";
 import { lineOf, parseLines } from "./checked-lines.ts";

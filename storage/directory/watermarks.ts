@@ -2,7 +2,7 @@ import { constants } from "node:fs";
 import { type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Watermark } from "../../cluster/multiraft/transport.ts";
+import type { Watermark } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { storeFailure } from "../disk/failure.ts";
 import { writeDurably } from "../disk/durable-file.ts";

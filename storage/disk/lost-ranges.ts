@@ -1,4 +1,4 @@
-import type { ConfinedDamage } from "../../cluster/multiraft/state/confined-damage.ts";
+import type { ConfinedDamage } from "../../cluster/multiraft/replica/confined-damage.ts";
 import type { KeyRange } from "./database.ts";
 import { StoreFailure } from "./failure.ts";
 

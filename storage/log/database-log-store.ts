@@ -1,5 +1,9 @@
 import { assert } from "../../cluster/assert.ts";
-import type { LogPart, LogStore, RecoveredShard } from "../../cluster/multiraft/store.ts";
+import type {
+  LogPart,
+  LogStore,
+  RecoveredShard,
+} from "../../cluster/multiraft/interfaces/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Database, Databases, KeyRange } from "../disk/database.ts";
 import { Janitor } from "./janitor.ts";

@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { StateBatch } from "../../cluster/multiraft/store.ts";
+import type { StateBatch } from "../../cluster/multiraft/interfaces/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { DatabaseBatch, RecordPart } from "../disk/database.ts";
 import { appliedKey, type Generation } from "../disk/keys.ts";

@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { TurnBatch } from "../../cluster/multiraft/store.ts";
+import type { TurnBatch } from "../../cluster/multiraft/interfaces/store.ts";
 import type {
   Configuration,
   Entry,

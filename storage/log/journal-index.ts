@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import { type LogPart, segmentTurns } from "../../cluster/multiraft/store.ts";
+import { type LogPart, segmentTurns } from "../../cluster/multiraft/interfaces/store.ts";
 import type { Entry, ShardId } from "../../cluster/types.ts";
 import type { LogChange, TurnChanges } from "./journal.ts";
 

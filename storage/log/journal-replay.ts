@@ -1,4 +1,4 @@
-import type { LogVerdict } from "../../cluster/multiraft/store.ts";
+import type { LogVerdict } from "../../cluster/multiraft/interfaces/store.ts";
 import type { Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex } from "../../cluster/types.ts";
 import { type Database, pairsOf } from "../disk/database.ts";

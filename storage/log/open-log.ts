@@ -1,4 +1,4 @@
-import type { LogVerdict, RecoveredShard } from "../../cluster/multiraft/store.ts";
+import type { LogVerdict, RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
 import type { Entry, ShardId } from "../../cluster/types.ts";
 import { LogIndex, Revision, Term } from "../../cluster/types.ts";
 import type { AppliedRecord } from "./applied-record.ts";

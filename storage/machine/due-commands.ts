@@ -1,5 +1,5 @@
-import { unlessDamaged } from "../../cluster/multiraft/state/confined-damage.ts";
-import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
+import { unlessDamaged } from "../../cluster/multiraft/replica/confined-damage.ts";
+import type { DueScope } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ArcSteps } from "../arcs/steps.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";

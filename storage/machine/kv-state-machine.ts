@@ -4,7 +4,7 @@ import type {
   FailedCommand,
   SnapshotReader,
   StateMachine,
-} from "../../cluster/multiraft/state-machine.ts";
+} from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { Configuration, Entry, ShardId, Term } from "../../cluster/types.ts";
 import { LogIndex, Revision } from "../../cluster/types.ts";
 import type { Ownership } from "../arcs/ownership.ts";

@@ -3,7 +3,7 @@ import type {
   FailedCommand,
   SnapshotReader,
   StateMachine,
-} from "../../cluster/multiraft/state-machine.ts";
+} from "../../cluster/multiraft/interfaces/state-machine.ts";
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, MapChange } from "../../cluster/sharding/cluster-map.ts";

@@ -4,7 +4,7 @@ import type {
   FailedCommand,
   SnapshotReader,
   StateMachine,
-} from "../../cluster/multiraft/state-machine.ts";
+} from "../../cluster/multiraft/interfaces/state-machine.ts";
 import { hasFeature } from "../../cluster/feature-level.ts";
 import { jumped } from "../../cluster/jumps.ts";
 import { eraOf } from "../../cluster/raft/force.ts";

@@ -1,4 +1,4 @@
-import type { DueScope } from "../../cluster/multiraft/state-machine.ts";
+import type { DueScope } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import type { NamespaceCommand } from "./messages.ts";
 import { hasSweep } from "./sweep.ts";

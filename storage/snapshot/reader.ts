@@ -1,4 +1,4 @@
-import type { SnapshotReader } from "../../cluster/multiraft/state-machine.ts";
+import type { SnapshotReader } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { decodeAppliedRecord } from "../log/applied-record.ts";

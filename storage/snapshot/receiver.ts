@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { SnapshotWriter } from "../../cluster/multiraft/state-machine.ts";
+import type { SnapshotWriter } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId, SnapshotMetadata } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../log/applied-record.ts";
 import { verifyRecord } from "../disk/checksum.ts";

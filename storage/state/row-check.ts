@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { RowVerdict } from "../../cluster/multiraft/state-machine.ts";
+import type { RowVerdict } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { Database } from "../disk/database.ts";
 import { StateDigest } from "../disk/digest.ts";
 import { prefixRange } from "../disk/keys.ts";

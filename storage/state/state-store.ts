@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { SnapshotReader } from "../../cluster/multiraft/state-machine.ts";
+import type { SnapshotReader } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import { eraOf } from "../../cluster/raft/force.ts";
 import {
   type Configuration,

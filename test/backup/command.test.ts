@@ -7,7 +7,7 @@ import { createServer, type ServerResponse } from "node:http";
 import { join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
-import { encodeFailure } from "../../storage/backup/records.ts";
+import { encodeFailure } from "../../storage/backup/records/records.ts";
 import { contextsIn, launcher } from "../support/command.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";

@@ -8,7 +8,7 @@ import { text } from "node:stream/consumers";
 import { test, type TestContext } from "node:test";
 import { Etcd3 } from "etcd3";
 import { readPassword } from "../../client/cli/connect/credentials.ts";
-import { openTarget } from "../../storage/backup/open-target.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { freePorts, startCluster, type TestCluster } from "../support/cluster.ts";
 import { contextsIn, runFlotilla } from "../support/command.ts";
 import { until } from "../support/eventually.ts";

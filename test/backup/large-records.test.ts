@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { test } from "node:test";
 import { Revision } from "../../cluster/types.ts";
-import { LargeCheck } from "../../storage/backup/large-records.ts";
-import { type BackupRecord, blockOf, decodeBlock } from "../../storage/backup/records.ts";
+import { LargeCheck } from "../../storage/backup/records/large-records.ts";
+import { type BackupRecord, blockOf, decodeBlock } from "../../storage/backup/records/records.ts";
 
 const [key, id, revision] = [Buffer.from("k"), "a".repeat(32), Revision(1)];
 const large = { id, sizeBytes: 5, chunkBytes: 3, sha256: hash("sha256", "abcde", "buffer") };

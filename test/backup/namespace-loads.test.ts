@@ -6,7 +6,10 @@ import { nextEra } from "../../cluster/raft/force.ts";
 import { Revision } from "../../cluster/types.ts";
 import type { NamespaceLoadRequest } from "../../server/base/api/restores.ts";
 import { NamespaceWork } from "../../server/control/restore/namespace-work.ts";
-import { type NamespaceItem, restoredRevision } from "../../storage/backup/namespace-records.ts";
+import {
+  type NamespaceItem,
+  restoredRevision,
+} from "../../storage/backup/records/namespace-records.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { statePrefixBytes } from "../../storage/disk/keys.ts";
 import { frozenRecords } from "../../storage/namespace/frozen.ts";

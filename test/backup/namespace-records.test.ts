@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import type { BackupRecord } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records/records.ts";
 import { sampleRecords } from "./sample.ts";
 import { decodeRecords, encodeRecords } from "./streams.ts";
 

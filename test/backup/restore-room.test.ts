@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Room } from "../../client/cli/restore/room.ts";
-import type { BackupRecord } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records/records.ts";
 import { payloadLimits } from "../../storage/payloads/payload-limits.ts";
 
 const gibibyte = 2 ** 30;

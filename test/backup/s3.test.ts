@@ -8,13 +8,13 @@ import {
   PutObjectCommand,
 } from "@aws-sdk/client-s3";
 import { Flotilla } from "../../client/index.ts";
-import { deleteBackup, listBackups } from "../../storage/backup/catalog.ts";
-import { readKeyFile } from "../../storage/backup/encryption.ts";
-import { chainIn, pageOf, segmentTarget } from "../../storage/backup/chains.ts";
-import { openTarget } from "../../storage/backup/open-target.ts";
+import { deleteBackup, listBackups } from "../../storage/backup/files/catalog.ts";
+import { readKeyFile } from "../../storage/backup/files/encryption.ts";
+import { chainIn, pageOf, segmentTarget } from "../../storage/backup/archive/chains.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
-import { createS3Client } from "../../storage/backup/s3-client.ts";
-import { S3Target } from "../../storage/backup/s3-target.ts";
+import { createS3Client } from "../../storage/backup/targets/s3-client.ts";
+import { S3Target } from "../../storage/backup/targets/s3-target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { startCluster } from "../support/cluster.ts";
 import { launcher } from "../support/command.ts";

@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { Revision } from "../../cluster/types.ts";
-import type { BackupKey } from "../../storage/backup/encryption.ts";
-import type { BackupError } from "../../storage/backup/failure.ts";
+import type { BackupKey } from "../../storage/backup/files/encryption.ts";
+import type { BackupError } from "../../storage/backup/targets/backup-error.ts";
 import { readBackup, verifyBackup } from "../../storage/backup/read.ts";
-import type { BackupRecord } from "../../storage/backup/records.ts";
-import type { Target } from "../../storage/backup/target.ts";
+import type { BackupRecord } from "../../storage/backup/records/records.ts";
+import type { Target } from "../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { encodeRecords } from "./streams.ts";
 

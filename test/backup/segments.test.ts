@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { awaitPoint, withPoint } from "../../client/cli/restore/point.ts";
 import { Revision } from "../../cluster/types.ts";
-import { surveyArchive } from "../../storage/backup/archive.ts";
+import { surveyArchive } from "../../storage/backup/archive/archive.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
-import { chainName, segmentId } from "../../storage/backup/chains.ts";
-import { noRecords } from "../../storage/backup/counts.ts";
-import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
-import { type BackupRecord, blockOf } from "../../storage/backup/records.ts";
+import { chainName, segmentId } from "../../storage/backup/archive/chains.ts";
+import { noRecords } from "../../storage/backup/records/counts.ts";
+import { DirectoryTarget } from "../../storage/backup/targets/directory-target.ts";
+import { type BackupRecord, blockOf } from "../../storage/backup/records/records.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { temporaryDirectory } from "../support/temporary.ts";
 

@@ -3,7 +3,7 @@ import {
   blockBytes,
   decodeRecordBatches,
   RecordWriter,
-} from "../../storage/backup/records.ts";
+} from "../../storage/backup/records/records.ts";
 
 /** Encodes records as blocks of about `blockBytes`. */
 export async function* encodeRecords(

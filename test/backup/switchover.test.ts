@@ -5,7 +5,7 @@ import type { Closing, Standby } from "../../client/cli/restore/standby-steps.ts
 import { Switchover } from "../../client/cli/restore/switchover.ts";
 import { closureAfter, closureAfterGates } from "../../server/control/restore/next-closure.ts";
 import { jsonClosure } from "../../server/protocols/http/restore/routes.ts";
-import { chainName } from "../../storage/backup/chains.ts";
+import { chainName } from "../../storage/backup/archive/chains.ts";
 import type { Closure } from "../../storage/commands/closure.ts";
 
 const sourceId = "a".repeat(32);

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { readKeyFile } from "../../storage/backup/encryption.ts";
-import { openTarget } from "../../storage/backup/open-target.ts";
-import type { BackupRecord } from "../../storage/backup/records.ts";
+import { readKeyFile } from "../../storage/backup/files/encryption.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
+import type { BackupRecord } from "../../storage/backup/records/records.ts";
 import { recordsOf } from "./sample.ts";
 
 /** Backups of a real cluster. Never write them again: every later release must open these bytes. */

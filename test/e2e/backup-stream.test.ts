@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla, NotDoneError } from "../../client/index.ts";
-import type { BackupRecord } from "../../storage/backup/records.ts";
+import type { BackupRecord } from "../../storage/backup/records/records.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { describe, test, type TestContext } from "node:test";
 import { promisify } from "node:util";
 import type { Page } from "playwright-core";
-import type { Inventory } from "../../storage/backup/inventory.ts";
+import type { Inventory } from "../../storage/backup/archive/inventory.ts";
 import { hiddenWidthOf, needsBrowser, useBrowser, violationsOf } from "../support/browser.ts";
 import { startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";

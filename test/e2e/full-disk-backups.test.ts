@@ -4,7 +4,7 @@ import { readdir, statfs, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { openTarget } from "../../storage/backup/open-target.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { startCluster } from "../support/cluster.ts";
 import { flotillaWith } from "../support/command.ts";

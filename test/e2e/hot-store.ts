@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Flotilla } from "../../client/index.ts";
-import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
+import { DirectoryTarget } from "../../storage/backup/targets/directory-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { readManifest, sharedBordersOf } from "../../storage/leveldb/level-manifest.ts";

@@ -3,7 +3,7 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Client, credentials } from "@grpc/grpc-js";
-import { wrongSize } from "../../storage/backup/namespace-records.ts";
+import { wrongSize } from "../../storage/backup/records/namespace-records.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";

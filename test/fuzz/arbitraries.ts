@@ -1,5 +1,5 @@
 import fc from "fast-check";
-import type { Frame } from "../../cluster/multiraft/transport.ts";
+import type { Frame } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { Configuration } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import { Generation } from "../../storage/disk/keys.ts";

@@ -4,7 +4,7 @@ import type {
   HelloRequest,
   HelloResponse,
   SnapshotHeader,
-} from "../../cluster/multiraft/transport.ts";
+} from "../../cluster/multiraft/interfaces/transport.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../cluster/raft/membership.ts";
 import { decodeFrame, encodeClose, encodeFrame } from "../../cluster/transport/frame-codec.ts";
 import {

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CatchUp, isOverfed } from "../../cluster/multiraft/long-log/catch-up.ts";
-import { emptyShard, type MultiRaftOptions } from "../../cluster/multiraft/options.ts";
-import type { Replica } from "../../cluster/multiraft/replica.ts";
+import { emptyShard, type MultiRaftOptions } from "../../cluster/multiraft/interfaces/options.ts";
+import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { AppendEntries } from "../../cluster/raft/message.ts";
 import { Raft } from "../../cluster/raft/raft.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";

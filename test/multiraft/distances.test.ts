@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Distances } from "../../cluster/multiraft/distances.ts";
+import { Distances } from "../../cluster/multiraft/peers/distances.ts";
 import { NodeId } from "../../cluster/types.ts";
 
 const peer = NodeId("n2");

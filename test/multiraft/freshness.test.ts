@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Frame } from "../../cluster/multiraft/transport.ts";
+import type { Frame } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { Message } from "../../cluster/raft/message.ts";
 import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import { LoneGroups, n1, n2, votersOf } from "../server/lone-groups.ts";

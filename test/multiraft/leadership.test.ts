@@ -1,10 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import {
-  type LedGroup,
-  type LeaderLoad,
-  planLeaderships,
-} from "../../cluster/multiraft/leadership.ts";
+import { type LedGroup, planLeaderships } from "../../cluster/multiraft/leadership/plan.ts";
+import type { LeaderLoad } from "../../cluster/multiraft/interfaces/load.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 
 const [n1, n2, n3] = [NodeId("n1"), NodeId("n2"), NodeId("n3")];

@@ -1,9 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { MultiRaftLimits } from "../../cluster/multiraft/options.ts";
-import { Replica } from "../../cluster/multiraft/replica.ts";
-import type { SnapshotWriter, StateMachine } from "../../cluster/multiraft/state-machine.ts";
-import type { TurnBatch } from "../../cluster/multiraft/store.ts";
+import type { MultiRaftLimits } from "../../cluster/multiraft/interfaces/options.ts";
+import { Replica } from "../../cluster/multiraft/replica/replica.ts";
+import type {
+  SnapshotWriter,
+  StateMachine,
+} from "../../cluster/multiraft/interfaces/state-machine.ts";
+import type { TurnBatch } from "../../cluster/multiraft/interfaces/store.ts";
 import type { InstallSnapshot } from "../../cluster/raft/message.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import { smallOptions } from "../raft/options.ts";

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Heartbeats } from "../../cluster/multiraft/heartbeats.ts";
-import { Outbox } from "../../cluster/multiraft/outbox.ts";
-import { Peers } from "../../cluster/multiraft/peers.ts";
+import { Heartbeats } from "../../cluster/multiraft/peers/heartbeats.ts";
+import { Outbox } from "../../cluster/multiraft/turn/outbox.ts";
+import { Peers } from "../../cluster/multiraft/peers/peers.ts";
 import { NodeId } from "../../cluster/types.ts";
 
 test("the distance of a node is its shortest round trip, and only connected nodes count", () => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { Proposals, type ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
-import { TurnShare } from "../../cluster/multiraft/turn-limits.ts";
+import { Proposals, type ProposalOutcome } from "../../cluster/multiraft/replica/proposals.ts";
+import { TurnShare } from "../../cluster/multiraft/replica/turn-limits.ts";
 import { type Entry, LogIndex, Term } from "../../cluster/types.ts";
 
 const limits = {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { Reads } from "../../cluster/multiraft/reads.ts";
+import { Reads } from "../../cluster/multiraft/replica/reads.ts";
 import { LogIndex } from "../../cluster/types.ts";
 
 describe("Reads", () => {

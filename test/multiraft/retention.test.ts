@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LogRetention } from "../../cluster/multiraft/retention.ts";
+import { LogRetention } from "../../cluster/multiraft/replica/retention.ts";
 import { LogIndex, Term } from "../../cluster/types.ts";
 
 function apply(retention: LogRetention, index: number, bytes: number): void {

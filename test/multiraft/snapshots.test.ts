@@ -1,8 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { MultiRaftEvents, MultiRaftLimits } from "../../cluster/multiraft/options.ts";
-import type { Replica } from "../../cluster/multiraft/replica.ts";
-import { LogRetention } from "../../cluster/multiraft/retention.ts";
+import type { MultiRaftEvents } from "../../cluster/multiraft/interfaces/events.ts";
+import type { MultiRaftLimits } from "../../cluster/multiraft/interfaces/options.ts";
+import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
+import { LogRetention } from "../../cluster/multiraft/replica/retention.ts";
 import { CopyProgress } from "../../cluster/multiraft/snapshots/copy-progress.ts";
 import type { SnapshotHost } from "../../cluster/multiraft/snapshots/host.ts";
 import { LogHolds } from "../../cluster/multiraft/snapshots/log-holds.ts";
@@ -13,7 +14,7 @@ import {
 } from "../../cluster/multiraft/snapshots/pace.ts";
 import { Receptions } from "../../cluster/multiraft/snapshots/receptions.ts";
 import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
-import type { SnapshotHeader, Transport } from "../../cluster/multiraft/transport.ts";
+import type { SnapshotHeader, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ProgressStatus } from "../../cluster/raft/status.ts";
 import { LogIndex, metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import { n1, n2, n3, votersOf } from "../server/lone-groups.ts";

@@ -2,9 +2,9 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import {
   type Conclusion,
-  type StateDifference,
   StateComparison,
-} from "../../cluster/multiraft/state-comparison.ts";
+} from "../../cluster/multiraft/replica/state-comparison.ts";
+import type { StateDifference } from "../../cluster/multiraft/interfaces/events.ts";
 import { LogIndex, NodeId } from "../../cluster/types.ts";
 import { Prng } from "../support/prng.ts";
 import { seed as first } from "../support/seed.ts";

@@ -1,13 +1,12 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { bestSuccessor, isReadyToLead } from "../../cluster/multiraft/leadership/successors.ts";
+import { nextConfiguration } from "../../cluster/multiraft/members/next-configuration.ts";
 import {
-  bestSuccessor,
   electionDelay,
   electionOrder,
-  isReadyToLead,
-  nextConfiguration,
   roundTripTicks,
-} from "../../cluster/multiraft/supervisor.ts";
+} from "../../cluster/multiraft/leadership/elections.ts";
 import type { ProgressStatus, Status } from "../../cluster/raft/status.ts";
 import { LogIndex, NodeId, Term } from "../../cluster/types.ts";
 

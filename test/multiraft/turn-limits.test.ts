@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { ApplyPace, HeavyCommands } from "../../cluster/multiraft/turn-limits.ts";
+import { ApplyPace, HeavyCommands } from "../../cluster/multiraft/replica/turn-limits.ts";
 import { LogIndex, metaShard, ShardId, Term } from "../../cluster/types.ts";
 
 const MiB = 1024 * 1024;

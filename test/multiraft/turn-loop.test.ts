@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turnOfLoop } from "node:timers/promises";
-import type { LeaderLoad } from "../../cluster/multiraft/leadership.ts";
-import type { ProposalOutcome } from "../../cluster/multiraft/proposals.ts";
+import type { LeaderLoad } from "../../cluster/multiraft/interfaces/load.ts";
+import type { ProposalOutcome } from "../../cluster/multiraft/replica/proposals.ts";
 import { ShardId } from "../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { MemoryDatabase } from "../storage/memory-database.ts";

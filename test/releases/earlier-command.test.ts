@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { DirectoryTarget } from "../../storage/backup/directory-target.ts";
+import { DirectoryTarget } from "../../storage/backup/targets/directory-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import { writeBackup } from "../../storage/backup/write.ts";
 import { isDelayed } from "../../storage/commands/job-state.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { metaShard, ShardId } from "../../cluster/types.ts";
 import { AccessControl, hashOf, newToken } from "../../server/base/access/access-control.ts";
 import { RefusalWait } from "../../server/base/access/refusal-wait.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Flotilla } from "../../client/index.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
-import { encodeFailure } from "../../storage/backup/records.ts";
+import { encodeFailure } from "../../storage/backup/records/records.ts";
 import { startServer } from "./support.ts";
 
 test("a backup that fails after its first bytes sends the reason, and has no proper end", async (context) => {

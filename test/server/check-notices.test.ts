@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { HelloRequest } from "../../cluster/multiraft/transport.ts";
+import type { HelloRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../cluster/transport/grpc-transport.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import { Forwarder, type ForwardCall } from "../../server/routing/forwarder.ts";
 

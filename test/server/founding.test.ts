@@ -1,7 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
-import type { Hello, HelloRequest, HelloResponse } from "../../cluster/multiraft/transport.ts";
+import type {
+  Hello,
+  HelloRequest,
+  HelloResponse,
+} from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { type WayIn, Entrance } from "../../server/node/membership/entry.ts";
 import { Founding, mapOf } from "../../server/node/membership/founding.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
-import { isHeavy } from "../../cluster/multiraft/turn-limits.ts";
+import { isHeavy } from "../../cluster/multiraft/replica/turn-limits.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import type { CommandRequest } from "../../server/data/keyspace/operations.ts";
 import { weightOf } from "../../server/routing/write.ts";

@@ -4,7 +4,7 @@ import type { RequestListener } from "node:http";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { decodeJwt, SignJWT, UnsecuredJWT } from "jose";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { metaShard } from "../../cluster/types.ts";
 import { AuditLog } from "../../server/base/access/audit-log.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";

@@ -1,6 +1,6 @@
-import type { LeaderLoad } from "../../cluster/multiraft/leadership.ts";
-import type { HandOverReason } from "../../cluster/multiraft/options.ts";
-import type { Frame, Transport } from "../../cluster/multiraft/transport.ts";
+import type { LeaderLoad } from "../../cluster/multiraft/interfaces/load.ts";
+import type { HandOverReason } from "../../cluster/multiraft/interfaces/events.ts";
+import type { Frame, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { Message } from "../../cluster/raft/message.ts";
 import {
   type Configuration,

@@ -1,6 +1,6 @@
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Ring } from "../../cluster/sharding/ring.ts";
-import type { ForwardRequest } from "../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../cluster/multiraft/interfaces/transport.ts";
 import { type NodeId, ShardId } from "../../cluster/types.ts";
 import { Forwarder } from "../../server/routing/forwarder.ts";
 import { anyone } from "../../server/base/api/principal.ts";

@@ -1,6 +1,10 @@
 /** For each route that writes: how it is safe to repeat, and a scene that shows it. */
 import assert from "node:assert/strict";
-import { type BackupRecord, blockOf, standbyBackupId } from "../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  standbyBackupId,
+} from "../../storage/backup/records/records.ts";
 import { Revision } from "../../cluster/types.ts";
 import { until } from "../support/eventually.ts";
 import { type Document, operationsOf } from "./examples.ts";

@@ -134,7 +134,10 @@ test("a file that is missing, huge or no text is refused, but does not prevent t
 });
 
 test("a file may have each variable that tracing and the client for S3 name", async () => {
-  for (const file of ["server/base/tracing/tracing-settings.ts", "storage/backup/s3-client.ts"]) {
+  for (const file of [
+    "server/base/tracing/tracing-settings.ts",
+    "storage/backup/targets/s3-client.ts",
+  ]) {
     const source = await readFile(join(import.meta.dirname, "../..", file), "utf8");
     const names = source.match(/\b(AWS|OTEL)_\w+[A-Z\d]\b/g) ?? assert.fail(file);
     const missing = names.filter((name) => !libraryVariables.includes(name));

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
-import type { Hello, HelloResponse } from "../../cluster/multiraft/transport.ts";
+import type { Hello, HelloResponse } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import { Announcer } from "../../server/node/membership/announcer.ts";

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { openTarget } from "../../storage/backup/open-target.ts";
+import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { readBackup } from "../../storage/backup/read.ts";
 import type { KvRecord } from "../checkers/kv-model.ts";
 import type { Stage } from "./stage.ts";

@@ -1,4 +1,4 @@
-import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
+import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import { Revision } from "../../cluster/types.ts";
 import type { AppliedRecord } from "../../storage/log/applied-record.ts";

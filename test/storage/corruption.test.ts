@@ -7,8 +7,8 @@ import type { DataDirectoryOptions } from "../../storage/directory/directory-opt
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
 import { StoreFailure } from "../../storage/disk/failure.ts";
 import { DatabaseLogStore } from "../../storage/log/database-log-store.ts";
-import { unlessDamaged } from "../../cluster/multiraft/state/confined-damage.ts";
-import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
+import { unlessDamaged } from "../../cluster/multiraft/replica/confined-damage.ts";
+import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
 import { openRecord } from "../../storage/disk/checksum.ts";
 import type { Database } from "../../storage/disk/database.ts";
 import { stateKey, stateKeyTail, statePrefix } from "../../storage/disk/keys.ts";

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import fc from "fast-check";
-import { decodeBlock } from "../../storage/backup/records.ts";
-import { dataRecords } from "../../storage/backup/shard-records.ts";
+import { decodeBlock } from "../../storage/backup/records/records.ts";
+import { dataRecords } from "../../storage/backup/shards/shard-records.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";
 import { fuzzParameters } from "../support/seed.ts";
 

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { LogPart } from "../../cluster/multiraft/store.ts";
+import type { LogPart } from "../../cluster/multiraft/interfaces/store.ts";
 import type { Entry } from "../../cluster/types.ts";
 import { LogIndex, ShardId, Term } from "../../cluster/types.ts";
 import type { Database } from "../../storage/disk/database.ts";

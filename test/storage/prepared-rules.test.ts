@@ -1,7 +1,7 @@
 // A prepared part finishes as it was judged, whatever happens to its shard in between.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { DecidedWrites } from "../../storage/backup/decided-writes.ts";
+import { DecidedWrites } from "../../storage/backup/shards/decided-writes.ts";
 import { newJob } from "../../storage/commands/job-state.ts";
 import { recordAfterAll } from "../../storage/machine/keys/branch-plan.ts";
 import { decodeStoredRecord } from "../../storage/machine/keys/key-table.ts";

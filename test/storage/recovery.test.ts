@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
+import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
 import type { Entry } from "../../cluster/types.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { Database, KeyRange } from "../../storage/disk/database.ts";

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { Revision } from "../../cluster/types.ts";
-import { noRecords } from "../../storage/backup/counts.ts";
+import { noRecords } from "../../storage/backup/records/counts.ts";
 import {
   BackupAborted,
   type BackupRecord,
@@ -11,8 +11,8 @@ import {
   encodeFailure,
   RecordReader,
   RecordWriter,
-} from "../../storage/backup/records.ts";
-import { dataRecords, type ShardRecords } from "../../storage/backup/shard-records.ts";
+} from "../../storage/backup/records/records.ts";
+import { dataRecords, type ShardRecords } from "../../storage/backup/shards/shard-records.ts";
 import { pairsOf } from "../../storage/disk/database.ts";
 import { fuzzParameters } from "../support/seed.ts";
 import { bytes, make, plain, ShardHarness } from "../support/shard-harness.ts";

@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { basename, join } from "node:path";
 import type { TestContext } from "node:test";
 import { test } from "node:test";
-import type { RecoveredShard } from "../../cluster/multiraft/store.ts";
+import type { RecoveredShard } from "../../cluster/multiraft/interfaces/store.ts";
 import { LogIndex, NodeId, ShardId, Term } from "../../cluster/types.ts";
 import type { DataDirectoryOptions } from "../../storage/directory/directory-options.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";

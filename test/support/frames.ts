@@ -1,4 +1,4 @@
-import type { Frame, ShardMessage } from "../../cluster/multiraft/transport.ts";
+import type { Frame, ShardMessage } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { Message } from "../../cluster/raft/message.ts";
 import {
   LogIndex,

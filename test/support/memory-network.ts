@@ -1,5 +1,5 @@
 import { assert } from "../../cluster/assert.ts";
-import type { Frame } from "../../cluster/multiraft/transport.ts";
+import type { Frame } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { UnreachableEvidence } from "../../cluster/raft/ready.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import type { MemoryTransport } from "./memory-transport.ts";

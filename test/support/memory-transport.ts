@@ -9,8 +9,8 @@ import type {
   Start,
   Transport,
   TransportHandlers,
-} from "../../cluster/multiraft/transport.ts";
-import { ReceiverBusy } from "../../cluster/multiraft/transport.ts";
+} from "../../cluster/multiraft/interfaces/transport.ts";
+import { ReceiverBusy } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { UnreachableEvidence } from "../../cluster/raft/ready.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/transport/frame-codec.ts";

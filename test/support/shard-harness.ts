@@ -4,7 +4,7 @@ import {
   firstFeatureLevel,
   newestFeatureLevel,
 } from "../../cluster/feature-level.ts";
-import type { AppliedResult } from "../../cluster/multiraft/state-machine.ts";
+import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { Configuration, Entry, EntryType, LogIndex as Index } from "../../cluster/types.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.ts";
 import {

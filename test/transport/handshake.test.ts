@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Hello } from "../../cluster/multiraft/transport.ts";
+import type { Hello } from "../../cluster/multiraft/interfaces/transport.ts";
 import { outdated } from "../../cluster/transport/handshake.ts";
 
 test("a former old copy can return to a release that does not send its rewinds", () => {

@@ -9,7 +9,7 @@ import type {
   SnapshotHeader,
   Transport,
   TransportHandlers,
-} from "../../cluster/multiraft/transport.ts";
+} from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { numberedFrame, snapshotMetadata } from "../support/frames.ts";
 import { limits } from "../support/limits.ts";

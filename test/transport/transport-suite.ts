@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test, type TestContext } from "node:test";
 import { ReadableStream } from "node:stream/web";
 import { setImmediate } from "node:timers/promises";
-import type { Hello, SnapshotHeader } from "../../cluster/multiraft/transport.ts";
+import type { Hello, SnapshotHeader } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { emptyFrame, fullFrame, numberedFrame, snapshotMetadata } from "../support/frames.ts";
 import { limits } from "../support/limits.ts";

@@ -1,9 +1,9 @@
-import { ArchiveRefusal } from "../../../storage/backup/failure.ts";
-import { readKeyFile, type BackupKey } from "../../../storage/backup/encryption.ts";
+import { ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
+import { readKeyFile, type BackupKey } from "../../../storage/backup/files/encryption.ts";
 import { listFolder, shellWord, type ShowTarget } from "../../../storage/backup/hints.ts";
-import { mistakeIn, openTarget } from "../../../storage/backup/open-target.ts";
+import { mistakeIn, openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import { checkedPath } from "../base/descriptors.ts";
 import { exitCodes, refusal } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";

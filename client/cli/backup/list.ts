@@ -1,5 +1,5 @@
 import { basename } from "node:path";
-import { clusterCharacters } from "../../../storage/backup/chains.ts";
+import { clusterCharacters } from "../../../storage/backup/archive/chains.ts";
 import {
   contentHint,
   explainNoFolder,
@@ -10,7 +10,7 @@ import {
   type Inventory,
   type InventoryItem,
   takeInventory,
-} from "../../../storage/backup/inventory.ts";
+} from "../../../storage/backup/archive/inventory.ts";
 import { storedBackupsDocument } from "../../calls/admin/backups.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { type Input, UsageError } from "../base/input.ts";

@@ -1,6 +1,10 @@
 import { counted } from "../../../cluster/plural.ts";
-import { contentsOf, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import {
+  contentsOf,
+  storedBytesOf,
+  type Manifest,
+} from "../../../storage/backup/files/manifest.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Input } from "../base/input.ts";
 import { formatOf, print, printJson, sizeText, timeText } from "../base/output.ts";
 

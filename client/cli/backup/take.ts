@@ -1,11 +1,15 @@
 import { resolve } from "node:path";
 import { counted } from "../../../cluster/plural.ts";
-import { allKeysOf } from "../../../storage/backup/counts.ts";
-import { hasCode } from "../../../storage/backup/failure.ts";
-import { manifestFile, storedBytesOf, type Manifest } from "../../../storage/backup/manifest.ts";
+import { allKeysOf } from "../../../storage/backup/records/counts.ts";
+import { hasCode } from "../../../storage/backup/targets/backup-error.ts";
+import {
+  manifestFile,
+  storedBytesOf,
+  type Manifest,
+} from "../../../storage/backup/files/manifest.ts";
 import { acceptingLoss, partialManifestFile } from "../../../storage/backup/partial.ts";
-import { BackupAborted } from "../../../storage/backup/records.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import { BackupAborted } from "../../../storage/backup/records/records.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { FlotillaError } from "../../base/errors.ts";

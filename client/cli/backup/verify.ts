@@ -1,13 +1,13 @@
 import { basename } from "node:path";
 import { counted } from "../../../cluster/plural.ts";
-import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
 import {
   type Chain,
   chainIn,
   firstFilled,
   pageOf,
   readHead,
-} from "../../../storage/backup/chains.ts";
+} from "../../../storage/backup/archive/chains.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
   batchesOf,
@@ -15,10 +15,10 @@ import {
   numbersOf,
   outlineOf,
 } from "../../../storage/backup/continuous/read-segments.ts";
-import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
-import { type Manifest, storedBytesOf } from "../../../storage/backup/manifest.ts";
-import type { Target } from "../../../storage/backup/target.ts";
-import { lostStartOf } from "../../../storage/backup/timeline.ts";
+import { BackupError, hasCode } from "../../../storage/backup/targets/backup-error.ts";
+import { type Manifest, storedBytesOf } from "../../../storage/backup/files/manifest.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
+import { lostStartOf } from "../../../storage/backup/archive/timeline.ts";
 import type { Input } from "../base/input.ts";
 import { note, report } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";

@@ -11,9 +11,9 @@ import {
   periodsOf,
   type Stretch,
   takenAtMs,
-} from "../../../storage/backup/timeline.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError, hasCode } from "../../../storage/backup/failure.ts";
+} from "../../../storage/backup/archive/timeline.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import { BackupError, hasCode } from "../../../storage/backup/targets/backup-error.ts";
 import {
   type Archive,
   candidatesOf,
@@ -22,12 +22,12 @@ import {
   parentOf,
   revisionOf,
   surveyArchive,
-} from "../../../storage/backup/archive.ts";
+} from "../../../storage/backup/archive/archive.ts";
 import { segmentsOf } from "../../../storage/backup/continuous/open-segment.ts";
-import { openTarget } from "../../../storage/backup/open-target.ts";
+import { openTarget } from "../../../storage/backup/targets/open-target.ts";
 import { readBackup } from "../../../storage/backup/read.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { ChangeRecord } from "../../../storage/backup/segment-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import type { ChangeRecord } from "../../../storage/backup/records/segment-records.ts";
 import type { Entry } from "../../base/values.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { type Input, UsageError, keyArgument } from "../base/input.ts";

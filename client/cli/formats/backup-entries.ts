@@ -6,8 +6,8 @@ import {
   decodeRecordBatches,
   type GroupRecord,
   type KeyBackupRecord,
-} from "../../../storage/backup/records.ts";
-import { jobJson } from "../../../storage/backup/job-json.ts";
+} from "../../../storage/backup/records/records.ts";
+import { jobJson } from "../../../storage/backup/records/job-json.ts";
 import { Entry } from "../../base/values.ts";
 import { bytesType } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";

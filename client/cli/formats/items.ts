@@ -1,5 +1,10 @@
 /** The keys of a file, and the rules for their fields, which all formats share. */
-import { type JobJson, jobJson, jobJsonForm, jobOfJson } from "../../../storage/backup/job-json.ts";
+import {
+  type JobJson,
+  jobJson,
+  jobJsonForm,
+  jobOfJson,
+} from "../../../storage/backup/records/job-json.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import type { LargeValue } from "../../base/values.ts";
 import { Exit, exitCodes } from "../base/failure.ts";

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import type { KeyBackupRecord } from "../../../storage/backup/records.ts";
+import type { KeyBackupRecord } from "../../../storage/backup/records/records.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import type { Entry } from "../../base/values.ts";

@@ -9,7 +9,7 @@ import {
 } from "../../../cluster/daemon/service-manager.ts";
 import { handleSignals } from "../../../cluster/daemon/signals.ts";
 import { unknownVariables } from "../../../cluster/daemon/unknown-names.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
 import { describeFailure, Exit, exitCodes, isUnchanged } from "../base/failure.ts";

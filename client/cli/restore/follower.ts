@@ -1,7 +1,7 @@
 import { counted } from "../../../cluster/plural.ts";
 import type { Point } from "../../../storage/backup/continuous/points.ts";
-import { allKeysOf } from "../../../storage/backup/counts.ts";
-import { hasCode as hasFault } from "../../../storage/backup/failure.ts";
+import { allKeysOf } from "../../../storage/backup/records/counts.ts";
+import { hasCode as hasFault } from "../../../storage/backup/targets/backup-error.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";

@@ -1,6 +1,9 @@
-import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import { blockOf, RecordWriter } from "../../../storage/backup/records.ts";
-import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import type {
+  NamespaceHead,
+  NamespaceItem,
+} from "../../../storage/backup/records/namespace-records.ts";
+import { blockOf, RecordWriter } from "../../../storage/backup/records/records.ts";
+import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
 import { Divider, post } from "./requests.ts";

@@ -1,4 +1,4 @@
-import type { NamedSettings } from "../../../storage/backup/namespace-records.ts";
+import type { NamedSettings } from "../../../storage/backup/records/namespace-records.ts";
 import { quotaWords } from "../../../cluster/health/advice.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { NamespaceAdmin, type NamespaceInfo } from "../../calls/admin/namespaces.ts";

@@ -4,7 +4,7 @@ import {
   isNamespaceItem,
   type NamespaceHead,
   restoredRevision,
-} from "../../../storage/backup/namespace-records.ts";
+} from "../../../storage/backup/records/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { foreignAnswer } from "../../connection/failed-attempt.ts";

@@ -2,7 +2,7 @@ import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { HistoryChoice } from "../../../storage/backup/archive.ts";
+import type { HistoryChoice } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
@@ -10,12 +10,12 @@ import {
   surveyFor,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
-import { DirectoryTarget } from "../../../storage/backup/directory-target.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { BackupError, ArchiveRefusal } from "../../../storage/backup/failure.ts";
+import { DirectoryTarget } from "../../../storage/backup/targets/directory-target.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import { BackupError, ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
 import { explainNoFolder, listFolder } from "../../../storage/backup/hints.ts";
 import { type Backup, readBackup } from "../../../storage/backup/read.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { after } from "../../base/time.ts";
 import { momentText, parseMoment } from "../backup/moment.ts";

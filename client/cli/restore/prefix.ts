@@ -5,7 +5,7 @@ import {
   type BackupRecord,
   blockOf,
   type KeyBackupRecord,
-} from "../../../storage/backup/records.ts";
+} from "../../../storage/backup/records/records.ts";
 import { paths, pathWith } from "../../connection/http/wire.ts";
 import { advised } from "../base/advice.ts";
 import { Exit, exitCodes } from "../base/failure.ts";

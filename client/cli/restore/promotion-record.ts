@@ -5,7 +5,7 @@ import {
   readPromotionFiles,
   sourceIn,
   writePromotion,
-} from "../../../storage/backup/promotion-record.ts";
+} from "../../../storage/backup/archive/promotion-record.ts";
 import type { StandbySource } from "./standby-source.ts";
 import type { Standby } from "./standby-steps.ts";
 

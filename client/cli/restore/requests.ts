@@ -3,7 +3,7 @@ import {
   blockOf,
   decodeBlock,
   RecordWriter,
-} from "../../../storage/backup/records.ts";
+} from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import { FlotillaError } from "../../base/errors.ts";

@@ -1,10 +1,10 @@
 import type { ClusterBody } from "../../../cluster/health/cluster-body.ts";
-import { allKeysOf } from "../../../storage/backup/counts.ts";
+import { allKeysOf } from "../../../storage/backup/records/counts.ts";
 import { suggestions } from "../../../storage/backup/hints.ts";
-import { takeInventory } from "../../../storage/backup/inventory.ts";
-import { type Manifest, segmentVersion } from "../../../storage/backup/manifest.ts";
+import { takeInventory } from "../../../storage/backup/archive/inventory.ts";
+import { type Manifest, segmentVersion } from "../../../storage/backup/files/manifest.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { commandFor, openBackup, targetOf } from "../backup/arguments.ts";

@@ -1,4 +1,4 @@
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 
 /** Disk space of a row that no compression removes: its checksum, revisions and LevelDB's data. */
 const rowBytes = 24;

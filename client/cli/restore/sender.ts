@@ -1,12 +1,12 @@
 import { randomBytes } from "node:crypto";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { storedBytesOf } from "../../../storage/backup/manifest.ts";
+import { storedBytesOf } from "../../../storage/backup/files/manifest.ts";
 import {
   type BackupRecord,
   blockOf,
   type GroupRecord,
   RecordWriter,
-} from "../../../storage/backup/records.ts";
+} from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import type { Document } from "../../connection/http/wire.ts";
 import { startProgress } from "../base/progress.ts";

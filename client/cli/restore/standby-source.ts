@@ -6,14 +6,14 @@ import {
   refuseSeveral,
   succeeds,
   surveyArchive,
-} from "../../../storage/backup/archive.ts";
+} from "../../../storage/backup/archive/archive.ts";
 import {
   type Chain,
   chainIn,
   readSign,
   segmentManifest,
   segmentTarget,
-} from "../../../storage/backup/chains.ts";
+} from "../../../storage/backup/archive/chains.ts";
 import { nextStep, type Step } from "../../../storage/backup/continuous/next-step.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
@@ -26,13 +26,17 @@ import {
   checkSuccessor,
   outlineOf,
 } from "../../../storage/backup/continuous/read-segments.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { ArchiveRefusal, BackupError, hasCode } from "../../../storage/backup/failure.ts";
-import { slackMs } from "../../../storage/backup/lineage.ts";
-import type { Manifest } from "../../../storage/backup/manifest.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import {
+  ArchiveRefusal,
+  BackupError,
+  hasCode,
+} from "../../../storage/backup/targets/backup-error.ts";
+import { slackMs } from "../../../storage/backup/files/lineage.ts";
+import type { Manifest } from "../../../storage/backup/files/manifest.ts";
 import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/backup/read.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import { Exit, exitCodes, refusal } from "../base/failure.ts";
 import { type Change, changeOfSegments, outlineAfter } from "./standby-changes.ts";
 import { type Closing, isWhole, type Place, type Standby } from "./standby-steps.ts";

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
-import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records.ts";
+import { isNamespaceItem } from "../../../storage/backup/records/namespace-records.ts";
+import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { NamespaceAdmin } from "../../calls/admin/namespaces.ts";

@@ -1,8 +1,8 @@
 import { resolve } from "node:path";
 import { isManaged } from "../../../cluster/daemon/service-manager.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { openTarget, parseTarget } from "../../../storage/backup/open-target.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import { openTarget, parseTarget } from "../../../storage/backup/targets/open-target.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { sleep } from "../../base/time.ts";

@@ -1,6 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import { openTarget } from "../../../storage/backup/open-target.ts";
-import { promotionDigest } from "../../../storage/backup/chains.ts";
+import { openTarget } from "../../../storage/backup/targets/open-target.ts";
+import { promotionDigest } from "../../../storage/backup/archive/chains.ts";
 import { type Caller, callJson } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";

@@ -1,4 +1,4 @@
-import { chainName } from "../../../storage/backup/chains.ts";
+import { chainName } from "../../../storage/backup/archive/chains.ts";
 import { describeFailure, Exit, refusal } from "../base/failure.ts";
 import { roles } from "./follower-states.ts";
 import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-steps.ts";

@@ -1,9 +1,13 @@
 import { hash, randomBytes } from "node:crypto";
 import { counted } from "../../../cluster/plural.ts";
-import { contentsOf, storedBytesOf } from "../../../storage/backup/manifest.ts";
-import { isNamespaceItem } from "../../../storage/backup/namespace-records.ts";
+import { contentsOf, storedBytesOf } from "../../../storage/backup/files/manifest.ts";
+import { isNamespaceItem } from "../../../storage/backup/records/namespace-records.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  decodeBlock,
+} from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { FlotillaError } from "../../base/errors.ts";

@@ -2,12 +2,11 @@ import { asError } from "../../errors.ts";
 import type { AppendEntries } from "../../raft/message.ts";
 import type { Raft } from "../../raft/raft.ts";
 import type { WantedEntries } from "../../raft/ready.ts";
-import type { Entry, NodeId } from "../../types.ts";
-import { LogIndex, metaShard } from "../../types.ts";
-import type { MultiRaftOptions } from "../options.ts";
-import type { Replica } from "../replica.ts";
+import { type Entry, type NodeId, LogIndex, metaShard } from "../../types.ts";
+import type { LongLog } from "../interfaces/long-log.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { Replica } from "../replica/replica.ts";
 import { catchUpGain, pauseAfterChunk } from "../snapshots/pace.ts";
-import type { LongLog } from "./long-log.ts";
 
 /** Size of the entries that one round reads and sends, for all shards together. */
 const roundBytes = 2 * 1024 * 1024;

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../types.ts";
-import type { MultiRaftOptions } from "../options.ts";
-import type { Replica } from "../replica.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { Replica } from "../replica/replica.ts";
 
 /** While no member needs the long log, an entry stays in it for one to two periods. */
 const periodMs = 20_000;

@@ -1,7 +1,7 @@
 import { LogIndex } from "../../types.ts";
-import type { MultiRaftOptions } from "../options.ts";
-import type { Replica } from "../replica.ts";
-import { segmentTurns } from "../store.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
+import { segmentTurns } from "../interfaces/store.ts";
+import type { Replica } from "../replica/replica.ts";
 
 /** Time with few writes after which the logs are trimmed: usually, and on a nearly full disk. */
 const quietMs = { ok: 10_000, low: 2000 };

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../types.ts";
-import type { Replica } from "../replica.ts";
+import type { Replica } from "../replica/replica.ts";
 
 /** Time for which a copy counts as progressing after its last chunk. */
 const recentMs = 10_000;

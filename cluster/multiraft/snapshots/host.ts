@@ -1,8 +1,9 @@
 import type { NodeId, ShardId } from "../../types.ts";
-import type { LeaderLoad } from "../leadership.ts";
-import type { MultiRaftEvents, MultiRaftLimits, SnapshotTransfer, SpaceState } from "../options.ts";
-import type { Replica } from "../replica.ts";
-import type { Transport } from "../transport.ts";
+import type { MultiRaftEvents, SnapshotTransfer } from "../interfaces/events.ts";
+import type { LeaderLoad } from "../interfaces/load.ts";
+import type { MultiRaftLimits, SpaceState } from "../interfaces/options.ts";
+import type { Transport } from "../interfaces/transport.ts";
+import type { Replica } from "../replica/replica.ts";
 
 /** Dependencies of `Snapshots`. */
 export interface SnapshotHost {

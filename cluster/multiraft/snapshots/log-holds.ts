@@ -1,6 +1,6 @@
 import type { LogIndex, NodeId, ShardId } from "../../types.ts";
-import type { Replica } from "../replica.ts";
-import type { LogHold } from "../retention.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { LogHold } from "../replica/retention.ts";
 
 /** Maximum size of all held entries of a node, relative to the size that it always keeps. */
 const heldRatio = 8;

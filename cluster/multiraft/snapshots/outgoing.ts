@@ -1,7 +1,7 @@
 import type { NodeId } from "../../types.ts";
-import type { Replica } from "../replica.ts";
-import type { SnapshotReader } from "../state-machine.ts";
-import type { SnapshotHeader } from "../transport.ts";
+import type { SnapshotReader } from "../interfaces/state-machine.ts";
+import type { SnapshotHeader } from "../interfaces/transport.ts";
+import type { Replica } from "../replica/replica.ts";
 import type { CopyProgress } from "./copy-progress.ts";
 import type { SnapshotHost } from "./host.ts";
 import { resumeMs } from "./interrupted.ts";

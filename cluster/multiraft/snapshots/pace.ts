@@ -1,6 +1,6 @@
 import type { Status } from "../../raft/status.ts";
 import type { NodeId } from "../../types.ts";
-import type { LeaderLoad } from "../leadership.ts";
+import type { LeaderLoad } from "../interfaces/load.ts";
 
 /** Utilization of the event loop from which transfers slow down, and at which they are slowest. */
 const eventLoops = { calm: 0.5, busy: 0.85 };

@@ -1,10 +1,9 @@
 import { asError } from "../../errors.ts";
-import type { NodeId, ShardId } from "../../types.ts";
-import { metaShard, Term } from "../../types.ts";
-import { isOfOlderEra, leaveOlderEra } from "../eras.ts";
-import type { Replica } from "../replica.ts";
-import type { SnapshotWriter } from "../state-machine.ts";
-import { ReceiverBusy, type SnapshotHeader } from "../transport.ts";
+import { type NodeId, type ShardId, metaShard, Term } from "../../types.ts";
+import type { SnapshotWriter } from "../interfaces/state-machine.ts";
+import { ReceiverBusy, type SnapshotHeader } from "../interfaces/transport.ts";
+import { isOfOlderEra, leaveOlderEra } from "../replica/eras.ts";
+import type { Replica } from "../replica/replica.ts";
 import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
 import { Interrupted, resumeMs } from "./interrupted.ts";
 

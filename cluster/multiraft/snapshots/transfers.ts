@@ -1,9 +1,8 @@
 import { asError } from "../../errors.ts";
 import { hasFeature } from "../../feature-level.ts";
-import type { NodeId, ShardId } from "../../types.ts";
-import { metaShard } from "../../types.ts";
-import type { Replica } from "../replica.ts";
-import type { SnapshotHeader } from "../transport.ts";
+import { type NodeId, type ShardId, metaShard } from "../../types.ts";
+import type { SnapshotHeader } from "../interfaces/transport.ts";
+import type { Replica } from "../replica/replica.ts";
 import { CopyProgress } from "./copy-progress.ts";
 import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
 import { Interrupted } from "./interrupted.ts";

@@ -7,7 +7,7 @@ import { fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import type { Frame, Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Frame, Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { decodeFrame, encodeFrame } from "../../../cluster/transport/frame-codec.ts";
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
 import { LogIndex, NodeId, Revision, ShardId, Term } from "../../../cluster/types.ts";

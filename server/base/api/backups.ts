@@ -1,4 +1,4 @@
-import type { Inventory } from "../../../storage/backup/inventory.ts";
+import type { Inventory } from "../../../storage/backup/archive/inventory.ts";
 import type {
   BackupAttempt,
   BackupFailure,

@@ -99,9 +99,9 @@ export interface ClusterOperations {
 /** Reads the whole cluster as it is at one moment. */
 export interface BackupSource {
   /**
-   * Yields a backup as blocks of encoded records (storage/backup/records.ts), as fast as the caller
-   * takes them. The moment is fixed before the first block. Throws a `ServiceError`, or the reason
-   * of `signal`.
+   * Yields a backup as blocks of encoded records (storage/backup/records/records.ts), as fast as
+   * the caller takes them. The moment is fixed before the first block. Throws a `ServiceError`, or
+   * the reason of `signal`.
    */
   take(signal: AbortSignal): AsyncIterable<Uint8Array>;
 }

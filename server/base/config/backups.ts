@@ -1,8 +1,8 @@
 import { resolve, sep } from "node:path";
 import type { ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
-import { mistakeIn, parseTarget } from "../../../storage/backup/open-target.ts";
-import { unfitForChains } from "../../../storage/backup/target.ts";
+import { mistakeIn, parseTarget } from "../../../storage/backup/targets/open-target.ts";
+import { unfitForChains } from "../../../storage/backup/targets/target.ts";
 import {
   bytes,
   duration,

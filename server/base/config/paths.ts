@@ -1,7 +1,7 @@
 import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { codeOf } from "../../../cluster/errors.ts";
-import { mistakeIn } from "../../../storage/backup/open-target.ts";
+import { mistakeIn } from "../../../storage/backup/targets/open-target.ts";
 import { flagOf, variableOf } from "./setting-kinds.ts";
 
 /** The files that a node reads only at its start. */

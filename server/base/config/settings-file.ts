@@ -3,7 +3,7 @@ import { dirname, isAbsolute, resolve } from "node:path";
 import tls from "node:tls";
 import { clientVariables, nearestVariable } from "../../../cluster/daemon/unknown-names.ts";
 import { messageOf } from "../../../cluster/errors.ts";
-import { mistakeIn } from "../../../storage/backup/open-target.ts";
+import { mistakeIn } from "../../../storage/backup/targets/open-target.ts";
 import { decodeText } from "../runtime/text-file.ts";
 import { mistakeInPath } from "./paths.ts";
 import { type Setting, type SettingsTable, variableOf } from "./setting-kinds.ts";

@@ -1,4 +1,4 @@
-import type { SpaceState } from "../../../cluster/multiraft/options.ts";
+import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.ts";
 import type { DiskSize, DiskSpace } from "../../../storage/directory/disk-space.ts";
 import type { Log } from "./log.ts";
 

@@ -1,5 +1,5 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { ForwardRequest } from "../../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Span, SpanKind, Tracer } from "./tracing.ts";
 

@@ -3,14 +3,14 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
 import { Revision } from "../../../cluster/types.ts";
-import { allKeysOf, noRecords, sumOf } from "../../../storage/backup/counts.ts";
+import { allKeysOf, noRecords, sumOf } from "../../../storage/backup/records/counts.ts";
 import {
   type BackupRecord,
   blockOf,
   encodeFailure,
   isFailure,
   lengthBytes,
-} from "../../../storage/backup/records.ts";
+} from "../../../storage/backup/records/records.ts";
 import { restoredRevisionOf } from "../../../storage/commands/restore-commands.ts";
 import { backupUnreadMs } from "../../base/api/backups.ts";
 import { notStarted, ServiceError } from "../../base/api/errors.ts";

@@ -1,11 +1,11 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { RecordBlock } from "../../../storage/backup/shard-records.ts";
+import type { RecordBlock } from "../../../storage/backup/shards/shard-records.ts";
 import { pause, type Timer } from "../../base/runtime/timers.ts";
 import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
 import { chunksLost, errorOf, isChunkLoss, Unreadable } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
-import { noRecords } from "../../../storage/backup/counts.ts";
-import { blockOf, encodeFailure, frameBytesAt } from "../../../storage/backup/records.ts";
+import { noRecords } from "../../../storage/backup/records/counts.ts";
+import { blockOf, encodeFailure, frameBytesAt } from "../../../storage/backup/records/records.ts";
 import { chunkKeyOf, type ChunkName } from "../../../storage/commands/large-commands.ts";
 import { chunksOf } from "../../../storage/commands/manifest.ts";
 

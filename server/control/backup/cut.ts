@@ -1,7 +1,7 @@
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { ShardCut } from "../../../storage/backup/begin-record.ts";
+import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
 import type { Decision } from "../../../storage/transactions/rows.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";

@@ -1,17 +1,17 @@
 import { isDeepStrictEqual } from "node:util";
 import { assert } from "../../../cluster/assert.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import { isUnanswered } from "../../../cluster/multiraft/state/wrong-rows.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import { isUnanswered } from "../../../cluster/multiraft/digests/wrong-rows.ts";
 import type { ShardId, Term } from "../../../cluster/types.ts";
-import type { ShardCut } from "../../../storage/backup/begin-record.ts";
+import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
 import {
   accessRecords,
   dataRecords,
   namespaceRecords,
   type RecordBlock,
   type ShardRecords,
-} from "../../../storage/backup/shard-records.ts";
+} from "../../../storage/backup/shards/shard-records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { Commit } from "../../../storage/commands/step-commands.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";

@@ -1,6 +1,6 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { ShardCut } from "../../../storage/backup/begin-record.ts";
+import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { Timer, Timers } from "../../base/runtime/timers.ts";
 import { HeldShard } from "./held-shard.ts";

@@ -1,10 +1,13 @@
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { ShardId } from "../../../cluster/types.ts";
-import { countFields } from "../../../storage/backup/counts.ts";
-import { type NamedSettings, settingsFields } from "../../../storage/backup/namespace-records.ts";
-import { type ShardCut, shardCutField } from "../../../storage/backup/begin-record.ts";
-import { uploadFields } from "../../../storage/backup/records.ts";
-import type { RecordBlock } from "../../../storage/backup/shard-records.ts";
+import { countFields } from "../../../storage/backup/records/counts.ts";
+import {
+  type NamedSettings,
+  settingsFields,
+} from "../../../storage/backup/records/namespace-records.ts";
+import { type ShardCut, shardCutField } from "../../../storage/backup/records/begin-record.ts";
+import { uploadFields } from "../../../storage/backup/records/records.ts";
+import type { RecordBlock } from "../../../storage/backup/shards/shard-records.ts";
 import * as field from "../../../storage/codec/fields.ts";
 import { type Decision, decisionField } from "../../../storage/transactions/rows.ts";
 

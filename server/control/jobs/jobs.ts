@@ -1,4 +1,4 @@
-import type { HelloRequest } from "../../../cluster/multiraft/transport.ts";
+import type { HelloRequest } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ArcMove } from "../../../cluster/sharding/arcs.ts";
 import { deletedIn } from "../../../cluster/sharding/shard-changes.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";

@@ -1,5 +1,5 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";

@@ -1,4 +1,4 @@
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 
 /** The dependencies of `ShardCosts`. */

@@ -1,4 +1,4 @@
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Recovery } from "../../../storage/commands/recovery.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";

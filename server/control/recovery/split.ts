@@ -1,4 +1,4 @@
-import type { Hello, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type { Hello, HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { bannedId, isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";

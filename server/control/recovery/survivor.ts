@@ -1,6 +1,6 @@
 import { featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";

@@ -1,4 +1,4 @@
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import {
   awaitsRestore,
   isRestoring,

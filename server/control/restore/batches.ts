@@ -5,8 +5,8 @@ import type {
   BackupRecord,
   GroupRecord,
   KeyBackupRecord,
-} from "../../../storage/backup/records.ts";
-import { lockOfAnswer, type StampedLock } from "../../../storage/backup/lock-records.ts";
+} from "../../../storage/backup/records/records.ts";
+import { lockOfAnswer, type StampedLock } from "../../../storage/backup/records/lock-records.ts";
 import { CodecError } from "../../../storage/codec/wire-codec.ts";
 import { type CommandResult, groupTtlMs } from "../../../storage/commands/commands.ts";
 import { lockValueBytesMax } from "../../../storage/commands/lock-commands.ts";
@@ -35,8 +35,8 @@ import {
   uploadIdLength,
   withManifest,
 } from "../../../storage/commands/manifest.ts";
-import type { ChunkRecord, UploadRecord } from "../../../storage/backup/large-records.ts";
-import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import type { ChunkRecord, UploadRecord } from "../../../storage/backup/records/large-records.ts";
+import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import {
   delayMsMax,
   featureOfJob,

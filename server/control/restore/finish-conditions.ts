@@ -1,4 +1,4 @@
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreRequest } from "../../base/api/restores.ts";

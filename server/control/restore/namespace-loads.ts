@@ -5,9 +5,9 @@ import {
   type NamespaceHead,
   type NamespaceItem,
   wrongSize,
-} from "../../../storage/backup/namespace-records.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+} from "../../../storage/backup/records/namespace-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import type { FencedStep } from "../../../storage/namespace/messages.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
 import { malformed } from "./batches.ts";

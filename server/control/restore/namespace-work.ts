@@ -1,9 +1,12 @@
 import { jumped } from "../../../cluster/jumps.ts";
 import type { NamespaceShardRecord } from "../../../cluster/sharding/namespace-changes.ts";
 import { recoveryJump, type ShardId } from "../../../cluster/types.ts";
-import { digestOfRecord } from "../../../storage/backup/digests.ts";
-import { type NamespaceHead, restoredRevision } from "../../../storage/backup/namespace-records.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { digestOfRecord } from "../../../storage/backup/records/digests.ts";
+import {
+  type NamespaceHead,
+  restoredRevision,
+} from "../../../storage/backup/records/namespace-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import {
   namespaceLimits,

@@ -1,7 +1,7 @@
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumpMin } from "../../../cluster/jumps.ts";
 import { Revision } from "../../../cluster/types.ts";
-import { standbyBackupId } from "../../../storage/backup/records.ts";
+import { standbyBackupId } from "../../../storage/backup/records/records.ts";
 import {
   hasRecords,
   isRestoring,

@@ -1,6 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { counted } from "../../../cluster/plural.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { latin1Of, startsWith } from "../../../storage/disk/key-ranges.ts";
 import type { AuditLog } from "../../base/access/audit-log.ts";

@@ -1,5 +1,5 @@
 import type { ShardId } from "../../../cluster/types.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import type {
   ClosureRequest,

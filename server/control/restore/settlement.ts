@@ -4,7 +4,7 @@ import { cutOff, isActive, isRingJob, type ClusterJob } from "../../../cluster/s
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
-import { decodeBlock } from "../../../storage/backup/records.ts";
+import { decodeBlock } from "../../../storage/backup/records/records.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery } from "../../../storage/commands/recovery.ts";
 import {

@@ -1,6 +1,6 @@
 import type { ShardId } from "../../../cluster/types.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
-import type { DropRecord } from "../../../storage/backup/segment-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import type { Command, CommandResult } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import {

@@ -1,5 +1,9 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
-import { type BackupRecord, blockOf, decodeBlock } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  decodeBlock,
+} from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {

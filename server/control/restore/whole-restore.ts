@@ -1,7 +1,11 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
 import { revisionOfClock } from "../../../cluster/jumps.ts";
-import { type BackupRecord, blockOf, standbyBackupId } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  standbyBackupId,
+} from "../../../storage/backup/records/records.ts";
 import {
   hasRecords,
   isPromoted,

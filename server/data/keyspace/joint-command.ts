@@ -1,5 +1,5 @@
 import { assert } from "../../../cluster/assert.ts";
-import { lightBytesMax } from "../../../cluster/multiraft/turn-limits.ts";
+import { lightBytesMax } from "../../../cluster/multiraft/replica/turn-limits.ts";
 import { batchReadBytesMax, isBatched } from "../../../storage/commands/batch-command.ts";
 import type {
   BatchedWrite,

@@ -1,5 +1,5 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
-import type { AppliedResult } from "../../../cluster/multiraft/state-machine.ts";
+import type { AppliedResult } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { encodeWithSingleCopy } from "../../../storage/codec/single-copy.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";

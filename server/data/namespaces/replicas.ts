@@ -1,4 +1,4 @@
-import type { ForwardRequest } from "../../../cluster/multiraft/transport.ts";
+import type { ForwardRequest } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import {

@@ -4,7 +4,7 @@ import {
   firstFeatureLevel,
   hasFeature,
 } from "../../../cluster/feature-level.ts";
-import type { PeerStatus } from "../../../cluster/multiraft/transport.ts";
+import type { PeerStatus } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type {
   ArchiverRecord,
   ClusterMap,

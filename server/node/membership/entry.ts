@@ -1,6 +1,10 @@
 import { messageOf } from "../../../cluster/errors.ts";
 import { firstFeatureLevel } from "../../../cluster/feature-level.ts";
-import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type {
+  Hello,
+  HelloRequest,
+  HelloResponse,
+} from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Log } from "../../base/runtime/log.ts";

@@ -3,7 +3,7 @@ import type {
   Hello,
   HelloResponse,
   FoundingProposal,
-} from "../../../cluster/multiraft/transport.ts";
+} from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { foundingMap } from "../../../cluster/sharding/map-change.ts";

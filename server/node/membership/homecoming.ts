@@ -1,5 +1,5 @@
 import { clockOfNamespace } from "../../../cluster/jumps.ts";
-import type { Hello, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type { Hello, HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { CopyDecision } from "../../../storage/directory/watermarks.ts";

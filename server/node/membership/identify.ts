@@ -2,7 +2,7 @@ import type { LiveCertificate } from "../../../cluster/transport/certificate.ts"
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
 import { type PeerCredentials, peerCredentials } from "../../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
-import type { Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import {
   createUnnamed,
   nameDirectory,

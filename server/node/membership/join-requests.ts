@@ -1,4 +1,4 @@
-import type { HelloRequest } from "../../../cluster/multiraft/transport.ts";
+import type { HelloRequest } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";

@@ -1,5 +1,5 @@
 import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
-import type { Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { roleOf } from "../../../cluster/sharding/readers.ts";
 

@@ -1,4 +1,8 @@
-import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type {
+  Hello,
+  HelloRequest,
+  HelloResponse,
+} from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";

@@ -1,4 +1,8 @@
-import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type {
+  Hello,
+  HelloRequest,
+  HelloResponse,
+} from "../../../cluster/multiraft/interfaces/transport.ts";
 import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { encodeMap } from "../../../cluster/sharding/map-json.ts";

@@ -1,5 +1,9 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import type { Hello, HelloRequest, HelloResponse } from "../../../cluster/multiraft/transport.ts";
+import type {
+  Hello,
+  HelloRequest,
+  HelloResponse,
+} from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { readerObjection } from "./level-check.ts";

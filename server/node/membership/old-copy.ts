@@ -1,5 +1,5 @@
 import { featureLevels } from "../../../cluster/feature-level.ts";
-import type { Watermark, Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Watermark, Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { CopyDecision, Starts } from "../../../storage/directory/watermarks.ts";

@@ -1,4 +1,4 @@
-import type { Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../../cluster/transport/grpc-transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";

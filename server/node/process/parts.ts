@@ -1,5 +1,5 @@
 import type { PeerCredentials } from "../../../cluster/transport/credentials.ts";
-import { hasCode } from "../../../storage/backup/failure.ts";
+import { hasCode } from "../../../storage/backup/targets/backup-error.ts";
 import { DataDirectory } from "../../../storage/directory/data-directory.ts";
 import type { DataDirectoryOptions } from "../../../storage/directory/directory-options.ts";
 import type { CheckProgress } from "../../../storage/leveldb/store-check.ts";

@@ -4,7 +4,7 @@ import { access, appendFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { ClusterSecret } from "../../../cluster/transport/cluster-secret.ts";
-import { readKeyFile } from "../../../storage/backup/encryption.ts";
+import { readKeyFile } from "../../../storage/backup/files/encryption.ts";
 import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import { openCertificates, uncertifiedProcesses } from "../../base/config/certificates.ts";
 import { type Config, type ConfigReading, settingsTable } from "../../base/config/config.ts";

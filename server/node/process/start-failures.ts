@@ -10,7 +10,7 @@ import {
 } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { codeOf } from "../../../cluster/errors.ts";
-import { parseTarget } from "../../../storage/backup/open-target.ts";
+import { parseTarget } from "../../../storage/backup/targets/open-target.ts";
 import { StoreFailure, type StoreFailureCode } from "../../../storage/disk/failure.ts";
 import type { Config } from "../../base/config/config.ts";
 import { labelOf, WrongSetting } from "../../base/config/paths.ts";

@@ -1,5 +1,5 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { savePeers } from "../../../storage/directory/peers-file.ts";

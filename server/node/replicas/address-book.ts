@@ -1,4 +1,4 @@
-import type { Peer } from "../../../cluster/multiraft/transport.ts";
+import type { Peer } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 

@@ -1,5 +1,5 @@
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { RecoveredShard } from "../../../cluster/multiraft/store.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { RecoveredShard } from "../../../cluster/multiraft/interfaces/store.ts";
 import type { KeyRange } from "../../../storage/disk/database.ts";
 import { recordKind, shardRange } from "../../../storage/disk/keys.ts";
 import { overlaps } from "../../../storage/disk/lost-ranges.ts";

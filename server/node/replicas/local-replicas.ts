@@ -1,20 +1,20 @@
 import { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
+import type { MultiRaftEvents } from "../../../cluster/multiraft/interfaces/events.ts";
 import type {
-  MultiRaftEvents,
   MultiRaftLimits,
   MultiRaftOptions,
   Raise,
-} from "../../../cluster/multiraft/options.ts";
-import type { StateMachine } from "../../../cluster/multiraft/state-machine.ts";
-import type { TermStore } from "../../../cluster/multiraft/term-history.ts";
-import type { Transport } from "../../../cluster/multiraft/transport.ts";
+} from "../../../cluster/multiraft/interfaces/options.ts";
+import type { StateMachine } from "../../../cluster/multiraft/interfaces/state-machine.ts";
+import type { TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
+import type { Transport } from "../../../cluster/multiraft/interfaces/transport.ts";
 import {
   type FeatureLevel,
   firstFeatureLevel,
   hasFeature,
 } from "../../../cluster/feature-level.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { ClusterMap, ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
@@ -36,7 +36,6 @@ import type { Config } from "../../base/config/config.ts";
 import type { Shortage } from "../../routing/failures.ts";
 import type { Replicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
-import type { ArchiverRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { archiverOf } from "../../base/config/backups.ts";
 import { FeedStamps } from "./feed-stamps.ts";
 import { raiseOf } from "./raise.ts";

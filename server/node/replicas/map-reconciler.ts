@@ -1,5 +1,5 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { DesiredReplicas } from "../../../cluster/multiraft/options.ts";
+import type { DesiredReplicas } from "../../../cluster/multiraft/interfaces/desired-replicas.ts";
 import type { ClusterMap, ShardRecord } from "../../../cluster/sharding/cluster-map.ts";
 import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";

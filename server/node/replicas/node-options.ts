@@ -1,6 +1,7 @@
-import type { MultiRaftEvents, SpaceState } from "../../../cluster/multiraft/options.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { Transport } from "../../../cluster/multiraft/transport.ts";
+import type { MultiRaftEvents } from "../../../cluster/multiraft/interfaces/events.ts";
+import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { Transport } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Identity, Membership } from "../../../storage/directory/identity-file.ts";
 import type { Watermarks } from "../../../storage/directory/watermarks.ts";

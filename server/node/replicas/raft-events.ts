@@ -1,8 +1,10 @@
 import { type Halt, haltManual } from "../../../cluster/halt.ts";
-import type { MultiRaftEvents } from "../../../cluster/multiraft/options.ts";
-import type { LeadershipPlan } from "../../../cluster/multiraft/leadership.ts";
-import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
-import { ReceiverBusy } from "../../../cluster/multiraft/transport.ts";
+import type {
+  MultiRaftEvents,
+  LeadershipPlan,
+  StateDifference,
+} from "../../../cluster/multiraft/interfaces/events.ts";
+import { ReceiverBusy } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { Log } from "../../base/runtime/log.ts";

@@ -1,6 +1,6 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isShort, revisionOfClock, shortRevisionOf } from "../../../cluster/jumps.ts";
-import type { Raise } from "../../../cluster/multiraft/options.ts";
+import type { Raise } from "../../../cluster/multiraft/interfaces/options.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { encodeWith } from "../../../storage/codec/wire-codec.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";

@@ -1,6 +1,6 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import { isConfinedDamage } from "../../../cluster/multiraft/state/confined-damage.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import { isConfinedDamage } from "../../../cluster/multiraft/replica/confined-damage.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { RowCheck, type RowPass } from "../../../storage/state/row-check.ts";
 import type { Config } from "../../base/config/config.ts";

@@ -1,15 +1,15 @@
-import { type Archive, succeeds } from "../archive.ts";
-import { checkFiles, deleteBackup } from "../catalog.ts";
-import { type Chain, firstFilled, pageOf, segmentTarget, signFile } from "../chains.ts";
-import { type BackupError, isArchived, refusalOf } from "../failure.ts";
-import { lengthOf } from "../lineage.ts";
+import { type Archive, succeeds } from "../archive/archive.ts";
+import { type Chain, firstFilled, pageOf, segmentTarget, signFile } from "../archive/chains.ts";
 import {
   type Base,
   type ChainSurvey,
   firstSegmentAfter,
   searchSegments,
   takenAtMs,
-} from "../timeline.ts";
+} from "../archive/timeline.ts";
+import { checkFiles, deleteBackup } from "../files/catalog.ts";
+import { lengthOf } from "../files/lineage.ts";
+import { type BackupError, isArchived, refusalOf } from "../targets/backup-error.ts";
 
 /** The history whose segments expire, and the time for which its points stay. */
 export interface SegmentExpiryOptions {

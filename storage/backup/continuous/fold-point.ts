@@ -1,7 +1,7 @@
-import type { BackupKey } from "../encryption.ts";
-import { BackupError, isRefusedFile } from "../failure.ts";
+import { type Base, firstSegmentAfter } from "../archive/timeline.ts";
+import type { BackupKey } from "../files/encryption.ts";
 import { type Backup, readBackup } from "../read.ts";
-import { type Base, firstSegmentAfter } from "../timeline.ts";
+import { BackupError, isRefusedFile } from "../targets/backup-error.ts";
 import { foldBackup } from "./fold.ts";
 import { segmentsOf } from "./open-segment.ts";
 import type { Point } from "./points.ts";

@@ -1,12 +1,18 @@
 import { Revision } from "../../../cluster/types.ts";
+import { withJob } from "../../commands/job-state.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
-import { countRecord, noRecords } from "../counts.ts";
-import { uncertain } from "../failure.ts";
-import { isNamespaceItem, type NamespaceHead } from "../namespace-records.ts";
+import { takenAtMs } from "../archive/timeline.ts";
 import type { Backup } from "../read.ts";
-import { type BackupRecord, blockBytes, type GroupRecord, RecordWriter } from "../records.ts";
-import type { SegmentNamespace } from "../segment-records.ts";
-import type { Segments } from "./open-segment.ts";
+import { countRecord, noRecords } from "../records/counts.ts";
+import { isNamespaceItem, type NamespaceHead } from "../records/namespace-records.ts";
+import {
+  type BackupRecord,
+  blockBytes,
+  type GroupRecord,
+  RecordWriter,
+} from "../records/records.ts";
+import type { SegmentNamespace } from "../records/segment-records.ts";
+import { uncertain } from "../targets/backup-error.ts";
 import {
   type ChangedKeys,
   earliestIn,
@@ -14,9 +20,8 @@ import {
   LastChanges,
   ofAnswers,
 } from "./last-changes.ts";
+import type { Segments } from "./open-segment.ts";
 import { batchesOf } from "./read-segments.ts";
-import { takenAtMs } from "../timeline.ts";
-import { withJob } from "../../commands/job-state.ts";
 
 /** The state that a fold shall give. */
 export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {

@@ -1,13 +1,27 @@
+import {
+  type QueueJobState,
+  jobWithRest,
+  type MaybeJob,
+  withJob,
+} from "../../commands/job-state.ts";
 import { groupTtlMs } from "../../commands/key-commands.ts";
 import { withManifest } from "../../commands/manifest.ts";
 import type { RestoredTime } from "../../commands/restore-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import type { FeedChange, FeedKey, FeedVersion } from "../../feed/changes.ts";
 import { stateLimits } from "../../state/state-limits.ts";
-import type { AnswerRecord, BackupRecord, GroupRecord, KeyBackupRecord } from "../records.ts";
-import type { ChangeRecord, SegmentNamespace } from "../segment-records.ts";
-import type { Segments } from "./open-segment.ts";
+import { slackMs } from "../files/lineage.ts";
+import type { Manifest } from "../files/manifest.ts";
+import type {
+  AnswerRecord,
+  BackupRecord,
+  GroupRecord,
+  KeyBackupRecord,
+} from "../records/records.ts";
+import type { ChangeRecord, SegmentNamespace } from "../records/segment-records.ts";
+import { uncertain } from "../targets/backup-error.ts";
 import { KeyMarks } from "./key-marks.ts";
+import type { Segments } from "./open-segment.ts";
 import {
   checkSuccessor,
   numbersOf,
@@ -16,15 +30,6 @@ import {
   readSegments,
   type SegmentOutline,
 } from "./read-segments.ts";
-import { uncertain } from "../failure.ts";
-import { slackMs } from "../lineage.ts";
-import type { Manifest } from "../manifest.ts";
-import {
-  type QueueJobState,
-  jobWithRest,
-  type MaybeJob,
-  withJob,
-} from "../../commands/job-state.ts";
 
 /** Stands for the kept answers where changes are sorted by the shard of their namespace. */
 export const ofAnswers = -1;

@@ -7,14 +7,21 @@ import {
   markOf,
   succeeds,
   surveyArchive,
-} from "../archive.ts";
-import { type Chain, chainIn, listChains, readHead, readSign, segmentManifest } from "../chains.ts";
-import type { BackupKey } from "../encryption.ts";
-import { BackupError } from "../failure.ts";
-import { comparePlaces, type SegmentPlace } from "../lineage.ts";
-import type { Manifest } from "../manifest.ts";
-import type { Target } from "../target.ts";
-import type { SurveyOptions } from "../timeline.ts";
+} from "../archive/archive.ts";
+import {
+  type Chain,
+  chainIn,
+  listChains,
+  readHead,
+  readSign,
+  segmentManifest,
+} from "../archive/chains.ts";
+import type { SurveyOptions } from "../archive/timeline.ts";
+import type { BackupKey } from "../files/encryption.ts";
+import { comparePlaces, type SegmentPlace } from "../files/lineage.ts";
+import type { Manifest } from "../files/manifest.ts";
+import { BackupError } from "../targets/backup-error.ts";
+import type { Target } from "../targets/target.ts";
 import { openSegment } from "./open-segment.ts";
 import { newestPoints, type Point, problemOf } from "./points.ts";
 

@@ -1,7 +1,7 @@
-import { type Chain, checkPlace, namedError, segmentTarget } from "../chains.ts";
-import type { BackupKey } from "../encryption.ts";
-import { BackupError } from "../failure.ts";
+import { type Chain, checkPlace, namedError, segmentTarget } from "../archive/chains.ts";
+import type { BackupKey } from "../files/encryption.ts";
 import { type Backup, readBackup, type ReadOptions } from "../read.ts";
+import { BackupError } from "../targets/backup-error.ts";
 
 /** The segments of a chain from one number to another. */
 export interface Segments {

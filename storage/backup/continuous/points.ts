@@ -10,15 +10,15 @@ import {
   refuseSeveral,
   revisionOf,
   surveyArchive,
-} from "../archive.ts";
-import { type Chain, chainIn, type ReadChain, segmentId, segmentManifest } from "../chains.ts";
-import { allKeysOf } from "../counts.ts";
-import { BackupError, ArchiveRefusal, uncertain } from "../failure.ts";
-import { restorablePeriods } from "../inventory.ts";
-import { comparePlaces, slackMs } from "../lineage.ts";
-import type { Manifest } from "../manifest.ts";
-import { verifyBackup } from "../read.ts";
-import type { Target } from "../target.ts";
+} from "../archive/archive.ts";
+import {
+  type Chain,
+  chainIn,
+  type ReadChain,
+  segmentId,
+  segmentManifest,
+} from "../archive/chains.ts";
+import { restorablePeriods } from "../archive/inventory.ts";
 import {
   type Base,
   type Period,
@@ -26,7 +26,13 @@ import {
   searchSegments,
   type Stretch,
   takenAtMs,
-} from "../timeline.ts";
+} from "../archive/timeline.ts";
+import { comparePlaces, slackMs } from "../files/lineage.ts";
+import type { Manifest } from "../files/manifest.ts";
+import { verifyBackup } from "../read.ts";
+import { allKeysOf } from "../records/counts.ts";
+import { BackupError, ArchiveRefusal, uncertain } from "../targets/backup-error.ts";
+import type { Target } from "../targets/target.ts";
 import type { MomentCut } from "./last-changes.ts";
 
 /** A state that can be restored, and its files. */

@@ -1,9 +1,9 @@
 import { CodecError } from "../../codec/wire-codec.ts";
-import { damaged } from "../failure.ts";
-import { type Manifest, segmentVersion } from "../manifest.ts";
+import { type Manifest, segmentVersion } from "../files/manifest.ts";
 import type { Backup } from "../read.ts";
-import type { BackupRecord } from "../records.ts";
-import { changeOfAnswer, type SegmentRecord } from "../segment-records.ts";
+import type { BackupRecord } from "../records/records.ts";
+import { changeOfAnswer, type SegmentRecord } from "../records/segment-records.ts";
+import { damaged } from "../targets/backup-error.ts";
 import type { Segments } from "./open-segment.ts";
 
 /** A segment whose reading has begun. */

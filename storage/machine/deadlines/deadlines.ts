@@ -1,4 +1,4 @@
-import type { DueScope } from "../../../cluster/multiraft/state-machine.ts";
+import type { DueScope } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import { featureLevels, firstFeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import { encodeCommandEnvelope } from "../../commands/command-codec.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import { reportCall } from "../../../server/control/backup/continuous/archive-report.ts";
-import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";

@@ -1,10 +1,10 @@
 // The last moments of a namespace that is deleted while continuous backup runs.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
 import { on } from "../node/going-back.ts";
 import { recordsIn } from "../node/memory-archive.ts";

@@ -1,8 +1,8 @@
 // A promotion closes its source only if that was away, whatever copies and clocks have done.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { chainName } from "../../../storage/backup/chains.ts";
-import { writePromotion } from "../../../storage/backup/promotion-record.ts";
+import { chainName } from "../../../storage/backup/archive/chains.ts";
+import { writePromotion } from "../../../storage/backup/archive/promotion-record.ts";
 import { intervalMs, type ModelCluster } from "./model-cluster.ts";
 import { Site } from "./site.ts";
 

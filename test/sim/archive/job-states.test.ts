@@ -7,7 +7,7 @@ import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { QueueService } from "../../../server/data/queues/queues.ts";
-import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";

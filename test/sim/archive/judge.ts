@@ -1,9 +1,13 @@
-import { type Archive, branchName, surveyArchive } from "../../../storage/backup/archive.ts";
-import { type Chain, chainName, segmentManifest } from "../../../storage/backup/chains.ts";
+import {
+  type Archive,
+  branchName,
+  surveyArchive,
+} from "../../../storage/backup/archive/archive.ts";
+import { type Chain, chainName, segmentManifest } from "../../../storage/backup/archive/chains.ts";
 import { nextStep, type ChainPosition } from "../../../storage/backup/continuous/next-step.ts";
 import type { Point, WantedPoint } from "../../../storage/backup/continuous/points.ts";
-import { BackupError, ArchiveRefusal } from "../../../storage/backup/failure.ts";
-import { restorablePeriods } from "../../../storage/backup/inventory.ts";
+import { BackupError, ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
+import { restorablePeriods } from "../../../storage/backup/archive/inventory.ts";
 import { check } from "../violation.ts";
 import { epochMs, intervalMs, type ModelCluster } from "./model-cluster.ts";
 import type { Site } from "./site.ts";

@@ -5,7 +5,7 @@ import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Operation } from "../../../server/data/keyspace/operations.ts";
-import { surveyArchive } from "../../../storage/backup/archive.ts";
+import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";

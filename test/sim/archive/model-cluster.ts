@@ -5,12 +5,12 @@ import { gapIn } from "../../../server/control/backup/continuous/feed-reader.ts"
 import { TargetArchive } from "../../../server/control/backup/continuous/target-archive.ts";
 import { BackupMonitor } from "../../../server/control/backup/schedule/monitor.ts";
 import { storeIn } from "../../../server/control/backup/schedule/target-store.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import type { KnownPromotion } from "../../../storage/commands/promotion-notes.ts";
 import type { RestoreMark } from "../../../storage/commands/restore-commands.ts";
-import { noRecords } from "../../../storage/backup/counts.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { type BackupRecord, blockOf } from "../../../storage/backup/records.ts";
+import { noRecords } from "../../../storage/backup/records/counts.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import { type BackupRecord, blockOf } from "../../../storage/backup/records/records.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import {
   type BackupCommand,

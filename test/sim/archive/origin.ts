@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { foldBackup } from "../../../storage/backup/continuous/fold.ts";
-import { countRecord, noRecords } from "../../../storage/backup/counts.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import type { Lineage } from "../../../storage/backup/lineage.ts";
-import type { BeginRecord } from "../../../storage/backup/begin-record.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { countRecord, noRecords } from "../../../storage/backup/records/counts.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import type { Lineage } from "../../../storage/backup/files/lineage.ts";
+import type { BeginRecord } from "../../../storage/backup/records/begin-record.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import { keep, recordsIn } from "../node/memory-archive.ts";
 import { MemoryTarget } from "../node/memory-target.ts";

@@ -6,13 +6,13 @@ import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import { type ClosureRequest, placeOf } from "../../../server/base/api/restores.ts";
 import { queryNamespaceReplica } from "../../../server/routing/replica-reads.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import {
   promotionFile,
   readPromotion,
   writePromotion,
-} from "../../../storage/backup/promotion-record.ts";
-import type { Target } from "../../../storage/backup/target.ts";
+} from "../../../storage/backup/archive/promotion-record.ts";
+import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";

@@ -1,5 +1,5 @@
 import { inspect } from "node:util";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { Trace } from "../node/trace.ts";
 import type { RunResult } from "../engine/run.ts";
 import { Violation } from "../violation.ts";

@@ -1,4 +1,4 @@
-import type { HistoryChoice } from "../../../storage/backup/archive.ts";
+import type { HistoryChoice } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
@@ -6,8 +6,8 @@ import {
   surveyFor,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
-import type { BackupKey } from "../../../storage/backup/encryption.ts";
-import { lockOfAnswer } from "../../../storage/backup/lock-records.ts";
+import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
+import { lockOfAnswer } from "../../../storage/backup/records/lock-records.ts";
 import { Prng } from "../../support/prng.ts";
 import { recordsIn } from "../node/memory-archive.ts";
 import { type Gate, MemoryTarget } from "../node/memory-target.ts";

@@ -8,7 +8,7 @@ import {
   Switchover,
 } from "../../../client/cli/restore/switchover.ts";
 import { jsonClosure } from "../../../server/protocols/http/restore/routes.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { type Closure, isAfterPromotion } from "../../../storage/commands/closure.ts";
 import { check } from "../violation.ts";
 import { contentOf, intervalMs, type ModelCluster } from "./model-cluster.ts";

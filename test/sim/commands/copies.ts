@@ -5,7 +5,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { startServer } from "../../server/support.ts";
 import { flotillaWith } from "../../support/command.ts";

@@ -1,4 +1,4 @@
-import { nextConfiguration } from "../../../cluster/multiraft/supervisor.ts";
+import { nextConfiguration } from "../../../cluster/multiraft/members/next-configuration.ts";
 import type { Raft } from "../../../cluster/raft/raft.ts";
 import type { ConfChange } from "../../../cluster/raft/ready.ts";
 import type { NodeId } from "../../../cluster/types.ts";

@@ -105,8 +105,8 @@ export interface HostScenario {
    */
   readonly quiesceTicks: number;
   /**
-   * Whether cluster/multiraft/supervisor.ts changes the members. Otherwise, changes are proposed to
-   * the leader directly.
+   * Whether cluster/multiraft/members/next-configuration.ts changes the members. Otherwise, changes
+   * are proposed to the leader directly.
    */
   readonly isSupervised: boolean;
   /** Whether some nodes have a lower priority in elections. */

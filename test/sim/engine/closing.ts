@@ -4,7 +4,11 @@ import type { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { type BackupRecord, BackupAborted, RecordReader } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  BackupAborted,
+  RecordReader,
+} from "../../../storage/backup/records/records.ts";
 import { make } from "../../support/shard-harness.ts";
 import { leftoverOf, read } from "../large/values.ts";
 import { checkDigests, disagreementOf } from "../node/agreement.ts";

@@ -1,4 +1,4 @@
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { LogIndex, recoveryJump, type ShardId } from "../../../cluster/types.ts";
 import type { Place } from "../node/oracle.ts";

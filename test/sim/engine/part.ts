@@ -1,7 +1,7 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { LargeLimits } from "../../../server/data/large/large-limits.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import type { Machine } from "../node/machine.ts";
 import type { Scenario } from "../node/scenario.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { LogIndex, metaShard, NodeId, type ShardId } from "../../../cluster/types.ts";

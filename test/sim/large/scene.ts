@@ -13,7 +13,7 @@ import { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { done } from "../transactions/scene.ts";
 import { type Step, type StepListener, Steps } from "../transactions/steps.ts";
 import { largeSteps, leftoverOf, read, type Reading, stepOf } from "./values.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { decodeRecords } from "../../backup/streams.ts";
 
 /** Small chunks and short times, so that little simulated time has to pass. */

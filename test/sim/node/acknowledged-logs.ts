@@ -1,5 +1,5 @@
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { Frame } from "../../../cluster/multiraft/transport.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { Frame } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { check } from "../violation.ts";

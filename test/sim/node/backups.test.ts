@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
 import type { BackupRequest } from "../../../server/control/backup/protocol.ts";
 import type { Config } from "../../../server/base/config/config.ts";
-import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
+import { type BackupRecord, RecordReader } from "../../../storage/backup/records/records.ts";
 import { make } from "../../support/shard-harness.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
-import { RecordReader } from "../../../storage/backup/records.ts";
+import { RecordReader } from "../../../storage/backup/records/records.ts";
 import { bareShards, Operator } from "../recovery/operator.ts";
 import { ask, ended, fill, groupOf, jobOf, moveMs, place } from "./moving.ts";
 import { r1, withReader } from "./readers.ts";

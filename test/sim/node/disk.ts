@@ -1,11 +1,11 @@
-import type { StoredTerms, TermStore } from "../../../cluster/multiraft/term-history.ts";
+import type { StoredTerms, TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
 import assert from "node:assert/strict";
 import {
   type Identity,
   type Membership,
   noMembership,
 } from "../../../storage/directory/identity-file.ts";
-import type { Watermark } from "../../../cluster/multiraft/transport.ts";
+import type { Watermark } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { Watermarks, Starts } from "../../../storage/directory/watermarks.ts";
 import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";

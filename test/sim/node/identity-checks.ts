@@ -1,4 +1,4 @@
-import type { Hello } from "../../../cluster/multiraft/transport.ts";
+import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { mapOf } from "../../../server/node/membership/founding.ts";
 import type { Identity } from "../../../storage/directory/identity-file.ts";

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
-import { restoredRevision } from "../../../storage/backup/namespace-records.ts";
+import { restoredRevision } from "../../../storage/backup/records/namespace-records.ts";
 import { bareShards, Operator } from "../recovery/operator.ts";
 import { arrange, doomed, lose, on, recover } from "./going-back.ts";
 import { todayMs } from "./machine.ts";

@@ -1,5 +1,5 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { NodeLoad } from "../../../server/base/api/node-load.ts";
 import type { Prng } from "../../support/prng.ts";
 import { idleLoad } from "../../support/loads.ts";

@@ -1,7 +1,11 @@
 import assert from "node:assert/strict";
-import type { Manifest } from "../../../storage/backup/manifest.ts";
+import type { Manifest } from "../../../storage/backup/files/manifest.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
-import { type BackupRecord, blockOf, RecordReader } from "../../../storage/backup/records.ts";
+import {
+  type BackupRecord,
+  blockOf,
+  RecordReader,
+} from "../../../storage/backup/records/records.ts";
 import { summaryOfStream } from "../../../storage/backup/write.ts";
 
 /** A backup or a segment in memory. */

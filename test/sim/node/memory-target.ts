@@ -1,12 +1,12 @@
 import { syncBuiltinESMExports } from "node:module";
 import zlib from "node:zlib";
-import { BackupError } from "../../../storage/backup/failure.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import {
   type FilePart,
   pathOf,
   type Target,
   type TargetListing,
-} from "../../../storage/backup/target.ts";
+} from "../../../storage/backup/targets/target.ts";
 
 // The thread pool would end its work at no fixed step of a run.
 for (const [name, run] of [

@@ -9,8 +9,8 @@ import {
   isNamespaceItem,
   type NamespaceHead,
   type NamespaceItem,
-} from "../../../storage/backup/namespace-records.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+} from "../../../storage/backup/records/namespace-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { Operator } from "../recovery/operator.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";
 import { decodeRecords } from "../../backup/streams.ts";

@@ -5,8 +5,11 @@ import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
 import { Openings } from "../../../server/control/jobs/namespaces/openings.ts";
-import type { NamespaceHead, NamespaceItem } from "../../../storage/backup/namespace-records.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type {
+  NamespaceHead,
+  NamespaceItem,
+} from "../../../storage/backup/records/namespace-records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { arrange, freeze, lose, lossOf, on, recover } from "./going-back.ts";
 import { change } from "./moving.ts";
 import { names, recordOf, requestOf, restoreAll } from "./restore-requests.ts";

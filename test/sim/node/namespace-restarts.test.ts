@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest, Caller } from "../../../client/connection/caller.ts";
 import { NamespaceSender } from "../../../client/cli/restore/namespace-sender.ts";
-import type { NamespaceItem } from "../../../storage/backup/namespace-records.ts";
+import type { NamespaceItem } from "../../../storage/backup/records/namespace-records.ts";
 import { answer } from "../archive/standby-command.ts";
 import { readBackup } from "../engine/closing.ts";
 import { startAt } from "./continuous.ts";

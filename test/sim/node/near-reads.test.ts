@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Frame } from "../../../cluster/multiraft/transport.ts";
+import type { Frame } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Consistency } from "../../../server/base/api/service.ts";
 import { make } from "../../support/shard-harness.ts";

@@ -1,4 +1,4 @@
-import type { Frame } from "../../../cluster/multiraft/transport.ts";
+import type { Frame } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { Prng } from "../../support/prng.ts";
 import { MemoryNetwork } from "../../support/memory-network.ts";

@@ -1,7 +1,7 @@
 import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../../cluster/multiraft/replica.ts";
-import type { StateDifference } from "../../../cluster/multiraft/state-comparison.ts";
-import type { Frame } from "../../../cluster/multiraft/transport.ts";
+import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
+import type { StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
+import type { Frame } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";

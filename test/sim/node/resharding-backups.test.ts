@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { RecordReader } from "../../../storage/backup/records.ts";
+import { RecordReader } from "../../../storage/backup/records/records.ts";
 import { make } from "../../support/shard-harness.ts";
 import { ask, ended, jobOf, moveMs } from "./moving.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";

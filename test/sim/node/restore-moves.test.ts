@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Revision, ShardId } from "../../../cluster/types.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { Operator } from "../recovery/operator.ts";
 import { on } from "./going-back.ts";
 import { ask, ended } from "./moving.ts";

@@ -1,6 +1,6 @@
 import { Revision } from "../../../cluster/types.ts";
 import type { RestoreRequest } from "../../../server/base/api/restores.ts";
-import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records/records.ts";
 import { on } from "./going-back.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { bytes } from "./transaction-operations.ts";

@@ -9,7 +9,7 @@ import type { RequestContext } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { summaryOf } from "../../../server/control/restore/outline.ts";
 import { checkRoom } from "../../../server/control/restore/room.ts";
-import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { idleLoad } from "../../support/loads.ts";
 import { ScriptedCluster } from "./scripted-cluster.ts";

@@ -5,7 +5,7 @@ import { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { acceptingLoss } from "../../../storage/backup/partial.ts";
-import { type BackupRecord, decodeRecordBatches } from "../../../storage/backup/records.ts";
+import { type BackupRecord, decodeRecordBatches } from "../../../storage/backup/records/records.ts";
 import { statePrefixBytes, userKeysTable } from "../../../storage/disk/keys.ts";
 import { stateTable } from "../../../storage/state/state-tables.ts";
 import { make } from "../../support/shard-harness.ts";

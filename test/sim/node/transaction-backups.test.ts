@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { Operation } from "../../../server/data/keyspace/operations.ts";
-import { type BackupRecord, RecordReader } from "../../../storage/backup/records.ts";
+import { type BackupRecord, RecordReader } from "../../../storage/backup/records/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { partOf } from "../../../storage/transactions/rows.ts";
 import { leaderOf, moveMs } from "./moving.ts";

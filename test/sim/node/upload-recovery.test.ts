@@ -5,7 +5,7 @@ import { Revision, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { storeIn } from "../../../server/control/backup/schedule/target-store.ts";
 import { acceptingLoss } from "../../../storage/backup/partial.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { Operator } from "../recovery/operator.ts";
 import { withCall } from "./calls.ts";
 import { arrange, freeze, lose, on, recover } from "./going-back.ts";

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { decodeRecordBatches } from "../../../storage/backup/records.ts";
+import { decodeRecordBatches } from "../../../storage/backup/records/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { statePrefixBytes, userKeysTable } from "../../../storage/disk/keys.ts";
 import { make } from "../../support/shard-harness.ts";

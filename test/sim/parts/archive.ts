@@ -1,7 +1,11 @@
 import { pause, type Timers } from "../../../server/base/runtime/timers.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { type Archive, branchName, surveyArchive } from "../../../storage/backup/archive.ts";
-import { segmentId } from "../../../storage/backup/chains.ts";
+import {
+  type Archive,
+  branchName,
+  surveyArchive,
+} from "../../../storage/backup/archive/archive.ts";
+import { segmentId } from "../../../storage/backup/archive/chains.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
@@ -9,11 +13,11 @@ import {
   type Point,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
-import { restorablePeriods } from "../../../storage/backup/inventory.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
+import { restorablePeriods } from "../../../storage/backup/archive/inventory.ts";
 import { readBackup as openBackup } from "../../../storage/backup/read.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
-import { type Base, type Stretch, takenAtMs } from "../../../storage/backup/timeline.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import { type Base, type Stretch, takenAtMs } from "../../../storage/backup/archive/timeline.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Prng } from "../../support/prng.ts";
 import { contentOf, type Happened } from "../engine/chronicle.ts";

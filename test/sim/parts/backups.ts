@@ -1,6 +1,6 @@
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { pause } from "../../../server/base/runtime/timers.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { Prng } from "../../support/prng.ts";
 import { checkBackup, readBackup } from "../engine/closing.ts";
 import type { Generation } from "../engine/generation.ts";

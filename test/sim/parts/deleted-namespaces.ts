@@ -1,8 +1,8 @@
-import { type Archive, branchName } from "../../../storage/backup/archive.ts";
+import { type Archive, branchName } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
-import { ArchiveRefusal } from "../../../storage/backup/failure.ts";
-import { restorablePeriods } from "../../../storage/backup/inventory.ts";
+import { ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
+import { restorablePeriods } from "../../../storage/backup/archive/inventory.ts";
 import type { Stage } from "../engine/stage.ts";
 import { recordsIn } from "../node/memory-archive.ts";
 import { text } from "../node/simulated-door.ts";

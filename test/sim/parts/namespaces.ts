@@ -6,7 +6,7 @@ import {
 } from "../../checkers/etcd-history.ts";
 import { Chronicle } from "../../checkers/etcd-model.ts";
 import { checkEtcdWatch } from "../../checkers/etcd-watches.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { KeyValue } from "../../../storage/namespace/requests.ts";
 import type { Part } from "../engine/part.ts";
 import type { Stage } from "../engine/stage.ts";

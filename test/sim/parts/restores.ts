@@ -4,7 +4,7 @@ import { Revision } from "../../../cluster/types.ts";
 import type { RestoreCounts, RestoreRequest } from "../../../server/base/api/restores.ts";
 import type { RequestContext } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import { make } from "../../support/shard-harness.ts";

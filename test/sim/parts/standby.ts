@@ -1,8 +1,8 @@
 import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { NotDoneError } from "../../../client/base/errors.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
-import { BackupError } from "../../../storage/backup/failure.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { isRestoring, isWhole } from "../../../storage/commands/restore-commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import { damages, Origin } from "../archive/origin.ts";

@@ -1,5 +1,5 @@
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
-import type { BackupRecord } from "../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { checkSerializable, type Lists } from "../../checkers/serializability.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { Generation } from "../engine/generation.ts";

@@ -8,7 +8,7 @@ import type {
 } from "../../../server/base/api/recovery.ts";
 import type { WatchPositions } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import { RecordReader } from "../../../storage/backup/records.ts";
+import { RecordReader } from "../../../storage/backup/records/records.ts";
 import type { Command, CommandOutcome } from "../../../storage/commands/commands.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 

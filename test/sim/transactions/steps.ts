@@ -1,4 +1,4 @@
-import type { ProposalDone } from "../../../cluster/multiraft/proposals.ts";
+import type { ProposalDone } from "../../../cluster/multiraft/replica/proposals.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type ShardId } from "../../../cluster/types.ts";

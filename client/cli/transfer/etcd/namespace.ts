@@ -5,7 +5,7 @@ import {
   bytesOfVersion,
   namespaceLimits,
   wrongSize,
-} from "../../../../storage/backup/namespace-records.ts";
+} from "../../../../storage/backup/records/namespace-records.ts";
 import type { Caller } from "../../../connection/caller.ts";
 import { askCluster } from "../../../calls/admin/cluster-view.ts";
 import { NamespaceAdmin } from "../../../calls/admin/namespaces.ts";

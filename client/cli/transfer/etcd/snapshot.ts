@@ -1,4 +1,4 @@
-import type { NamespaceItem } from "../../../../storage/backup/namespace-records.ts";
+import type { NamespaceItem } from "../../../../storage/backup/records/namespace-records.ts";
 import { type Document, listOf } from "../../../connection/http/wire.ts";
 import { AnswerTooLarge, type Gateway } from "./gateway.ts";
 

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ArchiverRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId } from "../../../../cluster/types.ts";
-import { jumpMs } from "../../../../storage/backup/lineage.ts";
+import { jumpMs } from "../../../../storage/backup/files/lineage.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import { awaitsFinal, isReplaced, isShut } from "../../../../storage/commands/closure.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";

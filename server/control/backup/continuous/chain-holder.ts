@@ -1,8 +1,8 @@
 import { basename } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
-import { chainName, isSameSegment } from "../../../../storage/backup/chains.ts";
-import { allKeysOf } from "../../../../storage/backup/counts.ts";
-import { hasCode } from "../../../../storage/backup/failure.ts";
+import { chainName, isSameSegment } from "../../../../storage/backup/archive/chains.ts";
+import { allKeysOf } from "../../../../storage/backup/records/counts.ts";
+import { hasCode } from "../../../../storage/backup/targets/backup-error.ts";
 import {
   firstBranch,
   type Lineage,
@@ -10,8 +10,8 @@ import {
   type SegmentPlace,
   slackMs,
   spansAfter,
-} from "../../../../storage/backup/lineage.ts";
-import type { Base } from "../../../../storage/backup/timeline.ts";
+} from "../../../../storage/backup/files/lineage.ts";
+import type { Base } from "../../../../storage/backup/archive/timeline.ts";
 import {
   noReservations,
   type SegmentReservation,

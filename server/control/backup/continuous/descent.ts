@@ -1,5 +1,5 @@
-import { isArchived } from "../../../../storage/backup/failure.ts";
-import { comparePlaces, firstBranch } from "../../../../storage/backup/lineage.ts";
+import { isArchived } from "../../../../storage/backup/targets/backup-error.ts";
+import { comparePlaces, firstBranch } from "../../../../storage/backup/files/lineage.ts";
 import type {
   SegmentReservation,
   SegmentReservations,

@@ -1,7 +1,7 @@
 import { messageOf } from "../../../../cluster/errors.ts";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
-import { BackupError } from "../../../../storage/backup/failure.ts";
-import type { Sighting } from "../../../../storage/backup/promotion-record.ts";
+import { BackupError } from "../../../../storage/backup/targets/backup-error.ts";
+import type { Sighting } from "../../../../storage/backup/archive/promotion-record.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import { isShut } from "../../../../storage/commands/closure.ts";
 import {

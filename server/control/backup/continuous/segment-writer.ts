@@ -1,14 +1,18 @@
 import { Revision, type ShardId } from "../../../../cluster/types.ts";
-import { chainName, segmentId } from "../../../../storage/backup/chains.ts";
-import { noRecords } from "../../../../storage/backup/counts.ts";
-import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
-import { answerOfLock } from "../../../../storage/backup/lock-records.ts";
-import { blockBytes, recordsOfAccess, RecordWriter } from "../../../../storage/backup/records.ts";
+import { chainName, segmentId } from "../../../../storage/backup/archive/chains.ts";
+import { noRecords } from "../../../../storage/backup/records/counts.ts";
+import type { Lineage, SegmentPlace } from "../../../../storage/backup/files/lineage.ts";
+import { answerOfLock } from "../../../../storage/backup/records/lock-records.ts";
+import {
+  blockBytes,
+  recordsOfAccess,
+  RecordWriter,
+} from "../../../../storage/backup/records/records.ts";
 import {
   answerOfChange,
   answerOfJob,
   type SegmentRecord,
-} from "../../../../storage/backup/segment-records.ts";
+} from "../../../../storage/backup/records/segment-records.ts";
 import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
 import { chunksOf, type LargeValue } from "../../../../storage/commands/manifest.ts";
 import { ownContext } from "../../../base/api/service.ts";

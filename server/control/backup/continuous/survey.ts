@@ -12,7 +12,7 @@ import type { AccessState } from "../../../../storage/access/access.ts";
 import type {
   SegmentNamespace,
   SegmentRecord,
-} from "../../../../storage/backup/segment-records.ts";
+} from "../../../../storage/backup/records/segment-records.ts";
 import { Slots } from "../../../base/runtime/slots.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";

@@ -4,8 +4,8 @@ import {
   headOf,
   markOf,
   surveyArchive,
-} from "../../../../storage/backup/archive.ts";
-import { checkFiles, findBackup } from "../../../../storage/backup/catalog.ts";
+} from "../../../../storage/backup/archive/archive.ts";
+import { checkFiles, findBackup } from "../../../../storage/backup/files/catalog.ts";
 import {
   type Chain,
   chainIn,
@@ -17,23 +17,27 @@ import {
   segmentManifest,
   segmentTarget,
   writeSign,
-} from "../../../../storage/backup/chains.ts";
+} from "../../../../storage/backup/archive/chains.ts";
 import { openSegment } from "../../../../storage/backup/continuous/open-segment.ts";
 import { batchesOf, outlineOf } from "../../../../storage/backup/continuous/read-segments.ts";
-import type { BackupKey } from "../../../../storage/backup/encryption.ts";
-import { BackupError, isRefusedFile, refusalOf } from "../../../../storage/backup/failure.ts";
+import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
+import {
+  BackupError,
+  isRefusedFile,
+  refusalOf,
+} from "../../../../storage/backup/targets/backup-error.ts";
 import { GradualCheck } from "../../../../storage/backup/gradual-check.ts";
-import type { Lineage, SegmentPlace } from "../../../../storage/backup/lineage.ts";
-import { keyFor, type Manifest, storedBytesOf } from "../../../../storage/backup/manifest.ts";
-import type { SegmentRecord } from "../../../../storage/backup/segment-records.ts";
-import { type Target, watchReads } from "../../../../storage/backup/target.ts";
+import type { Lineage, SegmentPlace } from "../../../../storage/backup/files/lineage.ts";
+import { keyFor, type Manifest, storedBytesOf } from "../../../../storage/backup/files/manifest.ts";
+import type { SegmentRecord } from "../../../../storage/backup/records/segment-records.ts";
+import { type Target, watchReads } from "../../../../storage/backup/targets/target.ts";
 import {
   type Base,
   firstSegmentAfter,
   type Stretch,
   surveyChain,
   unwatchedSpan,
-} from "../../../../storage/backup/timeline.ts";
+} from "../../../../storage/backup/archive/timeline.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
 import type { Work } from "../schedule/store.ts";
 import { TargetPromotions } from "./target-promotions.ts";

@@ -1,5 +1,9 @@
-import type { BackupKey } from "../../../../storage/backup/encryption.ts";
-import { BackupError, isRefusedFile, refusalOf } from "../../../../storage/backup/failure.ts";
+import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
+import {
+  BackupError,
+  isRefusedFile,
+  refusalOf,
+} from "../../../../storage/backup/targets/backup-error.ts";
 import {
   type BranchSighting,
   type PromotionFacts,
@@ -9,8 +13,8 @@ import {
   readPromotion,
   sourceIn,
   writePromotion,
-} from "../../../../storage/backup/promotion-record.ts";
-import type { Target } from "../../../../storage/backup/target.ts";
+} from "../../../../storage/backup/archive/promotion-record.ts";
+import type { Target } from "../../../../storage/backup/targets/target.ts";
 import type { Work } from "../schedule/store.ts";
 
 /** A record in the target; see `readPromotion`. */

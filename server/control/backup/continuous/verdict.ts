@@ -1,9 +1,9 @@
-import { comparePlaces } from "../../../../storage/backup/lineage.ts";
+import { comparePlaces } from "../../../../storage/backup/files/lineage.ts";
 import type {
   BranchSighting,
   PromotionRecord,
   Sighting,
-} from "../../../../storage/backup/promotion-record.ts";
+} from "../../../../storage/backup/archive/promotion-record.ts";
 import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
 import type { Absence, KnownPromotion } from "../../../../storage/commands/promotion-notes.ts";
 

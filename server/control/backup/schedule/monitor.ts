@@ -2,7 +2,7 @@ import { resolve } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { namespacesOf } from "../../../../cluster/sharding/namespace-changes.ts";
-import { parseTarget } from "../../../../storage/backup/open-target.ts";
+import { parseTarget } from "../../../../storage/backup/targets/open-target.ts";
 import type { BackupCommand, BackupLedger } from "../../../../storage/commands/backup-ledger.ts";
 import type { MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import type {

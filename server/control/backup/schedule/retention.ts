@@ -1,5 +1,5 @@
 import { recoveryJump } from "../../../../cluster/types.ts";
-import { clusterCharacters } from "../../../../storage/backup/chains.ts";
+import { clusterCharacters } from "../../../../storage/backup/archive/chains.ts";
 import type { StoredBackup } from "./store.ts";
 
 /** More steps than a ledger makes between two recoveries. */

@@ -1,5 +1,5 @@
 import type { NodeId } from "../../../../cluster/types.ts";
-import { firstBranch } from "../../../../storage/backup/lineage.ts";
+import { firstBranch } from "../../../../storage/backup/files/lineage.ts";
 import {
   type BackupAttempt,
   type BackupChange,

@@ -2,7 +2,7 @@ import type {
   SegmentExpiryOptions,
   KeptBackups,
 } from "../../../../storage/backup/continuous/expiry.ts";
-import type { Inventory } from "../../../../storage/backup/inventory.ts";
+import type { Inventory } from "../../../../storage/backup/archive/inventory.ts";
 
 /** The target of the schedule, which holds each backup under a name of its own. */
 export interface BackupStore {

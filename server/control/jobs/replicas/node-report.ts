@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../../../cluster/multiraft/multi-raft.ts";
-import type { Replica } from "../../../../cluster/multiraft/replica.ts";
-import type { LogOutline } from "../../../../cluster/multiraft/term-history.ts";
+import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
+import type { LogOutline } from "../../../../cluster/multiraft/interfaces/term-history.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { LogIndex, type NodeId, type ShardId } from "../../../../cluster/types.ts";
 import {

@@ -1,5 +1,5 @@
 import type { MultiRaft } from "../../../../cluster/multiraft/multi-raft.ts";
-import type { HelloResponse } from "../../../../cluster/multiraft/transport.ts";
+import type { HelloResponse } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap, NodeRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { isReader } from "../../../../cluster/sharding/readers.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";

@@ -1,4 +1,8 @@
-import type { Watermark, Hello, Start } from "../../../../cluster/multiraft/transport.ts";
+import type {
+  Watermark,
+  Hello,
+  Start,
+} from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
 import type { Watermarks } from "../../../../storage/directory/watermarks.ts";

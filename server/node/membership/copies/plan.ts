@@ -1,4 +1,4 @@
-import { lacks } from "../../../../cluster/multiraft/term-history.ts";
+import { lacks } from "../../../../cluster/multiraft/interfaces/term-history.ts";
 import { eraOf } from "../../../../cluster/raft/force.ts";
 import { isBanned } from "../../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";

@@ -1,5 +1,5 @@
-import type { Replica } from "../../../../cluster/multiraft/replica.ts";
-import type { HelloResponse } from "../../../../cluster/multiraft/transport.ts";
+import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
+import type { HelloResponse } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import { Census } from "../../../control/recovery/census/census.ts";

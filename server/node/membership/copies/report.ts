@@ -1,6 +1,6 @@
-import type { Replica } from "../../../../cluster/multiraft/replica.ts";
-import type { EntryId, LogOutline } from "../../../../cluster/multiraft/term-history.ts";
-import type { HelloResponse } from "../../../../cluster/multiraft/transport.ts";
+import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
+import type { EntryId, LogOutline } from "../../../../cluster/multiraft/interfaces/term-history.ts";
+import type { HelloResponse } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import { decodeMap } from "../../../../cluster/sharding/map-json.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";

@@ -1,5 +1,5 @@
 import { followsClock, revisionOfClock } from "../../../../cluster/jumps.ts";
-import type { Watermark, Hello } from "../../../../cluster/multiraft/transport.ts";
+import type { Watermark, Hello } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { Starts } from "../../../../storage/directory/watermarks.ts";
 
 /*

@@ -1,4 +1,4 @@
-import { jobJsonForm, jobOfJson, parseTime } from "../../../../storage/backup/job-json.ts";
+import { jobJsonForm, jobOfJson, parseTime } from "../../../../storage/backup/records/job-json.ts";
 import type { PutCommand, TtlChange } from "../../../../storage/commands/commands.ts";
 import {
   delayMsMax,

@@ -1,6 +1,6 @@
 import { isUtf8 } from "node:buffer";
 import { revisionSchema, Type } from "../../../../cluster/documents/schema.ts";
-import { jobJson } from "../../../../storage/backup/job-json.ts";
+import { jobJson } from "../../../../storage/backup/records/job-json.ts";
 import {
   groupTtlMs,
   type KeyMetadata,

@@ -35,7 +35,7 @@ import {
   jobStateDescription,
   parseDelay,
 } from "../forms/delay.ts";
-import { parseTime } from "../../../../storage/backup/job-json.ts";
+import { parseTime } from "../../../../storage/backup/records/job-json.ts";
 
 /** Content type of a value if the client sent none. */
 export const defaultContentType = "application/octet-stream";

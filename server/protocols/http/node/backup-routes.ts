@@ -1,7 +1,7 @@
 import type { ServerResponse } from "node:http";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "../../../../cluster/documents/schema.ts";
-import { encodeFailure } from "../../../../storage/backup/records.ts";
+import { encodeFailure } from "../../../../storage/backup/records/records.ts";
 import { backupUnreadMs } from "../../../base/api/backups.ts";
 import { ServiceError, shuttingDown } from "../../../base/api/errors.ts";
 import { systemTimers } from "../../../base/runtime/timers.ts";

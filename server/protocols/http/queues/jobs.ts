@@ -1,6 +1,6 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { type Static, Type } from "../../../../cluster/documents/schema.ts";
-import { jobJson } from "../../../../storage/backup/job-json.ts";
+import { jobJson } from "../../../../storage/backup/records/job-json.ts";
 import { jobErrorBytesMax, type QueueJobState } from "../../../../storage/commands/job-state.ts";
 import { endOfPrefix } from "../../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../../../base/api/errors.ts";

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { FastifyInstance, FastifyRequest } from "fastify";
-import { promotionDigest } from "../../../../storage/backup/chains.ts";
-import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records.ts";
+import { promotionDigest } from "../../../../storage/backup/archive/chains.ts";
+import { type BackupRecord, decodeBlock } from "../../../../storage/backup/records/records.ts";
 import { CodecError } from "../../../../storage/codec/wire-codec.ts";
 import { isPromoted } from "../../../../storage/commands/restore-commands.ts";
 import { jsonStandby } from "../../../base/api/cluster-json.ts";

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
-import type { BackupRecord } from "../../../../storage/backup/records.ts";
+import type { BackupRecord } from "../../../../storage/backup/records/records.ts";
 import { uploadIdLength } from "../../../../storage/commands/manifest.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 

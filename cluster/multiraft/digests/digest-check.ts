@@ -1,0 +1,326 @@
+import { eraOf } from "../../raft/force.ts";
+import { isLearner } from "../../raft/membership.ts";
+import type { Message } from "../../raft/message.ts";
+import { LogIndex, type NodeId, type ShardId } from "../../types.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { ShardDigest } from "../interfaces/transport.ts";
+import { bestSuccessor } from "../leadership/successors.ts";
+import type { Peers } from "../peers/peers.ts";
+import type { HaltedEntry } from "../replica/halted-entry.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Conclusion, StateClaim } from "../replica/state-comparison.ts";
+import {
+  followingVoters,
+  haltIn,
+  hasWrongRows,
+  isAcceptedDifference,
+  isReport,
+  reportOf,
+} from "./wrong-rows.ts";
+
+/** Dependencies of `DigestCheck`. */
+export interface DigestCheckHost {
+  readonly options: MultiRaftOptions;
+  readonly peers: Peers;
+  replica(shard: ShardId): Replica | null;
+  replicas(): IterableIterator<Replica>;
+  tell(to: NodeId, digest: ShardDigest): void;
+  wake(replica: Replica): void;
+  isReachable(peer: NodeId): boolean;
+  /** Tells all nodes whether the shard of a leader has halted. */
+  announce(replica: Replica): void;
+  /** Deletes the replica's data. The replica starts again without a log, in quarantine. */
+  quarantine(replica: Replica): void;
+}
+
+/** Number of election timeouts for which a wrong replica leaves its shard to the others in vain. */
+const reliefTimeouts = 3;
+
+/**
+ * Compares the states of replicas. If a replica on this node differs from the majority, it stops
+ * serving clients at once, hands over its leadership, and starts again in quarantine. The
+ * comparison itself is in state-comparison.ts. A damaged replica also stops serving and leading if
+ * another voter can take over, but it keeps its data until the node repairs its files. So does a
+ * replica whose rows do not match its digest, until it is a learner, and so does a halted one; see
+ * state/wrong-rows.ts.
+ */
+export class DigestCheck {
+  readonly #host: DigestCheckHost;
+  /**
+   * Replicas that are being taken out of service, with the number of ticks since this has begun.
+   */
+  readonly #leaving = new Map<Replica, number>();
+  /** For each wrong replica, the number of ticks since another one could last serve instead. */
+  readonly #unrelieved = new WeakMap<Replica, number>();
+  #compareIn: number;
+
+  constructor(host: DigestCheckHost) {
+    this.#host = host;
+    this.#compareIn = host.options.limits.compareTicks;
+  }
+
+  /**
+   * Advances time. Leaders start comparisons, and replicas with a wrong state are put into
+   * quarantine. Called between turns.
+   */
+  tick(elapsedTicks: number): void {
+    this.#leave(elapsedTicks);
+    for (const replica of this.#host.replicas()) {
+      const isWrong = hasWrongRows(replica);
+      if (replica.halt !== null) {
+        this.#relieveHalted(replica, replica.halt);
+      } else if (isWrong && isLearner(replica.raft.configuration, replica.raft.id)) {
+        this.#replace(replica);
+      } else if (
+        replica.isDamaged
+          ? replica.hasOtherVoters
+          : isWrong && this.#expectsRelief(replica, elapsedTicks)
+      ) {
+        this.#standBack(replica);
+      } else if (replica.standsBack) {
+        // No other voter is better, as after a recovery.
+        replica.returnToService();
+      }
+    }
+    this.#compareIn -= elapsedTicks;
+    if (this.#compareIn > 0) {
+      return;
+    }
+    this.#compareIn = this.#host.options.limits.compareTicks;
+    for (const replica of this.#host.replicas()) {
+      if (!replica.wrongMembers.isEmpty && replica.raft.isLeader) {
+        // An idle leader changes no members.
+        replica.raft.wake();
+        this.#host.wake(replica);
+      }
+      replica.wrongMembers.age();
+      this.#ask(replica);
+    }
+  }
+
+  /** Tells the members at once that a replica has halted, or has fallen too far behind since. */
+  halted(replica: Replica): void {
+    this.#tell(replica, { tell: reportOf(replica), to: null });
+    this.#host.wake(replica);
+  }
+
+  /**
+   * Replaces a halted replica, but only if another one has applied its entry. A halted leader hands
+   * over to a voter that may have. If there is none, it announces that the shard has halted.
+   */
+  #relieveHalted(replica: Replica, halt: HaltedEntry): void {
+    const { raft, wrongMembers } = replica;
+    if (halt.isOvertaken && isLearner(raft.configuration, raft.id)) {
+      this.#replace(replica);
+    }
+    if (!raft.isLeader) {
+      halt.haltsShard = false;
+      return;
+    }
+    const { configuration, progress } = raft.status();
+    const mayGoOn = (id: NodeId): boolean =>
+      this.#host.isReachable(id) &&
+      wrongMembers.haltOf(id) === null &&
+      progress.get(id)?.isQuarantined === false;
+    const haltsShard = !configuration.voters.some((id) => id !== raft.id && mayGoOn(id));
+    if (haltsShard !== halt.haltsShard) {
+      halt.haltsShard = haltsShard;
+      this.#host.announce(replica);
+    }
+    if (!haltsShard) {
+      this.#handOver(replica, mayGoOn);
+    }
+  }
+
+  /**
+   * Returns whether a voter that is not known to be wrong leads, or may soon. One that needs a
+   * snapshot never will, so the wait for it ends.
+   */
+  #expectsRelief(replica: Replica, elapsedTicks: number): boolean {
+    const { raft, wrongMembers } = replica;
+    const { peers, options } = this.#host;
+    const mayBeRight = (id: NodeId | null): boolean =>
+      id !== null && id !== raft.id && !wrongMembers.has(id) && peers.isConnected(id);
+    const isRelieved = raft.isLeader
+      ? followingVoters(raft.status()).some((id) => mayBeRight(id) && peers.mayLead(id))
+      : mayBeRight(raft.leader);
+    const ticks = isRelieved ? 0 : (this.#unrelieved.get(replica) ?? 0) + elapsedTicks;
+    this.#unrelieved.set(replica, ticks);
+    const isPatient = ticks <= reliefTimeouts * options.raft.electionTicks;
+    return isPatient && raft.configuration.voters.some(mayBeRight);
+  }
+
+  #replace(replica: Replica): void {
+    if (!this.#leaving.has(replica)) {
+      this.#leaving.set(replica, 0);
+      replica.leaveService();
+    }
+  }
+
+  /**
+   * Handles the digest of a peer's replica. Must be called before the messages of the same frame
+   * are handled, because they may advance this replica beyond the index of the digest.
+   */
+  heard(from: NodeId, { shard, isQuestion, ...claim }: ShardDigest): void {
+    const replica = this.#host.replica(shard);
+    if (replica === null || !replica.otherMembers().includes(from)) {
+      return;
+    }
+    const { raft, machine, comparison } = replica;
+    if (isReport(claim)) {
+      replica.wrongMembers.add(from, haltIn(claim));
+      return;
+    }
+    if (!replica.isSuperseded) {
+      replica.halt?.heardApplied(claim.index);
+    }
+    if (!replica.takesPart) {
+      return;
+    }
+    if (claim.index === 0) {
+      // The peer's replica is empty. If this replica is the leader, it must notice that. If the
+      // peer was the leader, the group needs another leader. An idle replica does neither, so wake
+      // it. If the peer is the only other voter, this replica must go on without it.
+      if (raft.outlive(from) || raft.isLeader || raft.leader === from) {
+        raft.wake();
+        this.#host.wake(replica);
+      }
+      return;
+    }
+    if (hasWrongRows(replica)) {
+      return;
+    }
+    const { appliedIndex } = machine;
+    if (claim.index === appliedIndex) {
+      this.reached(replica);
+    }
+    const { voters } = raft.configuration;
+    this.#follow(replica, comparison.heard({ from, claim, isQuestion }, appliedIndex, voters));
+  }
+
+  /**
+   * Tells a candidate or leader that this replica is quarantined. If they are the only two voters,
+   * the other one could neither win an election nor change the members.
+   */
+  asked({ shard, raft }: Replica, { type, from, term }: Message): void {
+    const isQuestion = type === "RequestPreVote" || type === "Heartbeat";
+    if (raft.isQuarantined && isQuestion && eraOf(term) >= eraOf(raft.term)) {
+      this.#host.tell(from, { shard, ...holdsNothing, isQuestion: false });
+    }
+  }
+
+  /** Called when this replica has reached an index for which other members have sent digests. */
+  reached(replica: Replica): void {
+    if (replica.flush()) {
+      const { voters } = replica.raft.configuration;
+      this.#follow(replica, replica.comparison.reached(claimOf(replica), voters));
+    }
+  }
+
+  /** Deletes the digests that a peer has sent, because the peer may have been restarted. */
+  forget(peer: NodeId): void {
+    for (const { comparison, wrongMembers } of this.#host.replicas()) {
+      comparison.forget(peer);
+      wrongMembers.forgetHalt(peer);
+    }
+  }
+
+  #ask(replica: Replica): void {
+    const { raft, machine, comparison } = replica;
+    if (raft.isQuarantined) {
+      // The leader may be idle. Then it does not notice that this replica is in quarantine, until
+      // this message wakes it.
+      if (raft.leader === null) {
+        this.#tell(replica, { tell: holdsNothing, to: null });
+      }
+      return;
+    }
+    if (hasWrongRows(replica) || replica.halt !== null) {
+      this.#tell(replica, { tell: reportOf(replica), to: null });
+      return;
+    }
+    const members = replica.otherMembers();
+    const isDue =
+      raft.isLeader && replica.takesPart && comparison.isDue(machine.appliedIndex, members);
+    if (isDue && replica.flush()) {
+      const { voters } = raft.configuration;
+      this.#follow(replica, comparison.ask(claimOf(replica), voters), true);
+    }
+  }
+
+  #follow(replica: Replica, conclusion: Conclusion, isQuestion = false): void {
+    const { nodeId, events } = this.#host.options;
+    this.#tell(replica, conclusion, isQuestion);
+    const { findings } = conclusion;
+    for (const finding of findings) {
+      if (finding.odd.includes(nodeId)) {
+        if (isAcceptedDifference(replica, finding)) {
+          continue;
+        }
+        this.#replace(replica);
+      }
+      events.onStatesDiffer(replica.shard, finding);
+    }
+  }
+
+  #tell(replica: Replica, word: Pick<Conclusion, "tell" | "to">, isQuestion = false): void {
+    const { tell, to } = word;
+    if (tell !== null) {
+      for (const member of to === null ? replica.otherMembers() : [to]) {
+        this.#host.tell(member, { shard: replica.shard, ...tell, isQuestion });
+      }
+    }
+  }
+
+  #leave(elapsedTicks: number): void {
+    const { electionTicks } = this.#host.options.raft;
+    for (const [replica, ticks] of this.#leaving) {
+      const isHere = this.#host.replica(replica.shard) === replica;
+      if (isHere && replica.raft.isLeader && ticks <= electionTicks) {
+        this.#leaving.set(replica, ticks + elapsedTicks);
+        this.#handOver(replica);
+        continue;
+      }
+      // Until the logs have been compared, the others may differ because they have lost entries.
+      if (isHere && !replica.isInStep) {
+        continue;
+      }
+      this.#leaving.delete(replica);
+      if (isHere) {
+        this.#host.quarantine(replica);
+      }
+    }
+  }
+
+  #standBack(replica: Replica): void {
+    if (!replica.isOutOfService) {
+      replica.leaveService();
+      replica.standsBack = true;
+    }
+    if (replica.raft.isLeader) {
+      this.#handOver(replica);
+    }
+  }
+
+  #handOver(
+    replica: Replica,
+    isFit = (id: NodeId): boolean => !replica.wrongMembers.has(id),
+  ): void {
+    const { raft } = replica;
+    // While a leader is idle, it does not know which members can be reached. After it is woken it
+    // sends heartbeats, and the answers show which members can be reached.
+    raft.wake();
+    this.#host.wake(replica);
+    const mayLead = (id: NodeId): boolean => this.#host.peers.mayLead(id) && isFit(id);
+    const successor = bestSuccessor(raft.status(), mayLead);
+    if (successor !== null && raft.transferLeader(successor)) {
+      this.#host.options.events.onHandOver?.(replica.shard, "odd");
+    }
+  }
+}
+
+const holdsNothing: StateClaim = { index: LogIndex(0), digest: "" };
+
+function claimOf({ machine }: Replica): StateClaim {
+  return { index: machine.appliedIndex, digest: machine.digest };
+}

@@ -1,0 +1,70 @@
+import type { NodeId } from "../../types.ts";
+import type { RoundTrips } from "../interfaces/load.ts";
+import { type Distances, majorityMs } from "./distances.ts";
+import type { GroupsHost } from "./groups-host.ts";
+import type { SilentPeers } from "./silent-peers.ts";
+
+/** Tells whether other nodes can be reached, how soon they answer, and whether they have space. */
+export class PeerView {
+  readonly #host: GroupsHost;
+  readonly #peers: GroupsHost["peers"];
+  readonly #silence: SilentPeers;
+  readonly #distances: Distances;
+
+  constructor(host: GroupsHost, silence: SilentPeers, distances: Distances) {
+    this.#host = host;
+    this.#peers = host.peers;
+    this.#silence = silence;
+    this.#distances = distances;
+  }
+
+  isConnected(peer: NodeId): boolean {
+    return this.#peers.isConnected(peer);
+  }
+
+  /** Returns whether the peer is connected, and has not fallen silent. */
+  isReachable(peer: NodeId): boolean {
+    return this.#peers.isConnected(peer) && !this.#silence.isSilent(peer);
+  }
+
+  /**
+   * Returns whether the voters with enough disk space are too few for a majority. Leaders then
+   * accept only commands that free space.
+   */
+  isDiskLow(voters: readonly NodeId[]): boolean {
+    const { options, peers } = this.#host;
+    const isLow = (id: NodeId): boolean =>
+      id === options.nodeId ? options.space() !== "ok" : peers.isDiskLow(id);
+    return voters.length > 0 && 2 * voters.filter(isLow).length >= voters.length;
+  }
+
+  /** Returns whether this node is stopping and each of these peers is stopping or disconnected. */
+  areAllLeaving(peers: readonly NodeId[]): boolean {
+    return this.#host.state.isStopping && this.#peers.areAllLeaving(peers);
+  }
+
+  /**
+   * Returns the distances of the peers, and the longest majority time of this node in the groups in
+   * which it votes. That time is null if there is no such group, or if it is not known for one.
+   */
+  distances(): { readonly roundTripsMs: RoundTrips; readonly majorityMs: number | null } {
+    const { nodeId } = this.#host.options;
+    const roundTripsMs = this.#distances.roundTrips((peer) => this.isReachable(peer));
+    const times = [...this.#host.replicas()]
+      .map(({ raft }) => raft.configuration.voters)
+      .filter((voters) => voters.includes(nodeId))
+      .map((voters) => majorityMs(nodeId, voters, (id) => (id === nodeId ? roundTripsMs : {})));
+    const longestMs = Math.max(...times);
+    return { roundTripsMs, majorityMs: Number.isFinite(longestMs) ? longestMs : null };
+  }
+
+  /** Returns the round trip to a peer without the delays of load, or Infinity if unknown. */
+  distanceMs(peer: NodeId): number {
+    return this.#distances.to(peer);
+  }
+
+  /** Returns the time after which a peer's answer is overdue: a few of its usual round trips. */
+  patienceMs(peer: NodeId): number {
+    return this.#peers.patienceMs(peer);
+  }
+}

@@ -1,0 +1,69 @@
+import type { NarrowRound } from "../../raft/role.ts";
+import type { NodeId } from "../../types.ts";
+import type { MultiRaftOptions } from "../interfaces/options.ts";
+import type { Replica } from "../replica/replica.ts";
+
+/** Dependencies of `NarrowRounds`. */
+export interface NarrowRoundsHost {
+  readonly options: Pick<MultiRaftOptions, "after" | "clock">;
+  /** Returns the time after which a peer's answer is overdue. */
+  patienceMs(peer: NodeId): number;
+  /** Makes a turn handle the replica soon. */
+  mark(replica: Replica): void;
+}
+
+/**
+ * Makes a leader ask all members when the answer to a narrow round is overdue. Raft's ticks are too
+ * long for that. All groups share one timer, because nearly every round is answered in time.
+ */
+export class NarrowRounds {
+  readonly #host: NarrowRoundsHost;
+  readonly #open = new Map<Replica, { readonly round: NarrowRound; readonly dueMs: number }>();
+  #timer: { cancel(): void } | null = null;
+  #timerMs = Infinity;
+
+  constructor(host: NarrowRoundsHost) {
+    this.#host = host;
+  }
+
+  /** Must be called after each change of a replica. */
+  look(replica: Replica): void {
+    const round = replica.raft.narrowRound;
+    if (round === null || this.#open.get(replica)?.round === round) {
+      return;
+    }
+    const patienceMs = Math.max(...round.members.map((peer) => this.#host.patienceMs(peer)));
+    const dueMs = this.#host.options.clock() + patienceMs;
+    this.#open.set(replica, { round, dueMs });
+    this.#checkAt(dueMs);
+  }
+
+  stop(): void {
+    this.#timer?.cancel();
+  }
+
+  #checkAt(dueMs: number): void {
+    if (dueMs < this.#timerMs) {
+      const { after, clock } = this.#host.options;
+      this.#timer?.cancel();
+      this.#timerMs = dueMs;
+      this.#timer = after(Math.max(1, Math.ceil(dueMs - clock())), () => this.#check());
+    }
+  }
+
+  #check(): void {
+    this.#timerMs = Infinity;
+    const nowMs = this.#host.options.clock();
+    for (const [replica, { round, dueMs }] of this.#open) {
+      if (replica.isStopped || replica.raft.narrowRound !== round) {
+        this.#open.delete(replica);
+      } else if (dueMs <= nowMs) {
+        this.#open.delete(replica);
+        replica.raft.widenRound();
+        this.#host.mark(replica);
+      } else {
+        this.#checkAt(dueMs);
+      }
+    }
+  }
+}

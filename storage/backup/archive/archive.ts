@@ -1,0 +1,426 @@
+import { basename } from "node:path";
+import { followsClock, jumpMin } from "../../../cluster/jumps.ts";
+import { recoveryJump } from "../../../cluster/types.ts";
+import { checkFiles, findBackup, type ListedBackup } from "../files/catalog.ts";
+import { firstBranch, lengthOf, type SegmentPlace } from "../files/lineage.ts";
+import { formatVersion } from "../files/manifest.ts";
+import { allKeysOf } from "../records/counts.ts";
+import {
+  ArchiveRefusal,
+  BackupError,
+  hasCode,
+  isArchived,
+  isRefusedFile,
+} from "../targets/backup-error.ts";
+import type { Target } from "../targets/target.ts";
+import { type Chain, chainIn, clusterCharacters, type ChainHead, readSign } from "./chains.ts";
+import {
+  type Base,
+  type ChainSurvey,
+  compareBackups,
+  scheduledName,
+  surveyChain,
+  type SurveyOptions,
+  takenAtMs,
+} from "./timeline.ts";
+
+/** The states of one cluster that descend from each other: a branch, with its gaps. */
+export interface ClusterHistory {
+  /** The text that names it in `--cluster`. */
+  readonly name: string;
+  readonly clusterId: string;
+  readonly branch: number;
+  /** Both are oldest first. The backups are complete. */
+  readonly chains: readonly ChainSurvey[];
+  readonly backups: readonly Base[];
+  /** Backups above all segments of a cluster with several branches. They may be of any of them. */
+  readonly strays: readonly Base[];
+}
+
+/** All that a target has. */
+export interface Archive {
+  readonly target: Target;
+  /** Includes the backups that have a problem. */
+  readonly backups: readonly ListedBackup[];
+  readonly chains: readonly ChainSurvey[];
+  readonly histories: readonly ClusterHistory[];
+}
+
+/** Options of `surveyArchive`. */
+export interface ArchiveOptions extends SurveyOptions {
+  /** Only the chains of this cluster are read. It is the beginning of an id, or names a branch. */
+  readonly cluster?: string | undefined;
+  /** Receives each chain that the target refuses. Unless it throws, the survey lacks that chain. */
+  readonly onRefused?: (chain: Chain, problem: BackupError) => void;
+}
+
+/** A command's knowledge of the history that it shall use. */
+export interface HistoryChoice {
+  /** The text of `--cluster`. */
+  readonly given?: string | undefined;
+  /** The cluster that the command writes into, and its branch if that is known. */
+  readonly ownId?: string | undefined;
+  readonly ownBranch?: number | undefined;
+  /** Whether that cluster is empty, and so wants the history of another one. */
+  readonly isWhole: boolean;
+}
+
+/** Number of folders of a bucket that are read at the same time. */
+const bucketWidth = 32;
+/** A history has ended if it is silent for this number of intervals. */
+const silentIntervals = 3;
+const defaultIntervalMs = 10_000;
+/** A whole restore raises the revision by more than this, unless it lands on the clock. */
+const restoreJump = 8 * recoveryJump;
+
+/**
+ * Finds out which points a target can restore, and from which files. Every command, retention and
+ * health rest on this. It needs no key, and reads the content of suspect segments only.
+ */
+export async function surveyArchive(
+  target: Target,
+  options: ArchiveOptions = {},
+): Promise<Archive> {
+  const { signal, cluster = "", onRefused } = options;
+  const folders = ((await target.list(signal))?.folders ?? []).filter((it) => it !== "lost+found");
+  const others = folders.filter((name) => chainIn(target, name) === null);
+  const found = await eachIn(target, [target, ...others.map((it) => target.below(it))], (folder) =>
+    checkedBackup(folder, signal),
+  );
+  const backups = found.filter((backup) => backup !== null);
+  const bases = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const wanted = folders
+    .flatMap((name) => chainIn(target, name) ?? [])
+    .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
+    .sort((a, b) => a.number - b.number);
+  const surveys = await eachIn(target, wanted, (chain) =>
+    surveyChain(chain, bases, options).catch((error: unknown) =>
+      hasCode(error, "target") ? { chain, error } : Promise.reject(error),
+    ),
+  );
+  const read = surveys.filter((it): it is ChainSurvey => !("error" in it));
+  const chains: ChainSurvey[] = [];
+  for (const each of surveys) {
+    if (!("error" in each)) {
+      chains.push(each);
+      continue;
+    }
+    const { chain, error } = each;
+    if (isRefusedFile(error) && (await hasEnded(chain, error, read, options))) {
+      const nothing = { head: null, spans: [], stretches: [], problems: new Map() };
+      chains.push({ ...nothing, chain, refusal: error });
+    } else if (onRefused === undefined) {
+      throw cluster === "" ? mayBeNeeded(`the chain ${chain.name}`, error, true) : error;
+    } else {
+      onRefused(chain, error);
+    }
+  }
+  return { target, backups, chains, histories: historiesOf(chains, bases) };
+}
+
+/** Returns whether a later chain with a base has taken the place of one that is refused. */
+async function hasEnded(
+  chain: Chain,
+  refusal: BackupError,
+  others: readonly ChainSurvey[],
+  options: ArchiveOptions,
+): Promise<boolean> {
+  const branches = others
+    .filter((it) => it.chain.cluster === chain.cluster && it.chain.number > chain.number)
+    .filter(({ stretches }) => stretches.some(({ bases }) => bases.length > 0))
+    .flatMap(({ head }) => (head ? branchOf(head) : []));
+  const sign = branches.length > 0 ? await readSign(chain, options) : null;
+  // A chain of another branch may still grow, unless even its sign is old enough to be archived.
+  return sign === null
+    ? branches.some((branch) => branch === chain.number || isArchived(refusal))
+    : branches.includes(branchOf(sign));
+}
+
+/** Works on several items at a time in a bucket. Calls to a dead mount would use up all threads. */
+export async function eachIn<Item, Result>(
+  target: Target,
+  items: readonly Item[],
+  work: (item: Item) => Promise<Result>,
+): Promise<Result[]> {
+  const results = new Array<Result>();
+  const waiting = items.entries();
+  const worker = async (): Promise<void> => {
+    for (const [at, item] of waiting) {
+      results[at] = await work(item);
+    }
+  };
+  const width = target.name.startsWith("s3://") ? bucketWidth : 1;
+  await Promise.all(Array.from({ length: width }, worker));
+  return results;
+}
+
+async function checkedBackup(folder: Target, signal?: AbortSignal): Promise<ListedBackup | null> {
+  const name = basename(folder.name);
+  const found = await findBackup(name, folder, signal).catch((problem: unknown) =>
+    hasCode(problem, "target")
+      ? { name, target: folder, manifest: null, problem }
+      : Promise.reject(problem),
+  );
+  return found?.manifest
+    ? { ...found, problem: await checkFiles(folder, found.manifest, "sizes", signal) }
+    : found;
+}
+
+function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): ClusterHistory[] {
+  const whole = bases.filter(({ manifest }) => manifest.version === formatVersion);
+  const manifests = [...all.flatMap(({ head }) => head ?? []), ...whole].map((it) => it.manifest);
+  return [...new Set(manifests.map((it) => it.cluster_id))].sort().flatMap((clusterId) => {
+    const branches = new Map<number, ChainSurvey[]>();
+    let branch = firstBranch;
+    for (const each of all.filter((it) => it.chain.cluster === shortId(clusterId))) {
+      branch = each.head === null ? branch : branchOf(each.head);
+      branches.set(branch, [...(branches.get(branch) ?? []), each]);
+    }
+    const own = whole.filter(({ manifest }) => manifest.cluster_id === clusterId);
+    if (branches.size <= 1) {
+      const chains = branches.get(branch) ?? [];
+      return { name: clusterId, clusterId, branch, chains, backups: own, strays: [] };
+    }
+    const ends = [...branches.values()].flat().map(({ head }) => head?.manifest.revision ?? 0);
+    const strays = own.filter(({ manifest }) => manifest.revision > Math.max(...ends));
+    return [...branches].map(([branch, chains]) => {
+      const backups = own.filter((base) => chains.some((chain) => hasBase(chain, base)));
+      return { name: branchName(clusterId, branch), clusterId, branch, chains, backups, strays };
+    });
+  });
+}
+
+function hasBase({ head, stretches }: ChainSurvey, base: Base): boolean {
+  return (
+    head?.manifest.lineage?.bases.some(({ id }) => id === base.manifest.backup_id) ??
+    stretches.some(({ bases }) => bases.includes(base))
+  );
+}
+
+function shortId(clusterId: string): string {
+  return clusterId.slice(0, clusterCharacters);
+}
+
+/** Returns the text that names a branch in `--cluster`. */
+export function branchName(clusterId: string, branch: number): string {
+  return `${shortId(clusterId)}-${branch}`;
+}
+
+/** Returns the branch of a chain. */
+export function branchOf({ manifest }: Pick<ChainHead, "manifest">): number {
+  return manifest.lineage?.branch ?? firstBranch;
+}
+
+/** Returns the newest segment of a history that is known, readable or not. */
+export function headOf({ chains }: ClusterHistory): ChainHead | null {
+  return chains.findLast(({ head }) => head !== null)?.head ?? null;
+}
+
+/** Returns a text that changes whenever a chain gets a segment or a sign of life. */
+export function markOf({ manifest, untilMs }: ChainHead): string {
+  return `${manifest.backup_id}@${untilMs}`;
+}
+
+/** Returns the highest revision that a history is known to have reached. */
+export function revisionOf(history: ClusterHistory): number {
+  const ends = [headOf(history), history.backups.at(-1)];
+  return Math.max(0, ...ends.map((end) => end?.manifest.revision ?? 0));
+}
+
+/** Returns the history from which one has branched off, and the last segment that both have. */
+export function parentOf(
+  { histories }: Archive,
+  history: ClusterHistory,
+): { readonly history: ClusterHistory; readonly fork: SegmentPlace } | null {
+  const [fork] = history.chains.flatMap(({ head }) => head?.manifest.lineage?.fork ?? []);
+  const parent = histories.find(
+    ({ clusterId, branch, chains }) =>
+      clusterId === history.clusterId &&
+      branch < history.branch &&
+      chains.some(({ chain }) => chain.number === fork?.chain),
+  );
+  return parent && fork ? { history: parent, fork } : null;
+}
+
+/**
+ * Returns whether a history has taken the place of another one: it is a later branch or has been
+ * restored, and the other one has been silent ever since.
+ */
+export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
+  const restored = restoredRevisionIn(later);
+  const distance = followsClock(restored) ? jumpMin / 2 : restoreJump;
+  const isHeir =
+    later.clusterId === earlier.clusterId
+      ? later.branch > earlier.branch
+      : restored > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
+  const end = headOf(earlier);
+  // Without a sign of life, an idle cluster looks like one that has ended.
+  if (
+    !isHeir ||
+    end === null ||
+    end.isSignRefused === true ||
+    (!end.manifest.lineage && later.clusterId !== earlier.clusterId)
+  ) {
+    return false;
+  }
+  if (headOf(later) === null || changesOf(later) === null) {
+    // It may have begun without a lineage. Then only times tell whether the other one had ended.
+    const since = later.backups.find((it) => it.manifest.revision > revisionOf(earlier));
+    return since !== undefined && timesOf(earlier).untilMs < takenAtMs(since.manifest);
+  }
+  const intervalMs = end.manifest.lineage?.interval_ms ?? defaultIntervalMs;
+  const spans = later.chains
+    .filter(({ head }) => head?.manifest.lineage?.after.includes(markOf(end)))
+    .flatMap((chain) => chain.spans);
+  // A cluster may go on with backups alone.
+  const isAlive = earlier.backups.some(
+    ({ manifest }) =>
+      manifest.revision >= end.manifest.revision && takenAtMs(manifest) > (spans[0]?.from_ms ?? 0),
+  );
+  const livedMs = isAlive ? 0 : spans.reduce((sum, it) => sum + lengthOf(it, intervalMs), 0);
+  return livedMs >= silentIntervals * intervalMs;
+}
+
+/** Outages raise revisions, too. So a revision stands for a restore only if no backup says more. */
+function restoredRevisionIn(history: ClusterHistory): number {
+  const said = history.backups.flatMap(({ manifest }) => manifest.restored_revision ?? []);
+  return said.length > 0 ? Math.max(...said) : revisionOf(history);
+}
+
+function keysOf({ backups }: ClusterHistory): number {
+  const newest = backups.at(-1);
+  return newest === undefined ? 0 : allKeysOf(newest.manifest.counts);
+}
+
+/** Returns the number of changes in the segments of a history, or null if that is unknown. */
+function changesOf({ chains }: ClusterHistory): number | null {
+  const counts = chains.map(({ head }) => (head ? (head.manifest.lineage?.changes ?? NaN) : 0));
+  const sum = counts.reduce((all, count) => all + count, 0);
+  return Number.isNaN(sum) ? null : sum;
+}
+
+function hasData(history: ClusterHistory): boolean {
+  return (
+    changesOf(history) !== 0 || history.backups.some((it) => allKeysOf(it.manifest.counts) > 0)
+  );
+}
+
+function timesOf(history: ClusterHistory): { readonly fromMs: number; readonly untilMs: number } {
+  const times = [
+    ...history.backups.map(({ manifest }) => takenAtMs(manifest)),
+    ...history.chains.flatMap(({ head }) => head?.untilMs ?? []),
+  ];
+  return { fromMs: Math.min(...times), untilMs: Math.max(...times) };
+}
+
+/** Returns whether the text of `--cluster` fits a history. All fit if there is none. */
+export function isNamed({ clusterId, branch }: ClusterHistory, given = ""): boolean {
+  return clusterId.startsWith(given) || branchName(clusterId, branch) === given;
+}
+
+/** Returns the histories that a command may mean. */
+export function candidatesOf(
+  { histories }: Archive,
+  choice: HistoryChoice,
+): readonly ClusterHistory[] {
+  const { given, ownId, ownBranch, isWhole } = choice;
+  const named = histories.filter((it) => isNamed(it, given));
+  if (isWhole) {
+    const others = named.filter(({ clusterId }) => clusterId !== ownId);
+    const filled = others.filter(hasData);
+    return [filled, others].find((each) => each.length > 0) ?? named;
+  }
+  const own = named.filter(
+    ({ clusterId, branch }) => clusterId === ownId && branch === (ownBranch ?? branch),
+  );
+  return own.length > 0 || given === undefined ? own : named;
+}
+
+/** Returns the history that a command shall use. Throws an `ArchiveRefusal` rather than guess. */
+export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterHistory {
+  checkAllRead(archive, choice);
+  const candidates = candidatesOf(archive, choice);
+  const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
+  const { target, histories } = archive;
+  checkAllKnown(archive, choice, open);
+  if (open[0] !== undefined && open.length === 1) {
+    return open[0];
+  }
+  if (candidates.length > 0) {
+    throw refuseSeveral(`${target.name} has several histories`, candidates);
+  }
+  if (choice.given === undefined && histories.length > 0) {
+    throw refuseSeveral(`${target.name} has no backup of this cluster, only of others`, histories);
+  }
+  const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
+  throw new ArchiveRefusal("absent", `${target.name} has no complete backup${whose}`);
+}
+
+/** Throws if the target has refused to show a backup that may be newer than all others. */
+function checkAllRead(archive: Archive, { given, ownId, isWhole }: HistoryChoice): void {
+  const id = shortId(given ?? (isWhole ? "" : (ownId ?? "")));
+  const unread = archive.backups.find(({ name, manifest, problem }) => {
+    const owner = manifest?.cluster_id ?? scheduledName.exec(name)?.[1];
+    const mayBeMeant = owner?.startsWith(id) ?? (given === undefined || name.includes(id));
+    return problem?.code === "target" && mayBeMeant && !isOutdated(archive, name);
+  });
+  if (unread?.problem) {
+    throw mayBeNeeded(`the backup ${unread.name}`, unread.problem, given === undefined);
+  }
+}
+
+/** Returns whether a backup that cannot be read is known to have no state that others lack. */
+function isOutdated({ backups, chains }: Archive, folder: string): boolean {
+  const [, owner, number] = scheduledName.exec(folder) ?? [];
+  const isLater = ({ name, problem }: ListedBackup): boolean => {
+    const [, its, step] = scheduledName.exec(name) ?? [];
+    return problem === null && its === owner && Number(step) > Number(number) && name > folder;
+  };
+  const isPassed = ({ head, stretches }: ChainSurvey): boolean =>
+    head?.manifest.lineage?.bases.some((it) => it.folder === folder) === true &&
+    stretches.some(({ last, bases }) => last === head.number && bases.length > 0);
+  return backups.some(isLater) || chains.some(isPassed);
+}
+
+function mayBeNeeded(what: string, problem: BackupError, isOpen: boolean): BackupError {
+  const other = isOpen ? " If it is of another cluster, add --cluster." : "";
+  const advice = `The command cannot go on, because ${what} may be needed.${other}`;
+  return new BackupError("target", `${problem.message}\n${advice}`, problem.cause);
+}
+
+/** Throws if a further cluster may be meant, whose last chain has no readable segment. */
+function checkAllKnown(
+  { chains, histories }: Archive,
+  { given, ownId, isWhole }: HistoryChoice,
+  [chosen]: readonly ClusterHistory[],
+): void {
+  const lasts = new Map(chains.map((it) => [it.chain.cluster, it]));
+  for (const [cluster, { head, problems }] of isWhole && given === undefined ? lasts : []) {
+    const [problem] = head === null ? problems.values() : [];
+    if (problem && chosen && ![chosen.clusterId, ownId].some((id) => id?.startsWith(cluster))) {
+      throw refuseSeveral(
+        `the history of the cluster ${cluster} is unknown: ${problem}`,
+        histories,
+      );
+    }
+  }
+}
+
+/** Returns the error that lists histories, and asks for one. */
+export function refuseSeveral(why: string, histories: readonly ClusterHistory[]): ArchiveRefusal {
+  const lines = histories.map((it) => `  --cluster ${it.name}  ${describeHistory(it)}`);
+  const ask = `${why}. To choose one, add --cluster:`;
+  return new ArchiveRefusal("ambiguous", [ask, ...lines].join("\n"));
+}
+
+/** Returns the keys and the times of a history, for people. */
+export function describeHistory(history: ClusterHistory): string {
+  const { fromMs, untilMs } = timesOf(history);
+  const changes = changesOf(history);
+  const [from, until] = [fromMs, untilMs].map((ms) => new Date(ms).toJSON() as string | null);
+  const parts = [
+    `keys in its last backup: ${keysOf(history)}`,
+    ...(history.chains.length > 0 ? [`changes in segments: ${changes ?? "unknown"}`] : []),
+  ];
+  return `${from ?? "?"} to ${until ?? "?"}; ${parts.join("; ")}`;
+}

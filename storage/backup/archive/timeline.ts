@@ -1,0 +1,334 @@
+import { checkFiles, type ListedBackup } from "../files/catalog.ts";
+import { joinedSpans, type ClockSpan } from "../files/lineage.ts";
+import { formatVersion, type Manifest } from "../files/manifest.ts";
+import { BackupError, refusalOf } from "../targets/backup-error.ts";
+import {
+  type Chain,
+  type ChainHead,
+  firstFilled,
+  pageOf,
+  type ReadChain,
+  readHead,
+  segmentManifest,
+  segmentTarget,
+} from "./chains.ts";
+
+/** A complete backup. */
+export type Base = ListedBackup & { readonly manifest: Manifest };
+
+/** Segments of a chain that follow each other, and the backups that they continue. */
+export interface Stretch {
+  readonly chain: Chain;
+  readonly first: number;
+  readonly last: number;
+  /** The manifests of these two. */
+  readonly start: Manifest;
+  readonly end: Manifest;
+  /** Oldest first. Any state from the first of them to the last segment can be restored. */
+  readonly bases: readonly Base[];
+}
+
+/** A chain as its manifests and the names of its folders describe it. */
+export interface ChainSurvey {
+  readonly chain: Chain;
+  /** Null if no segment is readable. */
+  readonly head: ChainHead | null;
+  readonly spans: readonly ClockSpan[];
+  readonly stretches: readonly Stretch[];
+  /** Why segments are missing or unreadable, by their numbers. A hole has only its first. */
+  readonly problems: ReadonlyMap<number, string>;
+  /** The target has refused old segments. They may be intact, but no stretch has them. */
+  readonly refusal?: BackupError;
+}
+
+/** The part of a stretch that lies in one span. */
+export interface Period {
+  readonly stretch: Stretch;
+  readonly span: ClockSpan;
+}
+
+/** Options of `surveyChain`. */
+export interface SurveyOptions extends ReadChain {
+  /** A further segment after which the folders are listed. */
+  readonly listsAfter?: number;
+  /** Segments of any chain whose content a reader has found damaged. */
+  readonly damaged?: readonly { readonly chain: string; readonly number: number }[];
+}
+
+type Run = readonly [first: number, last: number];
+
+/** Number of the newest segments whose folders are always listed: a day by default. */
+const listedMax = 10_000;
+const pageSize = 1000;
+
+/** The name of a scheduled backup. It has the beginning of its cluster's id, and its number. */
+export const scheduledName = /^\d{8}T\d{6}Z-(.+)-(\d+)$/;
+
+/** Returns the moment that a backup or a segment shows. */
+export function takenAtMs({ taken_at: takenAt }: Manifest): number {
+  return Date.parse(takenAt);
+}
+
+/**
+ * Finds the stretches of a chain with a number of requests that does not grow with its length. Of a
+ * long chain in a bucket, it knows the holes near both ends, and those that its writer has found.
+ *
+ * @param backups oldest first
+ */
+export async function surveyChain(
+  chain: Chain,
+  backups: readonly Base[],
+  options: SurveyOptions = {},
+): Promise<ChainSurvey> {
+  const { signal, damaged = [] } = options;
+  const [head, problems] = [await readHead(chain, options), new Map<number, string>()];
+  const suspects = head?.manifest.lineage?.lost ?? [];
+  const places = [...suspects.map((number) => number - 1), options.listsAfter ?? 0];
+  const listed = await listRuns(chain, head?.number ?? 0, places, signal);
+  let refusal: BackupError | undefined;
+  const read = async (number: number, check?: "sizes" | "bytes"): Promise<Manifest | null> => {
+    const found = await segmentManifest(chain, number, signal);
+    const problem =
+      found instanceof BackupError
+        ? found
+        : check && (await checkFiles(segmentTarget(chain, number), found, check, signal));
+    if (problem?.code === "target") {
+      throw problem;
+    }
+    // The segment after the head may be on its way.
+    if (problem && (problem.code !== "missing" || number <= (head?.number ?? 0))) {
+      problems.set(number, problem.message);
+    }
+    return problem ? null : (found as Manifest);
+  };
+  // The newest point needs the head, so only earlier segments can be passed over.
+  const readOld = (number: number, check?: "sizes" | "bytes") =>
+    read(number, check).catch((error: unknown) =>
+      number < (head?.number ?? 0) ? void (refusal = refusalOf(error)) : Promise.reject(error),
+    );
+  for (const number of suspects) {
+    await (listed.some(([first, last]) => first <= number && number <= last) &&
+      readOld(number, "bytes"));
+  }
+  for (const { number } of damaged.filter((it) => it.chain === chain.name)) {
+    problems.set(number, `the segment ${segmentTarget(chain, number).name} is damaged`);
+  }
+  const stretches: Stretch[] = [];
+  for (let [first, last] of [...problems.keys()].reduce(
+    (runs, it) => without(runs, it, it),
+    listed,
+  )) {
+    await (last < (head?.number ?? 0) && !problems.has(last + 1) && readOld(last + 1));
+    last = Math.min(last, head?.number ?? last);
+    let [start, end]: (Manifest | null | undefined)[] = [null, null];
+    while (first <= last && !(start = await readOld(first))) {
+      first = start === null ? first + 1 : await firstShown(chain, [first + 1, last], signal);
+    }
+    while (start && first <= last && !(end = await readOld(last, "sizes"))) {
+      last -= 1;
+    }
+    if (start && end) {
+      stretches.push({ chain, first, last, start, end, bases: basesOf(backups, head, start, end) });
+    }
+  }
+  if (head !== null && stretches.at(-1)?.last !== head.number && problems.size === 0) {
+    await read(head.number);
+  }
+  const spans = spansOf(head, stretches[0]);
+  return { chain, head, spans, stretches, problems, ...(refusal && { refusal }) };
+}
+
+/** Returns the segment after those that the target refuses, as a lifecycle rule makes it do. */
+async function firstShown(chain: Chain, [low, high]: Run, signal?: AbortSignal): Promise<number> {
+  // Growing steps keep the search near the refused segments, away from single ones further on.
+  for (let step = 1; low < high; step *= 2) {
+    const number = Math.min(low + step - 1, Math.floor((low + high) / 2));
+    const isShown = await segmentManifest(chain, number, signal).then(
+      () => true,
+      (error: unknown) => !refusalOf(error),
+    );
+    [low, high] = isShown ? [low, number] : [number + 1, high];
+  }
+  return low;
+}
+
+/** Returns the folders from the first filled one to `last`. Unlisted ones count as present. */
+async function listRuns(
+  chain: Chain,
+  last: number,
+  further: readonly number[],
+  signal?: AbortSignal,
+): Promise<Run[]> {
+  const start = await pageOf(chain, 0, signal);
+  const known = start.numbers.at(-1) ?? 0;
+  const ends = Array.from({ length: listedMax / pageSize }, (_, at) => last - (at + 1) * pageSize);
+  const places = [...ends, ...further]
+    .filter((after) => start.isCut && after + pageSize > known && after < last)
+    .map((after) => Math.max(after, known));
+  const pages = await Promise.all(
+    [...new Set(places)].map(async (after) => ({ after, ...(await pageOf(chain, after, signal)) })),
+  );
+  const [[first = Infinity], end] = [start.numbers, Math.max(known, last)];
+  const filled = await firstFilled(chain, first, end, signal);
+  let runs: Run[] = filled <= end ? [[filled, end]] : [];
+  for (const { after, numbers, isCut } of [{ ...start, after: first }, ...pages]) {
+    let before = after;
+    for (const number of isCut ? numbers : [...numbers, Infinity]) {
+      runs = number > before + 1 ? without(runs, before + 1, number - 1) : runs;
+      before = number;
+    }
+  }
+  return runs;
+}
+
+/** Returns the runs without the numbers from `low` to `high`. */
+function without(runs: readonly Run[], low: number, high: number): Run[] {
+  return runs
+    .flatMap(([first, last]): Run[] => [
+      [first, Math.min(last, low - 1)],
+      [Math.max(first, high + 1), last],
+    ])
+    .filter(([first, last]) => first <= last);
+}
+
+/**
+ * Returns the backups that lie within some segments. Two branches can use the same revisions, so a
+ * chain with a lineage has only those that it names.
+ */
+function basesOf(
+  backups: readonly Base[],
+  head: ChainHead | null,
+  start: Manifest,
+  end: Manifest,
+): Base[] {
+  const named = head?.manifest.lineage?.bases;
+  const within = backups.filter(({ manifest }) => continues(manifest, start, end));
+  if (named !== undefined) {
+    return within.filter(({ manifest }) => named.some(({ id }) => id === manifest.backup_id));
+  }
+  // A backup with a later time than the end has had a wrong clock, or is that of a copy.
+  const credible = within.filter(({ manifest }) => takenAtMs(manifest) <= takenAtMs(end));
+  return credible.length > 0 ? credible : within;
+}
+
+/** Returns whether the segments from `start` to `end` have every change that a backup lacks. */
+function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
+  return (
+    base.version === formatVersion &&
+    base.cluster_id === end.cluster_id &&
+    (base.encryption === null) === (end.encryption === null) &&
+    (base.lowest_revision ?? -1) >= (start.lowest_revision ?? 0) &&
+    base.revision < end.revision
+  );
+}
+
+/** Returns why no base reaches a chain, if that is the loss of its oldest segments. */
+export function lostStartOf(
+  { chain, head, stretches, refusal }: ChainSurvey,
+  backups: readonly ListedBackup[],
+): string[] {
+  const [oldest] = stretches;
+  if (
+    oldest === undefined ||
+    refusal ||
+    oldest.first === 1 ||
+    stretches.some((it) => it.bases.length > 0)
+  ) {
+    return [];
+  }
+  const complete = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const base = basesOf(complete, head, { ...oldest.start, lowest_revision: 0 }, oldest.end).at(-1);
+  const { name } = segmentTarget(chain, oldest.first);
+  return base
+    ? [`the segments before ${name} are missing, and the base ${base.name} needs them`]
+    : [];
+}
+
+/** Returns the number in the name of a scheduled backup, or else NaN. */
+export function scheduledNumber({ name }: Base): number {
+  return Number(scheduledName.exec(name)?.[2]);
+}
+
+/** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */
+export function compareBackups(a: Base, b: Base): number {
+  return (
+    a.manifest.revision - b.manifest.revision ||
+    scheduledNumber(a) - scheduledNumber(b) ||
+    takenAtMs(a.manifest) - takenAtMs(b.manifest)
+  );
+}
+
+function spansOf(head: ChainHead | null, oldest: Stretch | undefined): readonly ClockSpan[] {
+  if (head === null || oldest === undefined) {
+    return [];
+  }
+  const start = { first: oldest.first, from_ms: takenAtMs(oldest.start) };
+  return (head.manifest.lineage?.spans ?? [unwatchedSpan(head)])
+    .filter(({ last }) => last >= oldest.first)
+    .map((span) => (span.kind === "unwatched" ? { ...span, ...start } : span));
+}
+
+/** Returns the span of all segments up to one that has no lineage. */
+export function unwatchedSpan({
+  number,
+  manifest,
+}: Pick<ChainHead, "number" | "manifest">): ClockSpan {
+  return { first: 1, last: number, from_ms: 0, until_ms: takenAtMs(manifest), kind: "unwatched" };
+}
+
+/** Returns the times for which a chain has segments, in the order of the segments. */
+export function periodsOf({ spans, stretches }: ChainSurvey): Period[] {
+  return joinedSpans(spans).flatMap((whole) =>
+    stretches.flatMap((stretch) => {
+      const { first, last, start, end } = stretch;
+      const span = {
+        ...whole,
+        ...(first > whole.first && { first, from_ms: takenAtMs(start) }),
+        ...(last < whole.last && { last, until_ms: takenAtMs(end) }),
+      };
+      return span.first <= span.last ? { stretch, span } : [];
+    }),
+  );
+}
+
+/** Returns the first readable segment that passes a test, which all later ones pass, too. */
+export async function searchSegments(
+  chain: Chain,
+  [low, high]: Run,
+  passes: (manifest: Manifest) => boolean,
+  signal?: AbortSignal,
+): Promise<{ readonly number: number; readonly manifest: Manifest } | null> {
+  let [best, refused] = [null as { number: number; manifest: Manifest } | null, 0];
+  // Callers allow for one unreadable segment before the result, but not for several.
+  const read = (number: number): Promise<Manifest | BackupError> =>
+    segmentManifest(chain, number, signal).catch((error: unknown) =>
+      (refused ||= number) === number ? refusalOf(error) : Promise.reject(error),
+    );
+  while (low <= high) {
+    const middle = Math.floor((low + high) / 2);
+    let [number, manifest] = [middle, await read(middle)];
+    // A damaged segment elsewhere must not hide the one that is sought.
+    while (manifest instanceof BackupError && number < high) {
+      manifest = await read(++number);
+    }
+    if (manifest instanceof BackupError || passes(manifest)) {
+      best = manifest instanceof BackupError ? best : { number, manifest };
+      high = middle - 1;
+    } else {
+      low = number + 1;
+    }
+  }
+  return best;
+}
+
+/** Returns the number of the first segment that a base needs. */
+export async function firstSegmentAfter(
+  { chain, first, last }: Pick<Stretch, "chain" | "first" | "last">,
+  { lowest_revision: revision = 0 }: Manifest,
+  signal?: AbortSignal,
+): Promise<number> {
+  const found = await searchSegments(chain, [first, last], (it) => it.revision > revision, signal);
+  const number = found?.number ?? last;
+  // If this one begins too late, the base needs an unreadable one before it.
+  return (found?.manifest.lowest_revision ?? 0) > revision ? number - 1 : number;
+}

@@ -1,0 +1,218 @@
+import { Revision } from "../../../cluster/types.ts";
+import { jobWithRest, withJob } from "../../commands/job-state.ts";
+import { withManifest } from "../../commands/manifest.ts";
+import { StoreFailure } from "../../disk/failure.ts";
+import { latin1Of } from "../../disk/key-ranges.ts";
+import { remainingAt } from "../../machine/deadlines/expiry-clock.ts";
+import type { FrozenShard } from "../../machine/frozen-shard.ts";
+import { recordAfterAll } from "../../machine/keys/branch-plan.ts";
+import {
+  decodeKeyDeadline,
+  decodeStoredRecord,
+  groupOf,
+  hasOwnDeadline,
+  type StoredRecord,
+} from "../../machine/keys/key-table.ts";
+import { decodeStoredGroup } from "../../machine/keys/ttl-groups.ts";
+import type { IntactRows } from "../../state/intact-rows.ts";
+import type { StateRow } from "../../state/state-scan.ts";
+import { stateTable } from "../../state/state-tables.ts";
+import type { BackupRecord } from "../records/records.ts";
+import { type CommitOf, type DecidedKey, DecidedWrites } from "./decided-writes.ts";
+
+/** The rest of a key's time to live and of its delay. Null stands for the whole time. */
+interface KeyTimes {
+  readonly remainingMs: number | null;
+  readonly delayMs: number | null;
+}
+
+const wholeTimes: KeyTimes = { remainingMs: null, delayMs: null };
+/** No TTL group has this id. */
+const unknownGroup = Revision(Number.MAX_SAFE_INTEGER);
+
+/**
+ * Makes the records of the TTL groups and keys of a frozen shard. It joins keys, deadlines, delays
+ * and decided writes, which all have one order. Rows that do not fit together are no error here,
+ * because the digest shows them, and an operator may have accepted them.
+ */
+export class KeyRecords {
+  readonly #shard: FrozenShard;
+  readonly #intact: IntactRows;
+  /** The TTL groups. They need less memory than the deadlines that each replica has for them. */
+  readonly #groupNames = new Map<Revision, string>();
+  readonly #groupIds = new Map<string, Revision>();
+
+  constructor(shard: FrozenShard, intact: IntactRows) {
+    this.#shard = shard;
+    this.#intact = intact;
+  }
+
+  async *read(commitOf: CommitOf): AsyncGenerator<BackupRecord[]> {
+    const intact = this.#intact;
+    for await (const rows of intact.of(stateTable.groups, this.#isOwn)) {
+      yield rows.map((row) => this.#groupRecord(row));
+    }
+    const writes = await intact
+      .attempt(() => DecidedWrites.of(this.#shard, commitOf))
+      .catch(unlessStoreFailure);
+    if (writes === undefined) {
+      intact.lose("the writes of any transactions in progress");
+    }
+    yield* this.#keys(writes ?? new DecidedWrites());
+  }
+
+  readonly #isOwn = ({ key }: StateRow): boolean => this.#shard.ownership.owns(key);
+
+  #groupRecord({ key, body }: StateRow): BackupRecord {
+    const { id, ttlMs, ...time } = decodeStoredGroup(body);
+    const name = latin1Of(key);
+    this.#groupNames.set(id, name);
+    this.#groupIds.set(name, id);
+    return { type: "group", name: key, ttlMs, remainingMs: remainingAt(time, this.#shard.clockMs) };
+  }
+
+  async *#keys(writes: DecidedWrites): AsyncGenerator<BackupRecord[]> {
+    const intact = this.#intact;
+    const deadlines = new TimeRows(intact.of(stateTable.deadlines), this.#shard.clockMs);
+    const delays = new TimeRows(intact.of(stateTable.delays), this.#shard.clockMs);
+    for await (const rows of intact.of(stateTable.keys, this.#isOwn)) {
+      const records: BackupRecord[] = [];
+      for (const { key, body } of rows) {
+        this.#addNewKeys(records, writes, key);
+        const stored = decodeStoredRecord(body);
+        const hasDeadline = hasOwnDeadline(stored);
+        const hasDelay = Boolean(stored.job?.delayMs);
+        while (hasDeadline && !deadlines.reaches(key)) {
+          await deadlines.step();
+        }
+        while (hasDelay && !delays.reaches(key)) {
+          await delays.step();
+        }
+        const remainingMs = hasDeadline ? deadlines.restOf(key) : null;
+        const delayMs = hasDelay ? delays.restOf(key) : null;
+        const decided = writes.take(key);
+        const record = decided === undefined ? stored : this.#recordAfter(stored, decided);
+        this.#add(records, key, record, {
+          remainingMs: record?.deadlineRevision === stored.deadlineRevision ? remainingMs : null,
+          delayMs: record?.job === stored.job ? delayMs : null,
+        });
+      }
+      yield records;
+    }
+    const last: BackupRecord[] = [];
+    this.#addNewKeys(last, writes, null);
+    yield last;
+    // The digest also covers the times of keys that are moving.
+    for (const times of [deadlines, delays]) {
+      while (await times.step()) {
+        yield [];
+      }
+    }
+  }
+
+  /** Adds the keys below `end` that decided writes create. */
+  #addNewKeys(records: BackupRecord[], writes: DecidedWrites, end: Uint8Array | null): void {
+    for (let next = writes.takeBelow(end); next !== undefined; next = writes.takeBelow(end)) {
+      // A lost key only seems to be new, and an append to it would give a wrong value.
+      if (!this.#intact.lacks(stateTable.keys, next.key)) {
+        this.#add(records, next.key, this.#recordAfter(null, next), wholeTimes);
+      }
+    }
+  }
+
+  /** Returns the record that `txn_finish` will leave, or null if the key will not exist. */
+  #recordAfter(stored: StoredRecord | null, decided: DecidedKey): StoredRecord | null {
+    const join = (name: Uint8Array): Revision => this.#groupIds.get(latin1Of(name)) ?? unknownGroup;
+    try {
+      return recordAfterAll(stored, decided.operations, decided.revision, { join });
+    } catch (error) {
+      unlessStoreFailure(error);
+      this.#intact.loseWrite(decided.key);
+      return stored;
+    }
+  }
+
+  /** Adds a key, unless it is deleted, or its TTL group is gone. It would then never expire. */
+  #add(
+    records: BackupRecord[],
+    key: Uint8Array,
+    stored: StoredRecord | null,
+    { remainingMs, delayMs }: KeyTimes,
+  ): void {
+    if (stored === null) {
+      return;
+    }
+    const id = groupOf(stored);
+    const group = id === null ? null : this.#groupNames.get(id);
+    if (group === undefined) {
+      return this.#intact.leaveOut(key);
+    }
+    const { value, contentType, version, createRevision, modRevision } = stored;
+    const ttlMs = id === null ? stored.ttlMs : null;
+    const record = withManifest<BackupRecord>(stored.large, {
+      type: "key",
+      key,
+      value,
+      contentType,
+      version,
+      createRevision,
+      modRevision,
+      ttlMs,
+      remainingMs: ttlMs === null ? null : (remainingMs ?? ttlMs),
+      group: group === null ? null : Buffer.from(group, "latin1"),
+    });
+    const job = jobWithRest(stored, (whole) => delayMs ?? whole);
+    records.push(withJob(job, record));
+  }
+}
+
+/** Reads a table of deadlines or delays along with the keys. */
+class TimeRows {
+  readonly #steps: AsyncIterator<readonly StateRow[], void>;
+  readonly #clockMs: number;
+  #rows: readonly StateRow[] = [];
+  #at = 0;
+  #isDone = false;
+
+  constructor(steps: AsyncIterator<readonly StateRow[], void>, clockMs: number) {
+    this.#steps = steps;
+    this.#clockMs = clockMs;
+  }
+
+  /** Passes the rows before a key. Returns false if `step` is due. The keys must ascend. */
+  reaches(key: Uint8Array): boolean {
+    for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
+      if (Buffer.compare(row.key, key) >= 0) {
+        return true;
+      }
+    }
+    return this.#isDone;
+  }
+
+  /** Returns the time that a key has left, or null if it has no row. Call after `reaches`. */
+  restOf(key: Uint8Array): number | null {
+    const row = this.#rows[this.#at];
+    return row !== undefined && Buffer.compare(row.key, key) === 0
+      ? remainingAt(decodeKeyDeadline(row.body), this.#clockMs)
+      : null;
+  }
+
+  /** Reads the next rows. Resolves to false if there are none. */
+  async step(): Promise<boolean> {
+    const { done, value } = await this.#steps.next();
+    this.#rows = done === true ? [] : value;
+    this.#at = 0;
+    this.#isDone = done === true;
+    return !this.#isDone;
+  }
+}
+
+/**
+ * Throws a failure of the store again. Any other exception of a decided part is a bug, which halts
+ * the shard, too. The backup must then still save the other keys.
+ */
+function unlessStoreFailure(error: unknown): undefined {
+  if (error instanceof StoreFailure) {
+    throw error;
+  }
+}

@@ -1,0 +1,291 @@
+import { randomBytes } from "node:crypto";
+import { constants, type Dirent } from "node:fs";
+import {
+  lchown,
+  link,
+  lstat,
+  mkdir,
+  open,
+  readdir,
+  readFile,
+  rename,
+  rmdir,
+  stat,
+  unlink,
+  type FileHandle,
+} from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { codeOf } from "../../../cluster/errors.ts";
+import { measureSpace } from "../../directory/disk-space.ts";
+import { syncDirectory } from "../../disk/durable-file.ts";
+import { BackupError, causeOf, damaged } from "./backup-error.ts";
+import { type FilePart, pathOf, type TargetListing, type Target } from "./target.ts";
+
+const readBytes = 1024 * 1024;
+/**
+ * A file is synced after this many bytes. A single sync of a whole file would stall the writes of
+ * a node on the same disk.
+ */
+const syncBytes = 16 * 1024 * 1024;
+/** Errors of file systems without hard links, such as FAT and some network shares. */
+const noLinks = ["EPERM", "ENOTSUP", "ENOSYS"];
+/** Errors after which the server of a network share may still carry out the call. */
+const lostAnswers = ["EIO", "ETIMEDOUT", "ESTALE", "EINTR"];
+/** Space that a backup leaves free. A node on the same disk ends if one of its writes fails. */
+const spare = { share: 1 / 16, bytesMax: 64 * 1024 * 1024 };
+/**
+ * The names of chains, segments and scheduled backups, which count as folders even if they are
+ * links. A link of another name, such as `latest`, would make retention see one backup twice.
+ */
+const ownFolder = /^(changes-[\w-]+-\d+|\d{9}|\d{8}T\d{6}Z-.+-\d+)$/;
+
+/** A directory as a target. Only the owner may read the files and directories that it creates. */
+export class DirectoryTarget implements Target {
+  readonly name: string;
+
+  constructor(path: string) {
+    this.name = path;
+  }
+
+  below(folder: string): Target {
+    return new DirectoryTarget(pathOf(this, folder));
+  }
+
+  above(): Target {
+    return new DirectoryTarget(join(this.name, ".."));
+  }
+
+  async list(): Promise<TargetListing | null> {
+    try {
+      const entries = await readdir(this.name, { withFileTypes: true });
+      return {
+        files: entries.filter((each) => !isFolder(each)).map(({ name }) => name),
+        folders: entries.filter(isFolder).map(({ name }) => name),
+      };
+    } catch (error) {
+      const mayBeLink = codeOf(error) === "ENOENT" && ownFolder.test(basename(this.name));
+      if (mayBeLink && (await lstat(this.name).catch(() => null))?.isSymbolicLink()) {
+        throw new BackupError("target", `${this.name} is a link that leads nowhere`, error);
+      }
+      return codeOf(error) === "ENOENT" ? null : fail(this.name, "read")(error);
+    }
+  }
+
+  async *read(file: string, signal?: AbortSignal, part?: FilePart): AsyncGenerator<Uint8Array> {
+    const path = pathOf(this, file);
+    const failed = fail(path, "read");
+    // Without O_NONBLOCK, opening a named pipe would wait for a writer.
+    const handle = await open(path, constants.O_RDONLY | constants.O_NONBLOCK).catch(failed);
+    try {
+      if (!(await handle.stat().catch(failed)).isFile()) {
+        throw damaged(path, "it is not a regular file");
+      }
+      for (let offset = part?.start ?? 0; ;) {
+        signal?.throwIfAborted();
+        const length = Math.min(readBytes, (part?.end ?? Infinity) - offset);
+        const { buffer, bytesRead } = await handle
+          .read(Buffer.allocUnsafe(length), 0, length, offset)
+          .catch(failed);
+        if (bytesRead === 0) {
+          return;
+        }
+        offset += bytesRead;
+        yield buffer.subarray(0, bytesRead);
+      }
+    } finally {
+      await handle.close();
+    }
+  }
+
+  async sizeOf(file: string): Promise<number> {
+    const path = pathOf(this, file);
+    return (await stat(path).catch(fail(path, "read"))).size;
+  }
+
+  async write(file: string, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await createDirectory(this.name).catch(fail(this.name, "created"));
+    await writeNew(pathOf(this, file), whileRoom(pathOf(this, file), chunks));
+    await syncDirectory(this.name).catch(fail(this.name, "written"));
+  }
+
+  async publish(file: string, content: Uint8Array): Promise<boolean> {
+    const path = pathOf(this, file);
+    const draft = `${path}.${randomBytes(8).toString("hex")}.draft`;
+    await writeNew(draft, [content]);
+    try {
+      // Unlike `rename`, `link` never replaces a file.
+      await link(draft, path);
+    } catch (error) {
+      if (noLinks.includes(codeOf(error))) {
+        // A crash can leave a part of this file, which its checksum reveals.
+        await writeNew(path, [content]);
+      } else {
+        await confirmLink(draft, path, content, error);
+      }
+    } finally {
+      await unlink(draft).catch(() => {});
+    }
+    await syncDirectory(this.name).catch(async (error: unknown) => {
+      await unlink(path).catch(() => {
+        throw new BackupError(
+          "unknown",
+          `${path} may not be durable: ${causeOf(error)}`,
+          error,
+          path,
+        );
+      });
+      fail(path, "written")(error);
+    });
+    return true;
+  }
+
+  async replace(file: string, content: Uint8Array): Promise<void> {
+    const path = pathOf(this, file);
+    const draft = `${path}.${randomBytes(8).toString("hex")}.draft`;
+    await writeNew(draft, [content]);
+    await giveToOwner(draft, this.name);
+    await rename(draft, path).catch(async (error: unknown) => {
+      await unlink(draft).catch(() => {});
+      fail(path, "written")(error);
+    });
+    await syncDirectory(this.name).catch(fail(path, "written"));
+  }
+
+  async remove(file: string): Promise<void> {
+    const path = pathOf(this, file);
+    try {
+      await unlink(path);
+      await syncDirectory(this.name);
+    } catch (error) {
+      if (codeOf(error) !== "ENOENT") {
+        fail(path, "deleted")(error);
+      }
+    }
+  }
+
+  async prune(): Promise<void> {
+    // The directory stays if it has other files, or is a mount point.
+    await rmdir(this.name).catch(() => {});
+  }
+}
+
+/** A command that runs as root must not store a file that the nodes cannot read. */
+async function giveToOwner(path: string, folder: string): Promise<void> {
+  if (process.getuid?.() === 0) {
+    // Some file systems have no owners, or refuse root.
+    await stat(folder)
+      .then(({ uid, gid }) => lchown(path, uid, gid))
+      .catch(() => {});
+  }
+}
+
+function isFolder(entry: Dirent): boolean {
+  return entry.isDirectory() || (entry.isSymbolicLink() && ownFolder.test(entry.name));
+}
+
+/**
+ * Throws unless a link exists although its call has failed. NFS repeats a call whose answer is
+ * lost, and then reports the error of the repetition.
+ */
+async function confirmLink(
+  draft: string,
+  path: string,
+  content: Uint8Array,
+  error: unknown,
+): Promise<void> {
+  if ((await stat(draft).catch(() => null))?.nlink === 2) {
+    return;
+  }
+  const found = await readFile(path).catch(codeOf);
+  if (typeof found !== "string" && found.equals(content)) {
+    return;
+  }
+  // The client's cache may still say that a file is missing which the server has reported.
+  const mayExist = codeOf(error) === "EEXIST" || lostAnswers.includes(codeOf(error));
+  if (typeof found === "string" && (found !== "ENOENT" || mayExist)) {
+    throw new BackupError(
+      "unknown",
+      `${path} may have been written: ${causeOf(error)}`,
+      error,
+      path,
+    );
+  }
+  fail(path, "written")(error);
+}
+
+/** Passes the chunks of a file on. Throws before one that would take the last space of the disk. */
+async function* whileRoom(
+  path: string,
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  for await (const chunk of chunks) {
+    const disk = await measureSpace(dirname(path)).catch(() => null);
+    const spareBytes = Math.min(spare.bytesMax, spare.share * (disk?.sizeBytes ?? 0));
+    if (disk !== null && disk.freeBytes - chunk.length < spareBytes) {
+      const kept = `the last ${(spareBytes / 2 ** 20).toFixed(1)} MiB, which a node may need`;
+      const message = `${path} cannot be written: no space left on device, except ${kept}`;
+      throw new BackupError("target", message, undefined, path);
+    }
+    yield chunk;
+  }
+}
+
+/**
+ * Creates a directory with its parents, and makes their names durable. The option `recursive` of
+ * `mkdir` would never return where an existing parent refuses children with ENOENT.
+ */
+async function createDirectory(path: string): Promise<void> {
+  const parent = dirname(path);
+  try {
+    await mkdir(path, 0o700).catch(async (error: unknown) => {
+      if (codeOf(error) !== "ENOENT" || parent === path) {
+        throw error;
+      }
+      await createDirectory(parent);
+      await mkdir(path, 0o700);
+    });
+    await syncDirectory(parent);
+  } catch (error) {
+    if (codeOf(error) !== "EEXIST") {
+      throw error;
+    }
+  }
+}
+
+/** Writes and syncs a file that must not exist yet. Deletes it after a failure. */
+async function writeNew(
+  path: string,
+  chunks: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
+): Promise<void> {
+  const failed = fail(path, "written");
+  const handle: FileHandle = await open(path, "wx", 0o600).catch(failed);
+  try {
+    let unsynced = 0;
+    for await (const chunk of chunks) {
+      await handle.writeFile(chunk).catch(failed);
+      if ((unsynced += chunk.length) >= syncBytes) {
+        unsynced = 0;
+        await handle.datasync().catch(failed);
+      }
+    }
+    await handle.sync().catch(failed);
+    await handle.close().catch(failed);
+  } catch (error) {
+    await handle.close().catch(() => {});
+    await unlink(path).catch(() => {});
+    throw error;
+  }
+}
+
+/** Returns a function that throws an error of the system as a `BackupError`. */
+function fail(
+  path: string,
+  action: "read" | "written" | "created" | "deleted",
+): (error: unknown) => never {
+  return (error) => {
+    const isMissing = action === "read" && codeOf(error) === "ENOENT";
+    const isTaken = action === "written" && codeOf(error) === "EEXIST";
+    const code = isMissing ? "missing" : isTaken ? "exists" : "target";
+    throw new BackupError(code, `${path} cannot be ${action}: ${causeOf(error)}`, error, path);
+  };
+}
