@@ -38,7 +38,7 @@ export const featureLevels = {
   abridged_answers: 2,
   /** A list of locks can begin at any name. */
   lock_pages: 2,
-  /** The meta shard stores jobs, which move replicas while clients work. */
+  /** The meta shard stores reconfigurations, which move replicas while clients work. */
   jobs: 2,
   /** Transactions can compare numbers, increment and append. */
   transaction_updates: 2,
@@ -66,7 +66,7 @@ export const featureLevels = {
   backups: 3,
   /** Shards that have lost their majority can be revived. */
   recovery: 3,
-  /** Leaders report which copies of replicas progress, so that jobs do not give up slow ones. */
+  /** Leaders report which copies of replicas progress, so that slow ones are not given up. */
   copy_progress: 3,
   /** One command can carry many independent writes of a shard. */
   batch_commands: 3,
@@ -80,7 +80,7 @@ export const featureLevels = {
   arc_moves: 3,
   /** A node can be a reader, which receives every shard and never votes. */
   readers: 3,
-  /** Jobs add and remove shards, and change the replication factor. */
+  /** Reconfigurations add and remove shards, and change the replication factor. */
   shard_jobs: 3,
   /** A shard can be a namespace, which has a state machine of its own. */
   namespaces: 3,
@@ -120,7 +120,7 @@ export const featureLevels = {
   clock_jumps: 6,
   /** The command that opens a restored namespace names the number of its keys. */
   counted_loads: 6,
-  /** The mark with which a recovery closes a cluster cancels the jobs that change the shards. */
+  /** The mark with which a recovery closes a cluster cancels the changes of the ring. */
   closing_marks: 6,
   /** The cluster map records that a restore or an import has begun to load a namespace. */
   noted_loads: 6,

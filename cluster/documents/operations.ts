@@ -1,4 +1,4 @@
-/** The documents of jobs, health and compactions. */
+/** The documents of reconfigurations, health and compactions. */
 import { Type } from "./schema.ts";
 
 const nullable = Type.Nullable(Type.String());
@@ -7,7 +7,7 @@ const moveState = Type.String("planned, moving, done or dropped.");
 const share = Type.Number("A part of the ring, from 0 to 1.");
 const ends = { from_shard: Type.Integer(), to_shard: Type.Integer() };
 
-/** The progress of a job that adds or removes shards. */
+/** The progress of a reconfiguration that adds or removes shards. */
 export const ringSchema = Type.Object({
   add: Type.Optional(Type.Integer("The number of shards that the job adds.")),
   shards: Type.Array(
@@ -35,8 +35,8 @@ export const ringSchema = Type.Object({
   moved_bytes: Type.Integer(),
 });
 
-/** A job. Only one that adds or removes shards has the members of `ringSchema`. */
-export const jobSchema = Type.Object({
+/** A reconfiguration. Only one that adds or removes shards has the members of `ringSchema`. */
+export const reconfigurationSchema = Type.Object({
   job_id: Type.Integer("0 for a dry run."),
   kind: Type.String(
     "One of drain, remove, replace, balance, repair, add_shards, remove_shard, resize.",

@@ -129,7 +129,7 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
     : [detail, `${start} ${empty} Then run ${wait}.`];
 }
 
-/** Describes a running node that takes no replicas, and that no job is about. */
+/** Describes a running node that takes no replicas, and that no reconfiguration is about. */
 export function drained(node: ReportedNode, { state }: Pick<Situation, "state">): Words {
   const { id, machine = id } = node;
   const next = `Run \`flotilla undrain ${id}\`, or \`flotilla remove ${id}\` if it is no longer needed.`;

@@ -262,7 +262,7 @@ export const rules = {
     meaning: "A job makes no progress",
     alert: "FlotillaJobWaiting",
     find: (situation) =>
-      situation.jobs.flatMap(({ id, kind, nodeId, waiting }) =>
+      situation.reconfigurations.flatMap(({ id, kind, nodeId, waiting }) =>
         when(waiting !== null, [
           `Job ${id} (${kind}${nodeId === null ? "" : ` ${nodeId}`}) waits: ${waiting}.`,
           `${nodeId !== null && lacksNodes(situation) ? `${addNodes(situation)} ` : ""}\`flotilla jobs ${id}\` follows the job, and \`flotilla cancel ${id}\` cancels it.`,
@@ -272,8 +272,8 @@ export const rules = {
   job_running: {
     level: "notice",
     meaning: "A job moves replicas or keys",
-    find: ({ jobs }) =>
-      jobs.flatMap(({ id, kind, nodeId, waiting, progress }) =>
+    find: ({ reconfigurations }) =>
+      reconfigurations.flatMap(({ id, kind, nodeId, waiting, progress }) =>
         when(waiting === null, [
           `Job ${id} (${kind}${nodeId === null ? "" : ` ${nodeId}`}) is running, and has done ${Math.floor(100 * progress)} %.`,
           `Follow it with \`flotilla jobs ${id}\`.`,
@@ -397,9 +397,9 @@ export const rules = {
   node_drained: {
     level: "risk",
     meaning: "A node takes no replicas, because it was drained",
-    find: ({ state, jobs }) =>
+    find: ({ state, reconfigurations }) =>
       state.nodes
-        .filter(({ id, isUp }) => isUp && !jobs.some(({ nodeId }) => nodeId === id))
+        .filter(({ id, isUp }) => isUp && !reconfigurations.some(({ nodeId }) => nodeId === id))
         .flatMap((node) => when(node.state === "draining", drained(node, { state }))),
   },
   namespace_filling: {

@@ -15,7 +15,7 @@ export const haltRules = {
       haltsOf(situation)
         .filter(({ haltsShard }) => haltsShard)
         .map((halt): Words => {
-          // A shard that a job still fills is not among those in use.
+          // A shard that a reconfiguration still fills is not among those in use.
           const shard = situation.state.shards.find(({ id }) => id === halt.shard);
           return [
             `${contentOf([shard ?? { id: halt.shard }])} cannot be used, because shard ${halt.shard} has halted at ${haltText(halt)}.`,

@@ -24,7 +24,10 @@ export interface Situation extends Evidence {
   readonly short: readonly ShardState[];
   /** Returns the number of voters that a shard should have. */
   readonly wanted: (shard: ShardState) => number;
-  /** Nodes that are not up, although no job has stopped them and they do not wait for data. */
+  /**
+   * Nodes that are not up, although no reconfiguration has stopped them and they do not wait for
+   * data.
+   */
   readonly away: readonly ReportedNode[];
   /** Nodes with a nearly full disk. */
   readonly low: readonly ReportedNode[];
@@ -34,7 +37,7 @@ export interface Situation extends Evidence {
 
 /** Sorts the nodes and shards by their condition. */
 export function situationOf(evidence: Evidence): Situation {
-  const { state, jobs } = evidence;
+  const { state, reconfigurations } = evidence;
   const { nodes, shards } = state;
   const halts = [...evidence.facts.values()].flatMap(({ haltedReplicas = [] }) => haltedReplicas);
   const conditionOf = (shard: ShardState) => {
@@ -57,7 +60,7 @@ export function situationOf(evidence: Evidence): Situation {
   const wanted = wantedBy(evidence, voting);
   const empty = new Set(shards.flatMap(({ emptyVoters }) => emptyVoters));
   const isLeaving = (node: ReportedNode): boolean =>
-    jobs.some(({ kind, nodeId }) => kind === "remove" && nodeId === node.id) &&
+    reconfigurations.some(({ kind, nodeId }) => kind === "remove" && nodeId === node.id) &&
     isDrained(node, state);
   const low = nodes.filter(({ load }) => load?.isDiskLow);
   const isLow = (id: string): boolean => low.some((node) => node.id === id);
@@ -81,12 +84,15 @@ export function situationOf(evidence: Evidence): Situation {
   };
 }
 
-function wantedBy({ state, jobs }: Evidence, voting: readonly ReportedNode[]): Situation["wanted"] {
+function wantedBy(
+  { state, reconfigurations }: Evidence,
+  voting: readonly ReportedNode[],
+): Situation["wanted"] {
   const { replicationFactor: factor = 1, epoch } = state;
   // Only a recovery takes a cluster back to fewer than three nodes. Other clusters of this size
   // have never had more replicas.
   const isGrowing = voting.length < 3 && Number(epoch) < recoveryJump;
-  const isResizing = jobs.some(({ kind }) => kind === "resize");
+  const isResizing = reconfigurations.some(({ kind }) => kind === "resize");
   // Shard 0 grows only to odd sizes.
   const sizeOf = (id: number): number => (id === 0 && factor % 2 === 0 ? factor - 1 : factor);
   return ({ id, voters }) => Math.max(voters.length, isGrowing || isResizing ? 0 : sizeOf(id));

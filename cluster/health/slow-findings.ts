@@ -56,7 +56,7 @@ export const slowRules = {
 
 function lagWords(id: string, isReader: boolean, { state, facts }: Situation): readonly Words[] {
   const next = `Run ${wait}. If it does not catch up, \`flotilla top\` shows its load.`;
-  // A replica that a job is creating has no vote yet, and starts from nothing.
+  // A replica that a reconfiguration is creating has no vote yet, and starts from nothing.
   const held = state.shards.filter(({ voters }) => isReader || voters.includes(id));
   const entriesOf = ({ lag }: ShardState): number => lag.get(id) ?? 0;
   const behind = held.filter((shard) => entriesOf(shard) > lagMax);

@@ -171,8 +171,8 @@ export interface IssuerFacts {
   readonly hasKeys: boolean;
 }
 
-/** A job that has not ended. */
-export interface ActiveJob {
+/** A reconfiguration that has not ended. */
+export interface ActiveReconfiguration {
   readonly id: number;
   readonly kind: string;
   readonly nodeId: string | null;
@@ -208,7 +208,7 @@ export interface Evidence {
   readonly facts: ReadonlyMap<string, NodeFacts>;
   /** Nodes that run, but about which nothing else is known. */
   readonly unexamined: readonly string[];
-  readonly jobs: readonly ActiveJob[];
+  readonly reconfigurations: readonly ActiveReconfiguration[];
   /** The nodes of `--initial-cluster` that have not answered a node which is founding a cluster. */
   readonly absentFounders?: readonly string[];
   /** Null if no node tells it. */

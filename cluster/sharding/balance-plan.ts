@@ -1,6 +1,6 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, ShardRecord } from "./cluster-map.ts";
-import type { ReplicaMove } from "./jobs.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 import { fillLanes, wholeLanes } from "./lanes.ts";
 import { machineOf, Machines } from "./machines.ts";
 import { metaVotersWanted } from "./placement.ts";

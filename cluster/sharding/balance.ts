@@ -1,6 +1,6 @@
 import type { ShardId } from "../types.ts";
 import { BalancePlan, type PlacedMap } from "./balance-plan.ts";
-import type { ReplicaMove } from "./jobs.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 
 /** Input of `planBalance` in addition to the cluster map. */
 export interface BalanceOptions {
@@ -29,7 +29,8 @@ export interface BalanceOptions {
  * 7. Nodes that receive replicas get their share of the data, even if shards differ in size.
  *
  * The plan for a balanced cluster is empty. So replicas do not move back and forth. Groups never
- * shrink, and replicas on nodes that are not active stay, because other jobs replace them.
+ * shrink, and replicas on nodes that are not active stay, because other reconfigurations replace
+ * them.
  *
  * This is a generator, because planning takes long in a large cluster. It yields after each short
  * step, so that the caller can do other work in between.

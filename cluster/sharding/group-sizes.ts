@@ -2,7 +2,7 @@ import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { Sliced } from "./arc-plan.ts";
 import type { PlacedMap } from "./balance-plan.ts";
 import type { ShardRecord, ShardReplicas } from "./cluster-map.ts";
-import type { ReplicaMove } from "./jobs.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 import { Machines } from "./machines.ts";
 import { metaVotersMax } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
@@ -92,7 +92,8 @@ export function* planGrowth(
 export function* planResize(map: PlacedMap, isLowering: boolean, health: Health): Sliced<SizePlan> {
   const factor = map.replicationFactor;
   const data = map.shards.filter(({ id }) => id !== metaShard);
-  // Backups and transactions still need a retired shard. The job of a new shard enlarges that one.
+  // Backups and transactions still need a retired shard. The reconfiguration of a new shard
+  // enlarges that one.
   const used = data.filter((shard) => !isUnfilled(shard));
   const growth = yield* planGrowth(map, used, factor, health);
   const moves = [...growth.moves];

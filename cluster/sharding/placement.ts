@@ -38,7 +38,7 @@ export function metaVotersWanted(map: Pick<ClusterMap, "nodes" | "replicationFac
  * If no node is active, nothing moves.
  *
  * Use it for new clusters only. In a running cluster, a shard would get fewer voters when few nodes
- * are active. Jobs move replicas one for one instead (replacement.ts).
+ * are active. Reconfigurations move replicas one for one instead (replacement.ts).
  *
  * @param metaVoters maximum number of voters of the meta shard
  */

@@ -1,6 +1,6 @@
 import { hasFeature } from "../feature-level.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { isActive, isRingJob, type ClusterJob } from "./jobs.ts";
+import { isActive, isRingChange, type Reconfiguration } from "./reconfiguration.ts";
 import { mapLimits } from "./map-check.ts";
 import { votingNodes } from "./readers.ts";
 import { hasKeys, isDataShard } from "./shard-changes.ts";
@@ -23,11 +23,11 @@ const shardsPerNode = 2;
 /**
  * Returns how many shards the cluster should add, or null. It judges the median size, because more
  * shards do not shrink one that a single tag has filled. The advice leaves room to double the data
- * or the nodes. There is none while a job changes the ring.
+ * or the nodes. There is none while a reconfiguration changes the ring.
  */
 export function recommendShards(
   map: ClusterMap,
-  jobs: readonly ClusterJob[],
+  reconfigurations: readonly Reconfiguration[],
   { bytes, bytesMax }: ShardSizes,
 ): Recommendation | null {
   const count = map.shards.filter(hasKeys).length;
@@ -40,7 +40,7 @@ export function recommendShards(
   if (
     add <= 0 ||
     !hasFeature(map.featureLevel, "shard_jobs") ||
-    jobs.some((job) => isActive(job) && isRingJob(job))
+    reconfigurations.some((it) => isActive(it) && isRingChange(it))
   ) {
     return null;
   }

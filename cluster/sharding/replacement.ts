@@ -1,6 +1,6 @@
 import { metaShard, type NodeId, type ShardId } from "../types.ts";
 import type { ClusterMap, NodeRecord, ShardRecord, ShardReplicas } from "./cluster-map.ts";
-import type { ReplicaMove } from "./jobs.ts";
+import type { ReplicaMove } from "./reconfiguration.ts";
 import { Machines } from "./machines.ts";
 import { votingNodes } from "./readers.ts";
 

@@ -5,7 +5,7 @@ import type { ClusterService } from "../base/api/service.ts";
 import { pause } from "../base/runtime/timers.ts";
 import { Backups } from "../control/backup/backups.ts";
 import { Archiver } from "../control/backup/continuous/archiver.ts";
-import { Jobs } from "../control/jobs/jobs.ts";
+import { Reconfigurations } from "../control/reconfiguration/reconfigurations.ts";
 import { MajorityRecovery } from "../control/recovery/coordinator.ts";
 import { Restorer } from "../control/restore/restorer.ts";
 import { NamespaceDirectory } from "../data/namespaces/directory.ts";
@@ -20,7 +20,7 @@ import type { ClusterNodeOptions } from "./replicas/node-options.ts";
 
 /** The core of a node, and all its features. */
 interface Parts extends WholeCore, DataParts {
-  readonly jobs: Jobs;
+  readonly reconfigurations: Reconfigurations;
   readonly namespaces: NamespaceDirectory;
   readonly restorer: Restorer;
   readonly recovery: MajorityRecovery;
@@ -66,7 +66,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     close: (promotion) => restorer.closures.closeAsReplaced(promotion),
   });
   const data = buildData(core, options, archiver, member.oldCopy);
-  const jobs = new Jobs(core, archiver, () => options.events.onRemoved());
+  const reconfigurations = new Reconfigurations(core, archiver, () => options.events.onRemoved());
   const namespaces = new NamespaceDirectory({
     ...env,
     calls: router.calls,
@@ -77,13 +77,13 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     catchUp: () => core.access.catchUp(),
     featureLevel: () => router.featureLevel,
     isReplaced: () => meta.owedGate() !== null,
-    ensureDefault: () => jobs.namespaces.put("default", {}),
+    ensureDefault: () => reconfigurations.namespaces.put("default", {}),
     isDiskLow: (shard) => core.majorities.isDiskLow(shard),
   });
-  const restorer: Restorer = new Restorer(core, namespaces, jobs.namespaces, archiver);
+  const restorer: Restorer = new Restorer(core, namespaces, reconfigurations.namespaces, archiver);
   const recovery = new MajorityRecovery(
     core,
-    jobs.alignment,
+    reconfigurations.alignment,
     restorer.settlement,
     restorer.closures,
   );
@@ -97,7 +97,16 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     onWrong: (shard) => options.events.onWrongRows?.(shard),
   });
   const requests = new RequestServer({ ...env, ...core, ...data, namespaces: namespaceReplicas });
-  const control = { member, jobs, restorer, recovery, backups, archiver, healing, rowScrub };
+  const control = {
+    member,
+    reconfigurations,
+    restorer,
+    recovery,
+    backups,
+    archiver,
+    healing,
+    rowScrub,
+  };
   const node = { ...core, ...data, ...control, namespaces };
   signals.on("request", (from, request) => requests.onRequest(from, request));
   signals.on("tick", (elapsedTicks) => tick(node, options, elapsedTicks));
@@ -113,8 +122,8 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
 /** Returns the operations on the cluster, as a node offers them to its protocols. */
 export function clusterServiceOf(node: Parts, cluster: ClusterService["cluster"]): ClusterService {
   return {
-    operations: node.jobs.requests,
-    namespaces: node.jobs.namespaces,
+    operations: node.reconfigurations.requests,
+    namespaces: node.reconfigurations.namespaces,
     isCutOff: () => node.majorities.isLost(metaShard),
     restores: node.restorer,
     backups: node.backups,
@@ -133,14 +142,14 @@ export function clusterServiceOf(node: Parts, cluster: ClusterService["cluster"]
   };
 }
 
-function transportHandlersOf({ multiRaft, jobs, member }: Parts): TransportHandlers {
+function transportHandlersOf({ multiRaft, reconfigurations, member }: Parts): TransportHandlers {
   return {
     onFrame: (from, frame) => multiRaft.inbox.onFrame(from, frame),
     onSnapshot: (from, header, chunks) => multiRaft.inbox.onSnapshot(from, header, chunks),
     onPeerConnected: (peer) => multiRaft.inbox.onPeerConnected(peer),
     onPeerDisconnected: (peer, evidence) => multiRaft.inbox.onPeerDisconnected(peer, evidence),
     onHello: (request) => {
-      jobs.heard(request);
+      reconfigurations.heard(request);
       return member.answer(request);
     },
   };
@@ -168,7 +177,7 @@ function tick(node: Parts, options: ClusterNodeOptions, elapsedTicks: number): v
   node.multiRaft.tick(elapsedTicks);
   node.majorities.tick();
   node.member.tick();
-  node.jobs.tick();
+  node.reconfigurations.tick();
   node.keyQueues.tick();
   node.finisher.tick();
   node.collector.tick();
@@ -204,7 +213,7 @@ async function stop(node: Parts): Promise<void> {
   node.watches.stop();
   node.namespaceReplicas.stop();
   node.finisher.stop();
-  node.jobs.stop();
+  node.reconfigurations.stop();
   node.archiver.stop();
   node.collector.cleanup.stop();
   node.forwarder.stop();

@@ -89,7 +89,7 @@ export function buildCore(options: ClusterNodeOptions): WholeCore {
       options.home.payloads.follow(map.featureLevel);
       reconciler.follow(map);
     },
-    onJobs: () => signals.emit("jobs"),
+    onReconfigurations: () => signals.emit("reconfigurations"),
     onRestore: (mark, before) => signals.emit("restore", mark, before),
     onUnlocked: (shard, locks) => local.keyQueues.wake(shard, locks),
     onExpired: () => options.events.onExpired?.(),

@@ -1,7 +1,7 @@
 import { hasFeature } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { metaShard } from "../../cluster/types.ts";
 import {
   type AccessCommand,
@@ -54,7 +54,7 @@ const proposeTimeoutMs = 5000;
 /** Time that a quorum gets for `confirm`, and the interval between two attempts. */
 const confirmMs = 2000;
 const pauseMs = 50;
-const noJobs: readonly ClusterJob[] = [];
+const noReconfigurations: readonly Reconfiguration[] = [];
 
 /** Reads the meta shard as far as this node has applied it, and proposes commands to its leader. */
 export class MetaShard {
@@ -79,8 +79,8 @@ export class MetaShard {
     return this.#options.reconciler.known;
   }
 
-  get jobs(): readonly ClusterJob[] {
-    return this.#machine?.jobs ?? noJobs;
+  get reconfigurations(): readonly Reconfiguration[] {
+    return this.#machine?.reconfigurations ?? noReconfigurations;
   }
 
   get backups(): BackupLedger {

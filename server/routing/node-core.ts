@@ -94,7 +94,7 @@ export interface Replicas {
 export interface NodeSignals {
   /** A newer cluster map has taken effect on this node. */
   map: [map: ClusterMap];
-  jobs: [];
+  reconfigurations: [];
   restore: [mark: RestoreMark, before: RestoreMark | null];
   request: [from: NodeId, request: ForwardRequest];
   connected: [peer: NodeId, start: Start];

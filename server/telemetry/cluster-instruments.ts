@@ -2,11 +2,11 @@ import { firstFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import {
   isActive,
-  isRingJob,
-  type ClusterJob,
-  jobBefore,
+  isRingChange,
+  type Reconfiguration,
+  ringChangeBefore,
   progressOf,
-} from "../../cluster/sharding/jobs.ts";
+} from "../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
 import { isReader } from "../../cluster/sharding/readers.ts";
 import { hasKeys, isDataShard, isUnfilled } from "../../cluster/sharding/shard-changes.ts";
@@ -19,14 +19,14 @@ import type { NamespaceSnapshot, NodeSnapshot, PeerSnapshot } from "./observatio
 
 type Counts = [state: string, count: number][];
 
-/** Declares the metrics of jobs, of their arc moves, and of the number of shards. */
-export function declareJobs(declare: Declarations<NodeSnapshot>) {
+/** Declares the metrics of reconfigurations, of their arc moves, and of the number of shards. */
+export function declareReconfigurations(declare: Declarations<NodeSnapshot>) {
   return {
-    jobs: declare.computed(
+    reconfigurations: declare.computed(
       "jobs",
       "Jobs that change the cluster: active, and those of them that are waiting for something.",
       ["state"],
-      ({ jobs }) => countJobs(jobs),
+      ({ reconfigurations }) => countReconfigurations(reconfigurations),
     ),
     clusterShards: declare.computed(
       "cluster_shards",
@@ -44,16 +44,16 @@ export function declareJobs(declare: Declarations<NodeSnapshot>) {
       "Voters that each data shard should have.",
       ({ map }) => map?.replicationFactor,
     ),
-    jobArcMoves: declare.computed(
+    reconfigurationArcMoves: declare.computed(
       "job_arc_moves",
       "Arc moves of the job that adds or removes shards now: done, or open. 0 without such a job.",
       ["state"],
-      ({ map, jobs }) => (map === null ? [] : countArcMoves(jobs)),
+      ({ map, reconfigurations }) => (map === null ? [] : countArcMoves(reconfigurations)),
     ),
-    jobMovedBytes: declare.plainComputed(
+    reconfigurationMovedBytes: declare.plainComputed(
       "job_moved_bytes",
       "Data copied by the job that adds or removes shards now. 0 without such a job.",
-      ({ jobs }) => ringProgress(jobs)?.bytes,
+      ({ reconfigurations }) => ringProgress(reconfigurations)?.bytes,
     ),
     recommendedShards: declare.plainComputed(
       "recommended_new_shards",
@@ -81,7 +81,8 @@ export function declareJobs(declare: Declarations<NodeSnapshot>) {
     arcMoveReleased: declare.plainComputed(
       "arc_move_released",
       "1 while a job shows arcs that have left their old shard and are not served by the new one yet.",
-      ({ jobs }) => jobs.filter(isRingJob).find(isActive)?.ring.attempt?.stage === "released",
+      ({ reconfigurations }) =>
+        reconfigurations.filter(isRingChange).find(isActive)?.ring.attempt?.stage === "released",
     ),
   };
 }
@@ -218,14 +219,14 @@ export function declareBackupHistory(declare: Declarations<{ readonly backups: B
 }
 
 /**
- * Counts the jobs that have not ended, and how many of them wait for something. A job that only
- * waits for its turn needs no operator, so it does not count as waiting.
+ * Counts the reconfigurations that have not ended, and how many of them wait for something. A
+ * reconfiguration that only waits for its turn needs no operator, so it does not count as waiting.
  */
-function countJobs(jobs: readonly ClusterJob[]): Counts {
-  const active = jobs.filter(isActive);
+function countReconfigurations(reconfigurations: readonly Reconfiguration[]): Counts {
+  const active = reconfigurations.filter(isActive);
   const waiting = active
-    .filter((job) => !isRingJob(job) || jobBefore(jobs, job.id) === undefined)
-    .filter((job) => job.waiting !== null || job.moves.some((move) => move.waiting !== null));
+    .filter((it) => !isRingChange(it) || ringChangeBefore(reconfigurations, it.id) === undefined)
+    .filter((it) => it.waiting !== null || it.moves.some((move) => move.waiting !== null));
   return Object.entries({ active: active.length, waiting: waiting.length });
 }
 
@@ -237,14 +238,16 @@ function countShards({ shards }: ClusterMap): Counts {
   });
 }
 
-/** Returns the progress of the job that adds or removes shards now. */
-function ringProgress(jobs: readonly ClusterJob[]): ReturnType<typeof progressOf> | undefined {
-  const job = jobs.filter(isRingJob).find(isActive);
-  return job && progressOf(job.ring);
+/** Returns the progress of the reconfiguration that adds or removes shards now. */
+function ringProgress(
+  reconfigurations: readonly Reconfiguration[],
+): ReturnType<typeof progressOf> | undefined {
+  const reconfiguration = reconfigurations.filter(isRingChange).find(isActive);
+  return reconfiguration && progressOf(reconfiguration.ring);
 }
 
-function countArcMoves(jobs: readonly ClusterJob[]): Counts {
-  const { moves = 0, movesDone = 0 } = ringProgress(jobs) ?? {};
+function countArcMoves(reconfigurations: readonly Reconfiguration[]): Counts {
+  const { moves = 0, movesDone = 0 } = ringProgress(reconfigurations) ?? {};
   return Object.entries({ done: movesDone, open: moves - movesDone });
 }
 

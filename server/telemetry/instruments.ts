@@ -12,7 +12,7 @@ import type { MetaShard } from "../routing/meta-shard.ts";
 import { counts, diskSeconds, outageSeconds, requestSeconds, sizeBytes } from "./buckets.ts";
 import {
   declareBackupHistory,
-  declareJobs,
+  declareReconfigurations,
   declareNamespaces,
   declareRing,
   declareUsage,
@@ -64,7 +64,7 @@ export function declareAll(declare: Declarations<Scraped>) {
       "Findings about the whole cluster, as GET /v1/health on this node lists them. See docs/troubleshooting.md.",
       ["code", "severity"],
     ),
-    ...declareJobs(declare),
+    ...declareReconfigurations(declare),
     ...declareNamespaces(declare),
     ...declareShards(declare),
     ...declareReplicas(declare),

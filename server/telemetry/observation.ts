@@ -11,7 +11,7 @@ import type { Halt } from "../../cluster/halt.ts";
 import type { HaltedReplica } from "../../cluster/health/state.ts";
 import type { PeerStatus, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
 import { isBanned } from "../../cluster/sharding/ban.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import type { Status } from "../../cluster/raft/status.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
@@ -64,7 +64,7 @@ export interface ObservationOptions {
 export interface NodeSnapshot extends Pick<ObservationOptions, "leaderOf"> {
   readonly nowMs: number;
   readonly map: ClusterMap | null;
-  readonly jobs: readonly ClusterJob[];
+  readonly reconfigurations: readonly Reconfiguration[];
   /** Role of this node, or null if no cluster map records it yet. */
   readonly role: NodeRole | null;
   readonly replicas: readonly ReplicaSnapshot[];
@@ -198,7 +198,7 @@ export class Observation {
     const current = meta.newestMap;
     // Sizes from before an arc move would repeat the advice that the user has just followed.
     const bytes = this.#shardSizes?.lastMove === lastMoveOf(current) ? this.#shardSizes.bytes : [];
-    return current && recommendShards(current, meta.jobs, { bytes, bytesMax });
+    return current && recommendShards(current, meta.reconfigurations, { bytes, bytesMax });
   }
 
   /**
@@ -251,7 +251,7 @@ export class Observation {
     return {
       nowMs: clock(),
       map: meta.newestMap,
-      jobs: meta.jobs,
+      reconfigurations: meta.reconfigurations,
       role: this.#role(),
       replicas: [...multiRaft.replicas()].map((replica) => this.#replica(replica)),
       halts: this.#halts(),

@@ -3,7 +3,7 @@ import { noRoutingRules, type RoutingRule } from "../../cluster/sharding/routing
 import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import { type PastMove, pastMoveField } from "../commands/arc-commands.ts";
-import { arcsField, routingField } from "../commands/job-codec.ts";
+import { arcsField, routingField } from "../commands/reconfiguration-codec.ts";
 import { StoreFailure } from "../disk/failure.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";

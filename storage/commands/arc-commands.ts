@@ -4,7 +4,7 @@ import { LogIndex, type Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
 import { type Descriptions, ofNodes } from "./description.ts";
-import { arcMoveField, arcsField, routingField } from "./job-codec.ts";
+import { arcMoveField, arcsField, routingField } from "./reconfiguration-codec.ts";
 
 /*
  * The steps of an arc move, from its donor to its taker. storage/arcs/README.md explains them. A

@@ -2,7 +2,7 @@ import { unreachable } from "../../cluster/assert.ts";
 import type { Feature } from "../../cluster/feature-level.ts";
 import type { NodeId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { nodeIdField } from "./job-codec.ts";
+import { nodeIdField } from "./reconfiguration-codec.ts";
 import {
   changeNotes,
   noPromotions,

@@ -10,7 +10,7 @@ import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import type { NamespaceSettings } from "../../cluster/sharding/namespaces.ts";
 import { isReader, roleOf } from "../../cluster/sharding/readers.ts";
 import type { TokenOwner } from "../../cluster/sharding/tokens.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import * as field from "../codec/fields.ts";
 import { Field } from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
@@ -18,7 +18,13 @@ import type { AccessCommand } from "../access/access.ts";
 import { accessChangeField, readAuthor, writeAuthor } from "../access/access-codec.ts";
 import { type BackupCommand, backupChangeField } from "./backup-ledger.ts";
 import { type ClosureCommand, closureField, type FoundGateCommand, gateFields } from "./closure.ts";
-import { arcMoveField, jobField, nodeIdField, routingField, shardIdField } from "./job-codec.ts";
+import {
+  arcMoveField,
+  reconfigurationField,
+  nodeIdField,
+  routingField,
+  shardIdField,
+} from "./reconfiguration-codec.ts";
 import { readFeatureLevel } from "./record-codec.ts";
 import { markCommandForm, type RestoreMarkCommand } from "./restore-commands.ts";
 import type { IdempotencyKey } from "./commands.ts";
@@ -60,7 +66,7 @@ export type KeyedOutcome =
   /** The client has used up its share of the space. */
   | { readonly type: "refused"; readonly retryAfterMs: number };
 
-/** A change of the cluster map or of its jobs. The result is a `MetaOutcome`. */
+/** A change of the cluster map or of its reconfigurations. The result is a `MetaOutcome`. */
 export type MapCommand =
   /**
    * Sets the first cluster map, with epoch 1. All founding nodes propose the same map, and only the
@@ -70,13 +76,13 @@ export type MapCommand =
   /** Changes the current map. If `ifEpoch` is not null, the map must have this epoch. */
   | { readonly type: "change"; readonly change: MapChange; readonly ifEpoch: number | null }
   /**
-   * Stores a new job or the next step of a job. If `change` is not null, also makes this change to
-   * the map. Nothing happens unless `job.step` is the step of the stored job, and the map has the
-   * epoch `ifEpoch`. So a repeated or late command has no effect.
+   * Stores a new reconfiguration or its next step. If `change` is not null, also makes this change
+   * to the map. Nothing happens unless `job.step` is the step of the stored one, and the map has
+   * the epoch `ifEpoch`. So a repeated or late command has no effect.
    */
   | {
       readonly type: "job";
-      readonly job: ClusterJob;
+      readonly job: Reconfiguration;
       readonly change: MapChange | null;
       readonly ifEpoch: number;
     };
@@ -88,8 +94,8 @@ export type MapCommand =
 export type MetaOutcome =
   | { readonly type: "changed"; readonly epoch: number }
   /**
-   * The map did not have the epoch `ifEpoch`, or the stored job has another step. Read both again
-   * before the next attempt.
+   * The map did not have the epoch `ifEpoch`, or the stored reconfiguration has another step. Read
+   * both again before the next attempt.
    */
   | { readonly type: "stale"; readonly epoch: number }
   | { readonly type: "refused"; readonly epoch: number; readonly reason: string };
@@ -200,7 +206,14 @@ type Keyable = NonNullable<KeyedMetaCommand["command"]>;
 
 const keyableForms: field.Forms<Keyable> = {
   change: { code: 2, fields: { ifEpoch: field.nullable, change } },
-  job: { code: 3, fields: { ifEpoch: uint, change: field.optional(change), job: jobField } },
+  job: {
+    code: 3,
+    fields: {
+      ifEpoch: uint,
+      change: field.optional(change),
+      job: reconfigurationField,
+    },
+  },
   access: { code: 4, fields: accessCommand },
 };
 

@@ -16,7 +16,7 @@ import type {
   TransactionOperationResult,
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
-import { shardIdField } from "./job-codec.ts";
+import { shardIdField } from "./reconfiguration-codec.ts";
 import { readManifest, withManifest, writeManifest } from "./manifest.ts";
 import { readJobState, withJob, writeJobState } from "./job-state.ts";
 

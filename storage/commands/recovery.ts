@@ -2,7 +2,7 @@ import type { Ban } from "../../cluster/sharding/ban.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { type Descriptions, ofNodes } from "./description.ts";
-import { nodeIdField, shardIdField } from "./job-codec.ts";
+import { nodeIdField, shardIdField } from "./reconfiguration-codec.ts";
 
 /** A shard that a recovery revives, and the log with which it starts again. */
 export interface Revival {

@@ -8,7 +8,7 @@ import {
   observed,
   ofNodes,
 } from "./description.ts";
-import { shardIdField } from "./job-codec.ts";
+import { shardIdField } from "./reconfiguration-codec.ts";
 import type {
   KeyRefusal,
   TransactionCommand,

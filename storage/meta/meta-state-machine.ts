@@ -7,7 +7,12 @@ import type {
 import { firstFeatureLevel, hasFeature } from "../../cluster/feature-level.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, MapChange } from "../../cluster/sharding/cluster-map.ts";
-import { cutOff, isActive, isRingJob, type ClusterJob } from "../../cluster/sharding/jobs.ts";
+import {
+  cutOff,
+  isActive,
+  isRingChange,
+  type Reconfiguration,
+} from "../../cluster/sharding/reconfiguration.ts";
 import { changeLiveMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
 import {
@@ -55,7 +60,7 @@ import {
 } from "../commands/restore-commands.ts";
 import { MarkTable } from "./mark-table.ts";
 import { AccessTable } from "./access-table.ts";
-import { JobTable } from "./job-table.ts";
+import { ReconfigurationTable } from "./reconfiguration-table.ts";
 import { type BanCommand, type Recovery, recoveryField } from "../commands/recovery.ts";
 import { MetaAnswers, type MetaResult } from "../retries/meta-answers.ts";
 import { applyReadable } from "../state/shard-features.ts";
@@ -85,20 +90,20 @@ export interface MetaStateMachineOptions {
   readonly clock: () => number;
   /** Called with each new cluster map, from a command or from a snapshot. Must not throw. */
   readonly onMap: (map: ClusterMap) => void;
-  /** Called when jobs have changed, by a command or a snapshot. Must not throw. */
-  readonly onJobs?: () => void;
+  /** Called when reconfigurations have changed, by a command or a snapshot. Must not throw. */
+  readonly onReconfigurations?: () => void;
   /** Called when a command has changed the mark of a restore. Must not throw. */
   readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
 }
 
 /**
  * State machine of shard 0. Its state is the cluster map, whose epoch grows with every change, the
- * jobs that change it, the users and roles, and the ledger of backups.
+ * reconfigurations that change it, the users and roles, and the ledger of backups.
  */
 export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotReceiver> {
   readonly #options: MetaStateMachineOptions;
   readonly #state: StateStore;
-  readonly #jobs: JobTable;
+  readonly #reconfigurations: ReconfigurationTable;
   readonly #access: AccessTable;
   readonly #marks: MarkTable;
   readonly #answers: MetaAnswers;
@@ -115,7 +120,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     this.#map = readMap(this.#state);
     this.#backups = readLedger(this.#state);
     this.#recovery = readRecovery(this.#state);
-    this.#jobs = new JobTable(this.#state);
+    this.#reconfigurations = new ReconfigurationTable(this.#state);
     this.#access = new AccessTable(this.#state);
     this.#marks = new MarkTable(this.#state);
     this.#answers = new MetaAnswers(this.#state, options.clock);
@@ -126,9 +131,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#map;
   }
 
-  /** The jobs at `appliedIndex`, oldest first. Every change creates a new list. */
-  get jobs(): readonly ClusterJob[] {
-    return this.#jobs.jobs;
+  /** The reconfigurations at `appliedIndex`, oldest first. Every change creates a new list. */
+  get reconfigurations(): readonly Reconfiguration[] {
+    return this.#reconfigurations.reconfigurations;
   }
 
   /** The users and roles at `appliedIndex`. Every change creates a new state. */
@@ -252,11 +257,11 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       this.#map = readMap(this.#state);
       this.#backups = readLedger(this.#state);
       this.#recovery = readRecovery(this.#state);
-      this.#jobs.reload();
+      this.#reconfigurations.reload();
       this.#access.reload();
       this.#marks.reload();
       this.#answers.reload();
-      this.#options.onJobs?.();
+      this.#options.onReconfigurations?.();
       if (this.#map !== null) {
         this.#options.onMap(this.#map);
       }
@@ -326,9 +331,12 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (!hasFeature(level, "restore")) {
       return { type: "refused", epoch, reason: upgradeFirst };
     }
-    const rivals = isRestoring(mark) ? this.jobs.filter(isRingJob).filter(isActive) : [];
+    const rivals = isRestoring(mark)
+      ? this.reconfigurations.filter(isRingChange).filter(isActive)
+      : [];
     const [rival] = rivals;
-    // A mark without a run is of a restore that a recovery has found. The jobs had ended before it.
+    // A mark without a run is of a restore that a recovery has found. The reconfigurations had
+    // ended before it.
     const isFound = mark.run === "" && hasFeature(level, "closing_marks");
     if (rival !== undefined && !isFound) {
       const reason = `job ${rival.id} changes the shards: restore when it has ended, or cancel it`;
@@ -342,9 +350,9 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (!this.#marks.replace(mark, users)) {
       return { type: "stale", epoch };
     }
-    for (const job of rivals) {
-      this.#jobs.put(cutOff(job));
-      this.#options.onJobs?.();
+    for (const reconfiguration of rivals) {
+      this.#reconfigurations.put(cutOff(reconfiguration));
+      this.#options.onReconfigurations?.();
     }
     if (access !== null) {
       this.#access.restore(access, isSwitched);
@@ -385,10 +393,10 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     if (isRestoring(this.restore)) {
       return "this cluster is a standby, or its restore is not complete";
     }
-    const job = this.jobs.filter(isRingJob).find(isActive);
+    const reconfiguration = this.reconfigurations.filter(isRingChange).find(isActive);
     const unborn = namespacesOf(this.#map).find(({ namespace }) => !namespace.isOpen);
-    if (phase === "closing" && job !== undefined) {
-      return `job ${job.id} changes the shards: switch when it has ended, or cancel it`;
+    if (phase === "closing" && reconfiguration !== undefined) {
+      return `job ${reconfiguration.id} changes the shards: switch when it has ended, or cancel it`;
     }
     return phase === "closing" && unborn !== undefined
       ? `the namespace ${unborn.namespace.name} is being created: switch when it is open`
@@ -416,7 +424,7 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       return this.#ban(map, command.recovery, floor);
     }
     if (command.type === "job") {
-      return this.#executeJob(map, command, floor);
+      return this.#executeReconfiguration(map, command, floor);
     }
     if (this.#isClosed && isOfNamespace(command.change, map)) {
       return { type: "refused", epoch, reason: closedText };
@@ -448,36 +456,39 @@ export class MetaStateMachine implements StateMachine<DatabaseTurnBatch, Snapsho
     return this.#replace(next.map, floor);
   }
 
-  #executeJob(
+  #executeReconfiguration(
     map: ClusterMap,
-    { job, change }: Extract<MapCommand, { type: "job" }>,
+    { job: reconfiguration, change }: Extract<MapCommand, { type: "job" }>,
     floor: Revision,
   ): MetaOutcome {
     const { epoch } = map;
     const objection = hasFeature(map.featureLevel, "jobs")
-      ? this.#jobs.objectionTo(job)
+      ? this.#reconfigurations.objectionTo(reconfiguration)
       : upgradeFirst;
     if (objection !== null) {
       return objection === "stale"
         ? { type: "stale", epoch }
         : { type: "refused", epoch, reason: objection };
     }
-    if (isRingJob(job) && isRestoring(this.restore)) {
+    if (isRingChange(reconfiguration) && isRestoring(this.restore)) {
       return { type: "refused", epoch, reason: "a restore has begun: finish or abandon it first" };
     }
-    // A promotion waits for no job, and the cluster can become a standby only after its end.
-    const mayEnd = isAfterPromotion(this.closure) && this.jobs.some(({ id }) => id === job.id);
-    if (isRingJob(job) && this.#isClosed && !mayEnd) {
+    // A promotion waits for no reconfiguration, and the cluster can become a standby only after its
+    // end.
+    const mayEnd =
+      isAfterPromotion(this.closure) &&
+      this.reconfigurations.some(({ id }) => id === reconfiguration.id);
+    if (isRingChange(reconfiguration) && this.#isClosed && !mayEnd) {
       return { type: "refused", epoch, reason: closedText };
     }
     const next = change === null ? null : changeLiveMap(map, change);
     if (next?.type === "refused") {
       return { type: "refused", epoch, reason: next.reason };
     }
-    this.#jobs.put(job);
+    this.#reconfigurations.put(reconfiguration);
     const outcome: MetaOutcome =
       next === null ? { type: "changed", epoch } : this.#replace(next.map, floor);
-    this.#options.onJobs?.();
+    this.#options.onReconfigurations?.();
     return outcome;
   }
 

@@ -44,10 +44,10 @@ export const stateTable = {
   groupNames: 15,
   /** One row of the meta shard: the cluster map. */
   clusterMap: 16,
-  /** One row of the meta shard: the ids of all jobs. */
-  jobIds: 17,
-  /** Job id -> job. Only in the meta shard. */
-  jobs: 18,
+  /** One row of the meta shard: the ids of all reconfigurations. */
+  reconfigurationIds: 17,
+  /** Id -> reconfiguration. Only in the meta shard. */
+  reconfigurations: 18,
   /** One row of the meta shard: epoch of the users and roles, and all their names. */
   access: 19,
   /** Name -> user. Only in the meta shard. */

@@ -3,7 +3,7 @@ import { Revision, type ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { decodeWith, encodeWith } from "../codec/wire-codec.ts";
 import type { TransactionCommand } from "../commands/commands.ts";
-import { shardIdField } from "../commands/job-codec.ts";
+import { shardIdField } from "../commands/reconfiguration-codec.ts";
 import { transactionFields } from "../commands/key-descriptions.ts";
 import { readFeatureLevel } from "../commands/record-codec.ts";
 import { type Attempt, attemptField, type Commit, commitField } from "../commands/step-commands.ts";

@@ -49,7 +49,11 @@ test("an import must fit into the quota, and a restore need not, but keeps it", 
     );
   };
   const quota = { quotaBytes: 200 };
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("import", quota), 60_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("import", quota),
+    60_000,
+  );
   await send("import", "begin");
   assert.equal(await send("import", "load", key(1), key(2)), "done");
   assert.equal(await send("import", "load", key(1), key(2)), "done");
@@ -60,9 +64,17 @@ test("an import must fit into the quota, and a restore need not, but keeps it", 
   assert.equal(await send("restore", "load", key(1), key(2), key(3)), "done");
   assert.equal(await send("restore", "end"), "done");
 
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("own", { quotaBytes: 7 }), 60_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("own", { quotaBytes: 7 }),
+    60_000,
+  );
   await send("own", "begin");
-  const all = await cluster.run("n1", ({ jobs }) => jobs.namespaces.list(), 60_000);
+  const all = await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.list(),
+    60_000,
+  );
   assert.deepEqual(
     all.map(({ namespace: it }) => `${it.name} ${it.quotaBytes} ${it.historyMs}`),
     ["import 200 3600000", "own 7 3600000", "restore 200 0"],

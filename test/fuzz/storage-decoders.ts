@@ -3,7 +3,7 @@ import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-lev
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import type { RoutingRule } from "../../cluster/sharding/routing.ts";
 import type { EntryType } from "../../cluster/types.ts";
 import { LogIndex, ShardId } from "../../cluster/types.ts";
@@ -58,7 +58,7 @@ import {
   decodeNodeReport,
   encodeNodeReport,
   type GroupReport,
-} from "../../server/control/jobs/replicas/node-report.ts";
+} from "../../server/control/reconfiguration/replicas/node-report.ts";
 import { change, found, node, nodesArbitrary } from "../support/maps.ts";
 import { anyEnvelope, anyOutcome, anyQuery, anyQueryResult } from "./arc-arbitraries.ts";
 import {
@@ -132,7 +132,7 @@ const mapChange: fc.Arbitrary<MapChange> = fc.oneof(
   }),
 );
 const waiting = fc.option(anyText);
-const anyJob: fc.Arbitrary<ClusterJob> = fc.record({
+const anyJob: fc.Arbitrary<Reconfiguration> = fc.record({
   id: anyCount,
   kind: fc.constantFrom("drain" as const, "remove" as const, "replace" as const),
   node: fc.option(anyNodeId),

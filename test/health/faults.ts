@@ -4,7 +4,7 @@ import { existsSync, promises, statSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import type { Socket } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
-import { MovePeer } from "../../server/control/jobs/arcs/move-peer.ts";
+import { MovePeer } from "../../server/control/reconfiguration/arcs/move-peer.ts";
 
 const flag = (name: string): string =>
   process.argv.find((each) => each.startsWith(`--${name}=`))?.slice(name.length + 3) ?? "";

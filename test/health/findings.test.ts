@@ -19,7 +19,7 @@ const MiB = 2 ** 20;
 
 /** A cluster with one shard. By default it has three sound nodes, and n1 leads. */
 interface Scene extends Partial<
-  Pick<Evidence, "jobs" | "backups" | "unexamined" | "absentFounders">
+  Pick<Evidence, "reconfigurations" | "backups" | "unexamined" | "absentFounders">
 > {
   readonly ids?: readonly string[];
   /** The nodes that answer, each with the nodes that it reaches. */
@@ -59,7 +59,7 @@ function verdictIn(scene: Scene) {
   const loads = Object.entries(disks).map(([id, disk]) => ({ node_id: id, load: { disk } }));
   const state = combine({ views: [first, ...others], foreignUrls, silences: new Map() });
   return judge({
-    ...{ jobs: [], backups: null, unexamined: [], ...scene },
+    ...{ reconfigurations: [], backups: null, unexamined: [], ...scene },
     state: withLoads(state, loadsOf({ nodes: loads })),
     facts: new Map([
       ["n1", factsOf("")],
@@ -296,17 +296,22 @@ const cases: Record<string, [Scene, string, RegExp?, RegExp?]> = {
       ids: five,
       ...factor(5),
       ...voters(...three),
-      jobs: [{ ...job, kind: "resize", nodeId: null }],
+      reconfigurations: [{ ...job, kind: "resize", nodeId: null }],
     },
     "good job_running",
   ],
   "a removal whose node has stopped": [
-    { ...drainedN4, down: ["n4"], jobs: [job] },
+    { ...drainedN4, down: ["n4"], reconfigurations: [job] },
     "good job_running",
     /\(remove n4\).*50 %.*jobs 7/,
   ],
   "a removal at factor 4": [
-    { ...drainedN4, ...factor(4), ...voters(...four), jobs: [{ ...job, waiting: "no node" }] },
+    {
+      ...drainedN4,
+      ...factor(4),
+      ...voters(...four),
+      reconfigurations: [{ ...job, waiting: "no node" }],
+    },
     "good job_waiting",
     /waits: no node\. Add a node.*replicas set 3.*cancel 7/,
   ],

@@ -11,7 +11,10 @@ test("a silent node is shown as not connected after 1.5 s, although its connecti
     config: { nodeId: n1 },
     multiRaft,
     clock: () => lone.nowMs,
-    meta: { newestMap: { nodes: [{ id: n2, instanceId: "i2" }], shards: [] }, jobs: [] },
+    meta: {
+      newestMap: { nodes: [{ id: n2, instanceId: "i2" }], shards: [] },
+      reconfigurations: [],
+    },
     detector: { suspicion: () => 0 },
     isOldCopy: () => false,
     troubles: { isUnstable: () => false },

@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { LogIndex, NodeId, ShardId } from "../../cluster/types.ts";
-import { Balancer } from "../../server/control/jobs/balancer.ts";
-import type { NodeReport } from "../../server/control/jobs/replicas/node-report.ts";
-import { idleCost, ShardCosts } from "../../server/control/jobs/shard-costs.ts";
+import { Balancer } from "../../server/control/reconfiguration/balancer.ts";
+import type { NodeReport } from "../../server/control/reconfiguration/replicas/node-report.ts";
+import { idleCost, ShardCosts } from "../../server/control/reconfiguration/shard-costs.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
 import { found } from "../support/maps.ts";
 
@@ -14,7 +14,7 @@ const minuteMs = 60_000;
 /** A balancer on the leader of the meta shard. `costs` has the cost of each shard. */
 function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
   const state = { nowMs: 0, leadsMeta: true };
-  const jobs: ClusterJob[] = [];
+  const reconfigurations: Reconfiguration[] = [];
   const report = (): NodeReport => ({
     epoch: map.epoch,
     held: [],
@@ -37,13 +37,13 @@ function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
     clock: () => state.nowMs,
     timers: { after: () => assert.fail("the planner must finish without a timer") } as never,
     map: () => map,
-    jobs: () => jobs,
+    reconfigurations: () => reconfigurations,
     leadsMeta: () => state.leadsMeta,
     isConnected: () => true,
     ask: () => Promise.resolve(new Map([[NodeId("n1"), report()]])),
     propose: (command) => {
       assert.ok(command.type === "job");
-      jobs.push({ ...command.job, state: "done" });
+      reconfigurations.push({ ...command.job, state: "done" });
       return Promise.resolve({ type: "changed", epoch: map.epoch });
     },
   });
@@ -55,7 +55,7 @@ function balancing(map: ClusterMap, costs: Map<ShardId, number>) {
       await new Promise((resolve) => setImmediate(resolve));
     }
   };
-  return { state, jobs, pass };
+  return { state, reconfigurations, pass };
 }
 
 describe("nodes with equally many replicas", () => {
@@ -68,21 +68,21 @@ describe("nodes with equally many replicas", () => {
   }
 
   test("exchange replicas if one has much more data or load for ten minutes", async () => {
-    const { jobs, pass } = uneven();
+    const { reconfigurations, pass } = uneven();
     await pass(9);
-    assert.equal(jobs.length, 0);
+    assert.equal(reconfigurations.length, 0);
     await pass(3);
     assert.deepEqual(
-      jobs.map(({ kind }) => kind),
+      reconfigurations.map(({ kind }) => kind),
       ["balance"],
     );
-    assert.ok(jobs[0]?.moves.some(({ from }) => from[0] === "n1"));
+    assert.ok(reconfigurations[0]?.moves.some(({ from }) => from[0] === "n1"));
     await pass(8);
-    assert.equal(jobs.length, 1, "a shard moves at most once in ten minutes");
+    assert.equal(reconfigurations.length, 1, "a shard moves at most once in ten minutes");
   });
 
   test("keep their replicas if the difference ends earlier, or another node decides", async () => {
-    const { costs, state, jobs, pass } = uneven();
+    const { costs, state, reconfigurations, pass } = uneven();
     await pass(8);
     const heavy = new Map(costs);
     costs.clear();
@@ -93,11 +93,11 @@ describe("nodes with equally many replicas", () => {
     await pass(2);
     state.leadsMeta = true;
     await pass(8);
-    assert.equal(jobs.length, 0);
+    assert.equal(reconfigurations.length, 0);
   });
 
   test("keep their replicas if the load moves between the shards all the time", async () => {
-    const { map, costs, jobs, pass } = uneven();
+    const { map, costs, reconfigurations, pass } = uneven();
     const data = map.shards.filter(({ id }) => id !== 0).map(({ id }) => id);
     for (let minute = 0; minute < 30; minute += 1) {
       await pass(1);
@@ -105,7 +105,7 @@ describe("nodes with equally many replicas", () => {
       costs.clear();
       heavy.forEach((id) => costs.set(id, 10 * idleCost));
     }
-    assert.equal(jobs.length, 0);
+    assert.equal(reconfigurations.length, 0);
   });
 });
 

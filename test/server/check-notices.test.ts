@@ -6,7 +6,7 @@ import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../cluster/transport/grpc-transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
-import { Silence } from "../../server/control/jobs/silence.ts";
+import { Silence } from "../../server/control/reconfiguration/silence.ts";
 import { helloBeforeStart } from "../../server/node/membership/identify.ts";
 import { sendCheckNotices } from "../../server/node/process/check-notices.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";

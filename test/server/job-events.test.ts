@@ -1,25 +1,28 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ClusterJob, newJob } from "../../cluster/sharding/jobs.ts";
+import {
+  type Reconfiguration,
+  newReconfiguration,
+} from "../../cluster/sharding/reconfiguration.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ClusterEvent } from "../../server/base/api/events.ts";
-import { JobEvents } from "../../server/control/jobs/job-events.ts";
+import { ReconfigurationEvents } from "../../server/control/reconfiguration/events.ts";
 
 const move = { shard: ShardId(4), from: [NodeId("n2")], to: [NodeId("n5")] };
 
-function withMove(job: ClusterJob, state: "moving" | "done"): ClusterJob {
+function withMove(job: Reconfiguration, state: "moving" | "done"): Reconfiguration {
   return { ...job, moves: [{ ...move, state, waiting: null }] };
 }
 
 test("events report how a job begins, progresses, waits and ends", () => {
   const events: ClusterEvent[] = [];
   let nowMs = 0;
-  const reporter = new JobEvents(
+  const reporter = new ReconfigurationEvents(
     () => nowMs,
     (event) => events.push(event),
   );
-  const old = newJob(1, "drain", NodeId("n1"), []);
-  const job = newJob(2, "replace", NodeId("n2"), [move]);
+  const old = newReconfiguration(1, "drain", NodeId("n1"), []);
+  const job = newReconfiguration(2, "replace", NodeId("n2"), [move]);
   reporter.update([old]);
   assert.equal(events.length, 0, "a restart must not report old events again");
   reporter.update([old, withMove(job, "moving")]);

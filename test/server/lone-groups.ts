@@ -81,7 +81,7 @@ export class LoneGroups {
           this.snapshots.push({ operation, bytes: transfer?.bytes ?? null }),
         onHandOver: (_shard, reason) => this.handOvers.push(reason),
       },
-      onJobs: () => {},
+      onReconfigurations: () => {},
       onMap: () => {},
       clock: () => this.nowMs,
       wallClock: () => this.nowMs,

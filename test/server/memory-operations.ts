@@ -1,9 +1,9 @@
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import { LogIndex, NodeId } from "../../cluster/types.ts";
-import type { NodeReport } from "../../server/control/jobs/replicas/node-report.ts";
-import { JobRequests } from "../../server/control/jobs/job-requests.ts";
+import type { NodeReport } from "../../server/control/reconfiguration/replicas/node-report.ts";
+import { ReconfigurationRequests } from "../../server/control/reconfiguration/requests.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
 import type { MapCommand, MetaOutcome } from "../../storage/commands/meta-commands.ts";
 
@@ -29,9 +29,9 @@ function reportOf({ epoch, shards }: ClusterMap): NodeReport {
 }
 
 /** Returns the operations of a cluster in memory. It stores jobs, but does not carry them out. */
-export function memoryOperations(first: ClusterMap): JobRequests {
+export function memoryOperations(first: ClusterMap): ReconfigurationRequests {
   let map = first;
-  const jobs = new Map<number, ClusterJob>();
+  const reconfigurations = new Map<number, Reconfiguration>();
   const propose = (command: MapCommand): Promise<MetaOutcome> => {
     if (command.type !== "found" && command.change !== null) {
       const next = changeMap(map, command.change);
@@ -41,16 +41,16 @@ export function memoryOperations(first: ClusterMap): JobRequests {
       map = next.map;
     }
     if (command.type === "job") {
-      jobs.set(command.job.id, { ...command.job, step: command.job.step + 1 });
+      reconfigurations.set(command.job.id, { ...command.job, step: command.job.step + 1 });
       requests.changed();
     }
     return Promise.resolve({ type: "changed", epoch: map.epoch });
   };
-  const requests = new JobRequests({
+  const requests = new ReconfigurationRequests({
     clock: () => performance.now(),
     timers: systemTimers,
     map: () => map,
-    jobs: () => [...jobs.values()],
+    reconfigurations: () => [...reconfigurations.values()],
     isConnected: () => true,
     propose,
     catchUp: () => Promise.resolve(),

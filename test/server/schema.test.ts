@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import Box from "typebox";
-import { jobSchema } from "../../cluster/documents/operations.ts";
+import { reconfigurationSchema } from "../../cluster/documents/operations.ts";
 import { jsonOf, resultOf, Type } from "../../cluster/documents/schema.ts";
-import { jobKinds } from "../../cluster/sharding/jobs.ts";
+import { reconfigurationKinds } from "../../cluster/sharding/reconfiguration.ts";
 
 function examples(type: Omit<typeof Type, "Record">): readonly unknown[] {
   const text = type.String({ minLength: 1, description: "A name." });
@@ -79,6 +79,6 @@ test("members that an earlier release lacks get defaults, unless they are marked
 });
 
 test("the description of a job names all kinds", () => {
-  const description: unknown = Reflect.get(jobSchema.properties.kind, "description");
-  assert.equal(description, `One of ${jobKinds.join(", ")}.`);
+  const description: unknown = Reflect.get(reconfigurationSchema.properties.kind, "description");
+  assert.equal(description, `One of ${reconfigurationKinds.join(", ")}.`);
 });

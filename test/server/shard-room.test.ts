@@ -3,8 +3,8 @@ import { test } from "node:test";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ShardChange } from "../../server/base/api/operations.ts";
-import { jobFor, withPlan } from "../../server/control/jobs/shards/new-jobs.ts";
-import { lackOfRoom } from "../../server/control/jobs/shards/room.ts";
+import { reconfigurationFor, withPlan } from "../../server/control/reconfiguration/shards/plans.ts";
+import { lackOfRoom } from "../../server/control/reconfiguration/shards/room.ts";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { idleLoad } from "../support/loads.ts";
 import { finish, found } from "../support/maps.ts";
@@ -14,7 +14,7 @@ const GiB = 2 ** 30;
 
 /** Returns the objection to a change if every shard has 1 GiB, and n2 can use `usableGiB`. */
 function lackOf(map: ClusterMap, wanted: ShardChange, usableGiB: number): string | null {
-  const job = finish(withPlan(map, [], jobFor(map, [], wanted), () => true));
+  const job = finish(withPlan(map, [], reconfigurationFor(map, [], wanted), () => true));
   const sizeBytes = 100 * GiB;
   const disk = { sizeBytes, freeBytes: spaceLimits(sizeBytes).lowBytes + usableGiB * GiB };
   const loads = new Map([[NodeId("n2"), { ...idleLoad, disk }]]);
@@ -34,7 +34,9 @@ test("a higher factor needs room for the new replicas, and a lower one needs non
 test("processes on one disk need room together, and pods with equal volumes do not", () => {
   const single = found({ shardCount: 9, replicationFactor: 1 });
   const map = { ...single, nodes: single.nodes.map((node) => ({ ...node, machine: "m" })) };
-  const job = finish(withPlan(map, [], jobFor(map, [], { type: "resize", factor: 3 }), () => true));
+  const job = finish(
+    withPlan(map, [], reconfigurationFor(map, [], { type: "resize", factor: 3 }), () => true),
+  );
   const disk = { sizeBytes: 100 * GiB, freeBytes: spaceLimits(100 * GiB).lowBytes + 7 * GiB };
   const lackWith = (...diskIds: (string | undefined)[]) => {
     const loads = diskIds.map((diskId, at) => {
@@ -58,7 +60,10 @@ test("new shards need room for one move at a time", () => {
 
 test("the only shard stays", () => {
   const removal = { type: "remove", shard: ShardId(1) } as const;
-  assert.throws(() => jobFor(found({ shardCount: 1 }), [], removal), /is the last shard,/);
+  assert.throws(
+    () => reconfigurationFor(found({ shardCount: 1 }), [], removal),
+    /is the last shard,/,
+  );
 });
 
 test("shards do not change while a node may run an older release", async () => {

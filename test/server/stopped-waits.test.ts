@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { newJob } from "../../cluster/sharding/jobs.ts";
+import { newReconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { eventually } from "../support/eventually.ts";
 import { limits } from "../support/limits.ts";
@@ -66,8 +66,11 @@ test("the table has every route that waits or sends events", async (context) => 
 
 test("a stop ends every wait and every stream with shutting_down", wakes, async (context) => {
   const { server, url } = await started(context);
-  server.service.operations.jobs = () => [newJob(1, "drain", NodeId("n1"), [])];
-  server.service.operations.job = () => Promise.resolve(newJob(1, "drain", NodeId("n1"), []));
+  server.service.operations.reconfigurations = () => [
+    newReconfiguration(1, "drain", NodeId("n1"), []),
+  ];
+  server.service.operations.reconfiguration = () =>
+    Promise.resolve(newReconfiguration(1, "drain", NodeId("n1"), []));
   await fetch(`${url}/v1/kv/present`, { method: "PUT", body: "1" });
   await fetch(`${url}/v1/locks/held`, lockOf("a"));
   const requests = Object.values(waits).flat();

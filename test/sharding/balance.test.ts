@@ -3,7 +3,7 @@ import { describe, test } from "node:test";
 import fc from "fast-check";
 import { type BalanceOptions, planBalance } from "../../cluster/sharding/balance.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ReplicaMove } from "../../cluster/sharding/jobs.ts";
+import type { ReplicaMove } from "../../cluster/sharding/reconfiguration.ts";
 import { planPlacement } from "../../cluster/sharding/placement.ts";
 import { afterMove } from "../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";

@@ -6,7 +6,7 @@ import { planBalance } from "../../cluster/sharding/balance.ts";
 import { banLost } from "../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord, NodeState } from "../../cluster/sharding/cluster-map.ts";
 import { planResize } from "../../cluster/sharding/group-sizes.ts";
-import type { ReplicaMove } from "../../cluster/sharding/jobs.ts";
+import type { ReplicaMove } from "../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
 import { changeMap, foundingMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";

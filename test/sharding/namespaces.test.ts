@@ -17,8 +17,8 @@ import {
   absenceMs,
   openingStep,
   stillbornMs,
-} from "../../server/control/jobs/namespaces/opening-steps.ts";
-import { jobFor } from "../../server/control/jobs/shards/new-jobs.ts";
+} from "../../server/control/reconfiguration/namespaces/opening-steps.ts";
+import { reconfigurationFor } from "../../server/control/reconfiguration/shards/plans.ts";
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { memoryNamespaceAdmin } from "../server/memory-namespaces.ts";
 import { change, finish, found, mapOf, reasonOf } from "../support/maps.ts";
@@ -101,7 +101,10 @@ test("a namespace gets no arcs, and no job removes it", () => {
   const token = open.shards[1]?.tokens[0] ?? assert.fail();
   const move = { id: 9, from: ShardId(1), to: first, arcs: [{ first: token, last: token }] };
   assert.match(reasonOf(changeMap(open, { type: "moveArcs", move })), /two data shards/);
-  assert.throws(() => jobFor(open, [], { type: "remove", shard: first }), /namespace delete a/);
+  assert.throws(
+    () => reconfigurationFor(open, [], { type: "remove", shard: first }),
+    /namespace delete a/,
+  );
 });
 
 test("wrong names, settings and feature levels are refused, and so are too many namespaces", () => {

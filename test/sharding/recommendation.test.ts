@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { recommendShards } from "../../cluster/sharding/recommendation.ts";
 
 const GiB = 2 ** 30;
@@ -18,9 +18,12 @@ function mapOf(shards: number, voters: number, others: readonly object[] = []): 
 function advice(
   map: ClusterMap,
   gibibytes: readonly number[] = [],
-  jobs: readonly ClusterJob[] = [],
+  reconfigurations: readonly Reconfiguration[] = [],
 ) {
-  return recommendShards(map, jobs, { bytes: gibibytes.map((n) => n * GiB), bytesMax: 8 * GiB });
+  return recommendShards(map, reconfigurations, {
+    bytes: gibibytes.map((n) => n * GiB),
+    bytesMax: 8 * GiB,
+  });
 }
 
 test("the default shards suffice for up to eight voting nodes", () => {
@@ -44,7 +47,7 @@ test("there is no advice that the cluster would refuse, or that a job may follow
   assert.equal(advice(mapOf(4090, 3), [100])?.add, 6);
   assert.equal(advice(mapOf(4096, 3), [100]), null);
   assert.equal(advice({ ...mapOf(1, 3), featureLevel: 2 }), null);
-  const job = (state: string) => ({ state, ring: {} }) as ClusterJob;
+  const job = (state: string) => ({ state, ring: {} }) as Reconfiguration;
   assert.equal(advice(mapOf(1, 3), [], [job("running")]), null);
   assert.equal(advice(mapOf(1, 3), [], [job("done")])?.add, 5);
 });

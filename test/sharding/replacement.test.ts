@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ClusterMap, ShardRecord } from "../../cluster/sharding/cluster-map.ts";
-import { isActive, isOpen, newJob } from "../../cluster/sharding/jobs.ts";
+import { isActive, isOpen, newReconfiguration } from "../../cluster/sharding/reconfiguration.ts";
 import { afterMove, planLeaving } from "../../cluster/sharding/replacement.ts";
 import { metaShard, NodeId, ShardId } from "../../cluster/types.ts";
 import { change, found } from "../support/maps.ts";
@@ -133,7 +133,9 @@ test("a move can be taken back, and a group can grow by two", () => {
 });
 
 test("a new job is active, and its moves are open", () => {
-  const job = newJob(1, "drain", NodeId("n1"), [{ shard: ShardId(1), from: [], to: [] }]);
+  const job = newReconfiguration(1, "drain", NodeId("n1"), [
+    { shard: ShardId(1), from: [], to: [] },
+  ]);
   assert.ok(isActive(job) && job.moves.every(isOpen));
   assert.ok(!isActive({ state: "done" }) && !isOpen({ state: "dropped" }));
 });

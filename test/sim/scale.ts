@@ -2,7 +2,7 @@
 // Simulated nodes need no processor time, so it counts frames, bytes and protocol steps.
 
 import { parseArgs } from "node:util";
-import { isActive } from "../../cluster/sharding/jobs.ts";
+import { isActive } from "../../cluster/sharding/reconfiguration.ts";
 import { encodeMap } from "../../cluster/sharding/map-json.ts";
 import { Prng } from "../support/prng.ts";
 import { make } from "../support/shard-harness.ts";
@@ -80,7 +80,11 @@ async function write(): Promise<void> {
 
 /** Waits until jobs have begun after the one with this id, and all have ended. */
 function jobsAfter(id: number): Promise<void> {
-  return poll(() => (present().jobs.at(-1)?.id ?? 0) > id && !present().jobs.some(isActive));
+  return poll(
+    () =>
+      (present().reconfigurations.at(-1)?.id ?? 0) > id &&
+      !present().reconfigurations.some(isActive),
+  );
 }
 
 const cluster = await ScriptedCluster.start(count, (at) => ({
@@ -96,7 +100,7 @@ await measure("idle", () => cluster.pass(2000));
 await measure(`${writesPerNode} writes per second to each node`, write);
 
 await measure("adding a fifth more nodes", async () => {
-  const last = present().jobs.at(-1)?.id ?? 0;
+  const last = present().reconfigurations.at(-1)?.id ?? 0;
   for (let at = count; at < count * 1.2; at++) {
     await cluster.add(`n${at + 1}`, "n2", undefined, zoneOf(at)).start();
   }
@@ -104,7 +108,7 @@ await measure("adding a fifth more nodes", async () => {
 });
 
 const lost = cluster.machines.filter((_, at) => at % zones === 0);
-const last = present().jobs.at(-1)?.id ?? 0;
+const last = present().reconfigurations.at(-1)?.id ?? 0;
 lost.forEach((machine) => machine.end("killed"));
 await measure("a lost zone, until every shard has a leader", () =>
   poll(() =>

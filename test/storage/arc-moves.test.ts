@@ -7,7 +7,7 @@ import { Revision, ShardId } from "../../cluster/types.ts";
 import {
   AlignmentRound,
   type RoundOptions,
-} from "../../server/control/jobs/arcs/alignment-round.ts";
+} from "../../server/control/reconfiguration/arcs/alignment-round.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { chunkKeyOf } from "../../storage/commands/large-commands.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";

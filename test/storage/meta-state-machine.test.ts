@@ -3,7 +3,11 @@ import { describe, it } from "node:test";
 import fc from "fast-check";
 import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-level.ts";
 import type { MapChange } from "../../cluster/sharding/cluster-map.ts";
-import { type ClusterJob, jobLimits, newJob } from "../../cluster/sharding/jobs.ts";
+import {
+  type Reconfiguration,
+  reconfigurationLimits,
+  newReconfiguration,
+} from "../../cluster/sharding/reconfiguration.ts";
 import { encodeMap } from "../../cluster/sharding/map-json.ts";
 import { NodeId, Revision, ShardId } from "../../cluster/types.ts";
 import {
@@ -100,7 +104,7 @@ describe("the state machine of the meta shard", () => {
 /** The move of a replica of shard 1 from n3 to n4. */
 const replaceN3 = { shard: ShardId(1), from: [NodeId("n3")], to: [NodeId("n4")] };
 
-function store(job: ClusterJob, ifEpoch: number, step: MapChange | null = null): MapCommand {
+function store(job: Reconfiguration, ifEpoch: number, step: MapChange | null = null): MapCommand {
   return { type: "job", job, change: step, ifEpoch };
 }
 
@@ -113,20 +117,20 @@ async function withMap(featureLevel = newestFeatureLevel): Promise<MetaHarness> 
 describe("the table of jobs", () => {
   it("stores the next step of a job and a change of the map together, once", async () => {
     const harness = await withMap();
-    const job = newJob(1, "drain", NodeId("n3"), [replaceN3]);
+    const job = newReconfiguration(1, "drain", NodeId("n3"), [replaceN3]);
     const begin = store(job, 1, drain);
     assert.deepEqual(harness.run(begin, begin), [
       { type: "changed", epoch: 2 },
       { type: "stale", epoch: 2 },
     ]);
-    const [stored] = harness.machine.jobs;
+    const [stored] = harness.machine.reconfigurations;
     assert.deepEqual(stored, { ...job, step: 1 });
     const next = store({ ...stored, state: "done" }, 2);
     assert.deepEqual(harness.run(next, next), [
       { type: "changed", epoch: 2 },
       { type: "stale", epoch: 2 },
     ]);
-    assert.equal(harness.machine.jobs[0]?.state, "done");
+    assert.equal(harness.machine.reconfigurations[0]?.state, "done");
     const revived = store({ ...stored, step: 2 }, 2);
     assert.equal(harness.run(revived)[0]?.type, "stale", "an ended job never changes again");
   });
@@ -134,8 +138,8 @@ describe("the table of jobs", () => {
   it("keeps a job that changes shards and a restore apart, whichever comes first", async () => {
     const arcs = [{ first: 1, last: 2 ** 32 - 1 }];
     const ends = { from: ShardId(1), to: ShardId(2) };
-    const job: ClusterJob = {
-      ...newJob(1, "remove_shard", null, []),
+    const job: Reconfiguration = {
+      ...newReconfiguration(1, "remove_shard", null, []),
       ring: {
         request: null,
         count: 0,
@@ -167,7 +171,7 @@ describe("the table of jobs", () => {
       JSON.stringify(moving.run(store(job, 1), restore)),
       /"changed".*job 1 changes the shards/,
     );
-    assert.deepEqual(moving.machine.jobs, [{ ...job, step: 1 }]);
+    assert.deepEqual(moving.machine.reconfigurations, [{ ...job, step: 1 }]);
     const restoring = await withMap();
     assert.match(
       JSON.stringify(restoring.run(restore, store(job, 1))),
@@ -178,51 +182,65 @@ describe("the table of jobs", () => {
   it("changes nothing when the map refuses its part", async () => {
     const harness = await withMap();
     const remove: MapChange = { type: "removeNode", id: NodeId("n1") };
-    const [outcome] = harness.run(store(newJob(1, "remove", NodeId("n1"), []), 1, remove));
+    const [outcome] = harness.run(
+      store(newReconfiguration(1, "remove", NodeId("n1"), []), 1, remove),
+    );
     assert.equal(outcome?.type, "refused");
-    assert.deepEqual(harness.machine.jobs, []);
+    assert.deepEqual(harness.machine.reconfigurations, []);
   });
 
   it("refuses jobs while a node may run the previous release", async () => {
     const harness = await withMap(firstFeatureLevel);
-    const [outcome] = harness.run(store(newJob(1, "balance", null, []), 1));
+    const [outcome] = harness.run(store(newReconfiguration(1, "balance", null, []), 1));
     assert.ok(outcome?.type === "refused" && outcome.reason.includes("older release"));
   });
 
   it("keeps a long job that ends after many newer ones", async () => {
     const harness = await withMap();
-    const long = { ...newJob(1, "resize", null, []), resize: { from: 1, to: 3 } };
+    const long = { ...newReconfiguration(1, "resize", null, []), resize: { from: 1, to: 3 } };
     harness.run(store(long, 1));
-    for (let id = 2; id <= jobLimits.ended + 5; id++) {
-      harness.run(store({ ...newJob(id, "balance", null, [replaceN3]), state: "done" }, 1));
+    for (let id = 2; id <= reconfigurationLimits.ended + 5; id++) {
+      harness.run(
+        store({ ...newReconfiguration(id, "balance", null, [replaceN3]), state: "done" }, 1),
+      );
     }
     harness.run(store({ ...long, step: 1, state: "done" }, 1));
-    const [oldest] = harness.machine.jobs;
+    const [oldest] = harness.machine.reconfigurations;
     assert.deepEqual([oldest?.id, oldest?.state], [1, "done"]);
-    assert.equal(harness.machine.jobs.length, jobLimits.ended);
+    assert.equal(harness.machine.reconfigurations.length, reconfigurationLimits.ended);
   });
 
   it("keeps the latest ended jobs, even after a restart and in a snapshot", async () => {
     const harness = await withMap();
-    for (let id = 1; id <= jobLimits.ended + 5; id++) {
-      harness.run(store({ ...newJob(id, "balance", null, [replaceN3]), state: "done" }, 1));
+    for (let id = 1; id <= reconfigurationLimits.ended + 5; id++) {
+      harness.run(
+        store({ ...newReconfiguration(id, "balance", null, [replaceN3]), state: "done" }, 1),
+      );
     }
-    const kept = harness.machine.jobs.map(({ id }) => id);
-    assert.equal(kept.length, jobLimits.ended);
-    assert.equal(kept.at(-1), jobLimits.ended + 5);
+    const kept = harness.machine.reconfigurations.map(({ id }) => id);
+    assert.equal(kept.length, reconfigurationLimits.ended);
+    assert.equal(kept.at(-1), reconfigurationLimits.ended + 5);
     await harness.persist();
     const reopened = harness.open();
-    assert.deepEqual(reopened.jobs, harness.machine.jobs);
+    assert.deepEqual(reopened.reconfigurations, harness.machine.reconfigurations);
     assert.equal(await recomputeDigest(reopened), harness.machine.digest);
-    assert.deepEqual((await harness.copy()).machine.jobs, harness.machine.jobs);
+    assert.deepEqual(
+      (await harness.copy()).machine.reconfigurations,
+      harness.machine.reconfigurations,
+    );
   });
 
   it("limits the number of active jobs", async () => {
     const harness = await withMap();
-    for (let id = 1; id <= jobLimits.active; id++) {
-      assert.equal(harness.run(store(newJob(id, "balance", null, []), 1))[0]?.type, "changed");
+    for (let id = 1; id <= reconfigurationLimits.active; id++) {
+      assert.equal(
+        harness.run(store(newReconfiguration(id, "balance", null, []), 1))[0]?.type,
+        "changed",
+      );
     }
-    const [outcome] = harness.run(store(newJob(jobLimits.active + 1, "balance", null, []), 1));
+    const [outcome] = harness.run(
+      store(newReconfiguration(reconfigurationLimits.active + 1, "balance", null, []), 1),
+    );
     assert.equal(outcome?.type, "refused");
   });
 });
@@ -305,7 +323,11 @@ describe("meta commands", () => {
     const found: MapCommand = { type: "found", map: founding() };
     assert.deepEqual(decodeMetaCommand(encodeMetaCommand(found)), found);
     const moving = { ...replaceN3, state: "moving" as const, waiting: "n4 is down" };
-    const job = store({ ...newJob(7, "replace", NodeId("n3"), []), moves: [moving] }, 9, drain);
+    const job = store(
+      { ...newReconfiguration(7, "replace", NodeId("n3"), []), moves: [moving] },
+      9,
+      drain,
+    );
     assert.deepEqual(decodeMetaCommand(encodeMetaCommand(job)), job);
   });
 

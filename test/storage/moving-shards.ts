@@ -7,8 +7,8 @@ import {
   type ArcMoveEnd,
   type ArcMoverOptions,
   runArcMove,
-} from "../../server/control/jobs/arcs/arc-mover.ts";
-import type { ShardRouter } from "../../server/control/jobs/arcs/move-peer.ts";
+} from "../../server/control/reconfiguration/arcs/arc-mover.ts";
+import type { ShardRouter } from "../../server/control/reconfiguration/arcs/move-peer.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { decodeQueryResult, encodeQueryResult } from "../../storage/commands/query-codec.ts";
 import { latin1Of } from "../../storage/disk/key-ranges.ts";

@@ -1,4 +1,4 @@
-import { jobSchema } from "../../../cluster/documents/operations.ts";
+import { reconfigurationSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import type { Document } from "../../connection/http/wire.ts";
 
@@ -39,7 +39,7 @@ export interface ClusterJob {
 
 /** Reads the JSON of a job. */
 export function clusterJobOf(document: Document): ClusterJob {
-  const job = resultOf(jobSchema, document);
+  const job = resultOf(reconfigurationSchema, document);
   const { kind, state, nodeId, moves, shards = [], arcMoves = [] } = job;
   const ended = moves.filter((move) => move.state === "done" || move.state === "dropped");
   return {

@@ -7,32 +7,41 @@ import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
 import { formatOf, note, print, printJson, report } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
-import { endText, jobOf, movesArcs, planLines, type PrintedJob } from "./job-text.ts";
+import {
+  endText,
+  reconfigurationOf,
+  movesArcs,
+  planLines,
+  type PrintedReconfiguration,
+} from "./reconfiguration-text.ts";
 
 const pollMs = 500;
 const endSignals = ["SIGINT", "SIGTERM"] as const;
 
-/** Starts one job after the other, and follows them. With `--dry-run`, prints their plans. */
-export async function runJobs(
+/**
+ * Starts one reconfiguration after the other, and follows them. With `--dry-run`, prints their
+ * plans.
+ */
+export async function runReconfigurations(
   input: Input,
   caller: Caller,
-  starts: readonly (() => Promise<PrintedJob | readonly PrintedJob[]>)[],
+  starts: readonly (() => Promise<PrintedReconfiguration | readonly PrintedReconfiguration[]>)[],
 ): Promise<void> {
   if (input.has("dryRun")) {
     for (const start of starts) {
-      [await start()].flat().forEach((job) => printPlan(input, job));
+      [await start()].flat().forEach((it) => printPlan(input, it));
     }
     return;
   }
-  const open = new Set<PrintedJob>();
+  const open = new Set<PrintedReconfiguration>();
   await withAdvice(open, async () => {
     for (const start of starts) {
-      [await start()].flat().forEach((job) => open.add(job));
+      [await start()].flat().forEach((it) => open.add(it));
     }
     let isDone = true;
-    for (const job of open) {
-      isDone = (await showProgress(input, caller, job)).state === "done" && isDone;
-      open.delete(job);
+    for (const reconfiguration of open) {
+      isDone = (await showProgress(input, caller, reconfiguration)).state === "done" && isDone;
+      open.delete(reconfiguration);
     }
     if (!isDone) {
       throw new Exit(exitCodes.error);
@@ -40,22 +49,31 @@ export async function runJobs(
   });
 }
 
-/** Shows the progress of a job until it ends. The job goes on if this command is interrupted. */
-export async function follow(input: Input, caller: Caller, job: PrintedJob): Promise<void> {
-  await withAdvice(new Set(hasEnded(job) ? [] : [job]), () => showProgress(input, caller, job));
+/**
+ * Shows the progress of a reconfiguration until it ends. The reconfiguration goes on if this
+ * command is interrupted.
+ */
+export async function follow(
+  input: Input,
+  caller: Caller,
+  reconfiguration: PrintedReconfiguration,
+): Promise<void> {
+  await withAdvice(new Set(hasEnded(reconfiguration) ? [] : [reconfiguration]), () =>
+    showProgress(input, caller, reconfiguration),
+  );
 }
 
-function printPlan(input: Input, job: PrintedJob): void {
+function printPlan(input: Input, reconfiguration: PrintedReconfiguration): void {
   if (formatOf(input) === "json") {
-    printJson(job.document);
+    printJson(reconfiguration.document);
   } else {
-    planLines(job).forEach((line) => print(line));
+    planLines(reconfiguration).forEach((line) => print(line));
   }
 }
 
-/** Runs `work`. If it fails or is interrupted, says that the `open` jobs continue. */
+/** Runs `work`. If it fails or is interrupted, says that the `open` reconfigurations continue. */
 async function withAdvice(
-  open: ReadonlySet<PrintedJob>,
+  open: ReadonlySet<PrintedReconfiguration>,
   work: () => Promise<unknown>,
 ): Promise<void> {
   const advice = (): string => {
@@ -73,28 +91,43 @@ async function withAdvice(
   });
 }
 
-async function showProgress(input: Input, caller: Caller, first: PrintedJob): Promise<PrintedJob> {
-  const countOf = (job: PrintedJob): number =>
-    movesArcs(job) ? job.movedKeyCount : Math.round(job.progress * job.moves.length);
+async function showProgress(
+  input: Input,
+  caller: Caller,
+  first: PrintedReconfiguration,
+): Promise<PrintedReconfiguration> {
+  const countOf = (reconfiguration: PrintedReconfiguration): number =>
+    movesArcs(reconfiguration)
+      ? reconfiguration.movedKeyCount
+      : Math.round(reconfiguration.progress * reconfiguration.moves.length);
   const progress = startProgress(`Job ${first.id}${movesArcs(first) ? ", keys" : ""}`, 1);
-  let job = first;
+  let reconfiguration = first;
   let shown: string | null = null;
   try {
-    while (!hasEnded(job)) {
-      // The first state is old if this command has followed another job meanwhile.
-      await sleep(job === first ? 0 : pollMs, caller.closing);
-      const next = jobOf(await callJson(caller, "GET", jobPath(String(job.id))));
-      progress.advance(countOf(next) - (job === first ? 0 : countOf(job)), next.progress);
-      job = next;
-      if (job.waiting !== shown && job.waiting !== null && !hasEnded(job)) {
+    while (!hasEnded(reconfiguration)) {
+      // The first state is old if this command has followed another reconfiguration meanwhile.
+      await sleep(reconfiguration === first ? 0 : pollMs, caller.closing);
+      const next = reconfigurationOf(
+        await callJson(caller, "GET", jobPath(String(reconfiguration.id))),
+      );
+      progress.advance(
+        countOf(next) - (reconfiguration === first ? 0 : countOf(reconfiguration)),
+        next.progress,
+      );
+      reconfiguration = next;
+      if (
+        reconfiguration.waiting !== shown &&
+        reconfiguration.waiting !== null &&
+        !hasEnded(reconfiguration)
+      ) {
         progress.end();
-        note(`job ${job.id} waits: ${job.waiting}`);
+        note(`job ${reconfiguration.id} waits: ${reconfiguration.waiting}`);
       }
-      shown = job.waiting;
+      shown = reconfiguration.waiting;
     }
   } finally {
     progress.end();
   }
-  report(input, job.document, endText(job));
-  return job;
+  report(input, reconfiguration.document, endText(reconfiguration));
+  return reconfiguration;
 }

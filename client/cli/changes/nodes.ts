@@ -13,8 +13,8 @@ import {
   paths,
   shardPath,
 } from "../../connection/http/wire.ts";
-import { follow, runJobs } from "./follow.ts";
-import { changeText, jobOf, movesText } from "./job-text.ts";
+import { follow, runReconfigurations } from "./follow.ts";
+import { changeText, reconfigurationOf, movesText } from "./reconfiguration-text.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { type Input, UsageError } from "../base/input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "../base/output.ts";
@@ -87,11 +87,11 @@ async function shardOfNamespace(caller: Caller, name: string): Promise<string> {
   return String(shard.shard);
 }
 
-/** Lists jobs, or follows one until it ends. */
+/** Lists reconfigurations, or follows one until it ends. */
 export async function jobs(input: Input, { caller }: Connection): Promise<void> {
   const [id] = input.args;
   if (id !== undefined) {
-    await follow(input, caller, jobOf(await callJson(caller, "GET", jobPath(id))));
+    await follow(input, caller, reconfigurationOf(await callJson(caller, "GET", jobPath(id))));
     return;
   }
   const all = listOf((await callJson(caller, "GET", paths.jobs))["jobs"]);
@@ -99,27 +99,27 @@ export async function jobs(input: Input, { caller }: Connection): Promise<void> 
     printJson(all);
     return;
   }
-  const listed = all.map(jobOf);
+  const listed = all.map(reconfigurationOf);
   // Scripts count columns, so this one comes last.
-  const hasChanges = listed.some((job) => changeText(job) !== "");
+  const hasChanges = listed.some((it) => changeText(it) !== "");
   await printTable(
     ["job", "kind", "node", "state", "moves", "waits for", ...(hasChanges ? ["change"] : [])],
-    listed.map((job) => [
-      String(job.id),
-      job.kind,
-      job.nodeId ?? "",
-      job.state,
-      movesText(job),
-      job.waiting ?? "",
-      ...(hasChanges ? [changeText(job)] : []),
+    listed.map((it) => [
+      String(it.id),
+      it.kind,
+      it.nodeId ?? "",
+      it.state,
+      movesText(it),
+      it.waiting ?? "",
+      ...(hasChanges ? [changeText(it)] : []),
     ]),
   );
 }
 
-/** Cancels a job. Finished moves stay. */
+/** Cancels a reconfiguration. Finished moves stay. */
 export async function cancel(input: Input, { caller }: Connection): Promise<void> {
   const id = input.argument(0);
-  await follow(input, caller, jobOf(await callJson(caller, "DELETE", jobPath(id))));
+  await follow(input, caller, reconfigurationOf(await callJson(caller, "DELETE", jobPath(id))));
 }
 
 async function vacate(input: Input, caller: Caller, command: "drain" | "remove"): Promise<void> {
@@ -131,9 +131,9 @@ async function vacate(input: Input, caller: Caller, command: "drain" | "remove")
   });
   const start = async () =>
     isMachine
-      ? listOf((await callForMachine(caller, method, path))["jobs"]).map(jobOf)
-      : jobOf(await callJson(caller, method, path));
-  await runJobs(input, caller, [start]);
+      ? listOf((await callForMachine(caller, method, path))["jobs"]).map(reconfigurationOf)
+      : reconfigurationOf(await callJson(caller, method, path));
+  await runReconfigurations(input, caller, [start]);
 }
 
 /** Returns the node or the machine that a command is about. For a node, names its neighbours. */

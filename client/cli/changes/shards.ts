@@ -1,4 +1,4 @@
-import { jobLimits } from "../../../cluster/sharding/jobs.ts";
+import { reconfigurationLimits } from "../../../cluster/sharding/reconfiguration.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { startChange, type ClusterChange } from "../../calls/admin/cluster-admin.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
@@ -6,19 +6,21 @@ import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, print, printJson } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import { runJobs } from "./follow.ts";
-import { changeText, jobOf } from "./job-text.ts";
+import { runReconfigurations } from "./follow.ts";
+import { changeText, reconfigurationOf } from "./reconfiguration-text.ts";
 
 /** Adds shards, which take their keys from the others. */
 export async function add(input: Input, { caller }: Connection): Promise<void> {
   await run(input, caller, [{ add: numberOf(input.argument(0), "the number of shards", 1) }]);
 }
 
-/** Removes shards, with one job for each. Starts none if one of them cannot be removed. */
+/**
+ * Removes shards, with one reconfiguration for each. Starts none if one of them cannot be removed.
+ */
 export async function remove(input: Input, { caller }: Connection): Promise<void> {
   const ids = [...new Set(input.rest.map((id) => numberOf(id, "the id of a shard", 0)))];
-  if (ids.length > jobLimits.ring) {
-    throw new UsageError(`remove at most ${jobLimits.ring} shards at a time`);
+  if (ids.length > reconfigurationLimits.ring) {
+    throw new UsageError(`remove at most ${reconfigurationLimits.ring} shards at a time`);
   }
   const changes = ids.map((id) => ({ remove: id }));
   if (ids.length > 1) {
@@ -60,13 +62,13 @@ export async function setFactor(input: Input, { caller }: Connection): Promise<v
 function run(input: Input, caller: Caller, changes: readonly ClusterChange[]): Promise<void> {
   const dryRun = input.has("dryRun");
   const starts = changes.map((change) => async () => {
-    const job = jobOf(await startChange(caller, change, { dryRun }));
+    const reconfiguration = reconfigurationOf(await startChange(caller, change, { dryRun }));
     if (!dryRun && formatOf(input) !== "json") {
-      note(`job ${job.id}: ${changeText(job)}`);
+      note(`job ${reconfiguration.id}: ${changeText(reconfiguration)}`);
     }
-    return job;
+    return reconfiguration;
   });
-  return runJobs(input, caller, starts);
+  return runReconfigurations(input, caller, starts);
 }
 
 function numberOf(word: string, what: string, min: number): number {

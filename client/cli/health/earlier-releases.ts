@@ -26,7 +26,7 @@ export async function readEvidence(
   answer?: ClusterHealth,
 ): Promise<Evidence> {
   const { nodes, views = [] } = state;
-  const [jobs, backups, metrics] = await Promise.all([
+  const [reconfigurations, backups, metrics] = await Promise.all([
     supports(state, "jobs") ? new ClusterAdmin(caller).jobs(options) : [],
     readBackups(caller, options),
     caller.askAll(paths.metrics, answerMs),
@@ -42,7 +42,7 @@ export async function readEvidence(
       .filter(({ id, isUp }) => isUp && !views.some(({ nodeId }) => nodeId === id))
       .map(({ id }) => id)
       .filter((id) => answer?.unreported.includes(id) ?? true),
-    jobs: jobs.filter((job) => !hasEnded(job)),
+    reconfigurations: reconfigurations.filter((it) => !hasEnded(it)),
     backups,
   };
 }

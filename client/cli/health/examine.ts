@@ -25,7 +25,13 @@ export async function examine(caller: Caller, options: CallOptions = {}): Promis
   const { state, views } = await readCluster(caller, options);
   const answer = await askBest(caller, views);
   const notes = notesOf(state, views);
-  const nothing: Evidence = { state, facts: new Map(), unexamined: [], jobs: [], backups: null };
+  const nothing: Evidence = {
+    state,
+    facts: new Map(),
+    unexamined: [],
+    reconfigurations: [],
+    backups: null,
+  };
   if (answer === null) {
     return { ...judge(await readEvidence(caller, options, state)), state, notes };
   }

@@ -38,9 +38,10 @@ async function optionsFor({ caller, client }: Connection, lost: readonly number[
   if (shards.length === 0) {
     return options;
   }
-  // Such a job may give the lost keys to other shards before the operator restores them.
-  const jobs = await client.cluster.jobs();
-  const isMoving = jobs.some((job) => !hasEnded(job) && job.arcMoves.length > 0);
+  // Such a reconfiguration may give the lost keys to other shards before the operator restores
+  // them.
+  const reconfigurations = await client.cluster.jobs();
+  const isMoving = reconfigurations.some((it) => !hasEnded(it) && it.arcMoves.length > 0);
   const native = isMoving
     ? arcsOption(await hashesOf(caller, { shards, arcs: [] }))
     : `--shards ${shards.join()}`;

@@ -9,7 +9,10 @@ import { Ring } from "../../../cluster/sharding/ring.ts";
 import { chooseTokens } from "../../../cluster/sharding/tokens.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
-import { jobFor, withPlan } from "../../../server/control/jobs/shards/new-jobs.ts";
+import {
+  reconfigurationFor,
+  withPlan,
+} from "../../../server/control/reconfiguration/shards/plans.ts";
 
 /**
  * Measures the cost of sharding: hashing a key, finding its shard, and planning where replicas are
@@ -101,7 +104,7 @@ function benchReshaping(map: ClusterMap): void {
   for (const [what, change] of Object.entries(changes)) {
     benchSteps(
       `plan to ${what}`,
-      withPlan(map, [], jobFor(map, [], change), () => true),
+      withPlan(map, [], reconfigurationFor(map, [], change), () => true),
     );
   }
   const ends = { from: ShardId(1), to: ShardId(2) };

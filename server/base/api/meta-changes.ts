@@ -25,5 +25,5 @@ export interface KeyedChange {
   changeAccess(command: AccessCommand): Promise<AccessOutcome>;
 }
 
-/** A command with which a client's request changes the cluster map or its jobs. */
+/** A command with which a client's request changes the cluster map or its reconfigurations. */
 export type MapChangeCommand = Exclude<MapCommand, { type: "found" }>;

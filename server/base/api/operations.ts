@@ -1,4 +1,4 @@
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { KeyedChange } from "./meta-changes.ts";
 
@@ -28,63 +28,70 @@ export type ShardChange =
 
 /**
  * Operations that change the cluster itself. Any node accepts them. They throw a `ServiceError`
- * (errors.ts). A repeated request returns the job of the first one while that job runs. With
- * `once`, it makes no change that an earlier attempt has made, whatever has happened since.
+ * (errors.ts). A repeated request returns the reconfiguration of the first one while that
+ * reconfiguration runs. With `once`, it makes no change that an earlier attempt has made, whatever
+ * has happened since.
  */
 export interface ClusterOperations {
-  /** Returns all jobs that this node knows, oldest first. */
-  jobs(): readonly ClusterJob[];
-  /** Resolves to a job, even if another node has only just started it. */
-  job(id: number): Promise<ClusterJob>;
+  /** Returns all reconfigurations that this node knows, oldest first. */
+  reconfigurations(): readonly Reconfiguration[];
+  /** Resolves to a reconfiguration, even if another node has only just started it. */
+  reconfiguration(id: number): Promise<Reconfiguration>;
   /**
    * Moves all replicas away from a node. With `isRemoval`, also removes the node from the cluster.
-   * Resolves when the job is stored; the moves follow.
+   * Resolves when the reconfiguration is stored; the moves follow.
    */
   vacate(
     node: NodeId,
     isRemoval: boolean,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<ClusterJob>;
-  /** Returns the job that `vacate` would start now, without an id. Changes nothing. */
-  preview(node: NodeId, isRemoval: boolean): ClusterJob;
+  ): Promise<Reconfiguration>;
+  /** Returns the reconfiguration that `vacate` would start now, without an id. Changes nothing. */
+  preview(node: NodeId, isRemoval: boolean): Reconfiguration;
   /**
-   * Like `vacate`, for all nodes of a machine. No job starts while one of them can take replicas.
-   * If all were removed lately and have the name of the machine, resolves to those jobs.
+   * Like `vacate`, for all nodes of a machine. No reconfiguration starts while one of them can take
+   * replicas. If all were removed lately and have the name of the machine, resolves to those
+   * reconfigurations.
    */
   vacateMachine(
     name: string,
     isRemoval: boolean,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<readonly ClusterJob[]>;
-  /** Returns the jobs that `vacateMachine` would start now, without ids. Changes nothing. */
-  previewMachine(name: string, isRemoval: boolean): readonly ClusterJob[];
-  /** Like `undrain`, for all nodes of a machine. Resolves to the cancelled jobs. */
+  ): Promise<readonly Reconfiguration[]>;
+  /**
+   * Returns the reconfigurations that `vacateMachine` would start now, without ids. Changes
+   * nothing.
+   */
+  previewMachine(name: string, isRemoval: boolean): readonly Reconfiguration[];
+  /** Like `undrain`, for all nodes of a machine. Resolves to the cancelled reconfigurations. */
   undrainMachine(
     name: string,
     deadlineMs: number,
     once?: KeyedChange,
-  ): Promise<readonly ClusterJob[]>;
-  /** Starts a job for a change. Rejects if the change is impossible. */
-  reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob>;
-  /** Resolves to the job that `reshape` would start now, with its plan. Changes nothing. */
-  previewReshape(change: ShardChange): Promise<ClusterJob>;
+  ): Promise<readonly Reconfiguration[]>;
+  /** Starts a reconfiguration for a change. Rejects if the change is impossible. */
+  reshape(change: ShardChange, deadlineMs: number, once?: KeyedChange): Promise<Reconfiguration>;
+  /**
+   * Resolves to the reconfiguration that `reshape` would start now, with its plan. Changes nothing.
+   */
+  previewReshape(change: ShardChange): Promise<Reconfiguration>;
   /**
    * Returns whether nodes can be stopped together without any shard losing its majority. Rejects if
    * a node does not exist.
    */
   canStop(nodes: readonly NodeId[]): Promise<StopAnswer>;
   /**
-   * Lets a node have replicas again. Cancels the job that drains or removes the node, and returns
-   * the job. Returns null if there is no such job.
+   * Lets a node have replicas again. Cancels the reconfiguration that drains or removes the node,
+   * and returns the reconfiguration. Returns null if there is no such reconfiguration.
    */
-  undrain(node: NodeId, deadlineMs: number, once?: KeyedChange): Promise<ClusterJob | null>;
+  undrain(node: NodeId, deadlineMs: number, once?: KeyedChange): Promise<Reconfiguration | null>;
   /**
-   * Cancels a job. Moves that cannot be taken back are still completed. Rejects if
+   * Cancels a reconfiguration. Moves that cannot be taken back are still completed. Rejects if
    * nothing else is left.
    */
-  cancel(job: number, deadlineMs: number): Promise<ClusterJob>;
+  cancel(reconfiguration: number, deadlineMs: number): Promise<Reconfiguration>;
   /** Lets a voter lead a shard. It takes over within seconds. */
   prefer(shard: ShardId, leader: NodeId, deadlineMs: number, once?: KeyedChange): Promise<void>;
   /**
@@ -92,8 +99,8 @@ export interface ClusterOperations {
    * preference. Rejects a new zone that has no voting node.
    */
   setLeaderZones(zones: readonly string[], deadlineMs: number, once?: KeyedChange): Promise<void>;
-  /** Resolves when jobs have changed, or when `signal` is aborted. */
-  jobsChanged(signal: AbortSignal): Promise<void>;
+  /** Resolves when reconfigurations have changed, or when `signal` is aborted. */
+  reconfigurationsChanged(signal: AbortSignal): Promise<void>;
 }
 
 /** Reads the whole cluster as it is at one moment. */

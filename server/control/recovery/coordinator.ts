@@ -14,7 +14,7 @@ import type {
 } from "../../base/api/recovery.ts";
 import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
 import { Writes } from "../../base/api/writes.ts";
-import type { Alignment } from "../jobs/arcs/alignment.ts";
+import type { Alignment } from "../reconfiguration/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
 import type { Closures } from "../restore/closures.ts";
 import type { Settlement } from "../restore/settlement.ts";
@@ -233,7 +233,7 @@ export class MajorityRecovery implements RecoveryService {
   ): Promise<boolean> {
     const revived = ({ shard }: Revival) =>
       intactReplicas(census, shard).filter(({ lastTerm }) => lastTerm >= recovery.term);
-    // A job may have deleted a shard without keys since the plan.
+    // A reconfiguration may have deleted a shard without keys since the plan.
     const existing = new Set(census.map.shards.map(({ id }) => id));
     const revivals = recovery.shards.filter(({ shard }) => existing.has(shard));
     const open = revivals.filter((revival) => revived(revival).length === 0);

@@ -1,5 +1,5 @@
 import { arcsOf, hashCount } from "../../../cluster/sharding/arcs.ts";
-import { attemptedMove } from "../../../cluster/sharding/jobs.ts";
+import { attemptedMove } from "../../../cluster/sharding/reconfiguration.ts";
 import { isDataShard, lastMoveOf, withArcsMoved } from "../../../cluster/sharding/shard-changes.ts";
 import type { ShardId } from "../../../cluster/types.ts";
 import { type LostArcs, lostArcs } from "../../../storage/arcs/holdings.ts";
@@ -28,8 +28,8 @@ export async function findLostKeys(
       }
     }),
   );
-  // The alignment publishes the move of a job if its donor has released it.
-  const move = attemptedMove(core.meta.jobs);
+  // The alignment publishes the move of a reconfiguration if its donor has released it.
+  const move = attemptedMove(core.meta.reconfigurations);
   const isReleased = move !== null && holdings.get(move.from)?.status.last?.move.id === move.id;
   const moved = isReleased ? withArcsMoved(census.map, move) : {};
   const map = { ...census.map, ...(typeof moved === "string" ? {} : moved) };

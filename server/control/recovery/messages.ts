@@ -1,7 +1,7 @@
 import type { Halt } from "../../../cluster/halt.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import * as field from "../../../storage/codec/fields.ts";
-import { nodeIdField, shardIdField } from "../../../storage/commands/job-codec.ts";
+import { nodeIdField, shardIdField } from "../../../storage/commands/reconfiguration-codec.ts";
 import { type Recovery, recoveryField } from "../../../storage/commands/recovery.ts";
 import { type CallForm, formOf, type PeerCall } from "../../routing/peer-calls.ts";
 

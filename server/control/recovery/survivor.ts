@@ -4,7 +4,7 @@ import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { attemptedMove, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import { attemptedMove, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
@@ -204,7 +204,7 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
 /** The state of the meta shard on a survivor. */
 interface Meta {
   readonly map: ClusterMap | null;
-  readonly jobs: readonly ClusterJob[];
+  readonly reconfigurations: readonly Reconfiguration[];
 }
 
 /**
@@ -238,10 +238,10 @@ function revivalCommands(
  * The end of the survivor's log is not applied yet, so its stage in a move is unknown. Each of
  * these commands changes nothing in a shard that does not need it.
  */
-function arcCommands(shard: ShardId, { map, jobs }: Meta): Command[] {
+function arcCommands(shard: ShardId, { map, reconfigurations }: Meta): Command[] {
   const shards = map?.shards ?? [];
   const lastMove = lastMoveOf({ shards }, shard);
-  const move = attemptedMove(jobs);
+  const move = attemptedMove(reconfigurations);
   const open = { type: "arcs_open", routing: [] } as const;
   const commands: Command[] = [];
   // A shard that has missed its first move knows no arcs, and would answer for keys that it lacks.

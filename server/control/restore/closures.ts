@@ -130,7 +130,7 @@ export class Closures {
     return isReplaced({ closure, restore }) && this.#gatesOf(closure) !== this.#gated;
   }
 
-  /** A promotion waits for no job, so shards and namespaces may open after it. */
+  /** A promotion waits for no reconfiguration, so shards and namespaces may open after it. */
   #gatesOf(closure: Closure | null): string {
     return `${closure?.number}/${this.#core.meta.map?.epoch}`;
   }

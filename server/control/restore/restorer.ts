@@ -68,7 +68,7 @@ export class Restorer implements Restores<RequestContext> {
       closure: () => meta.closure,
       promotions: () => meta.backups.promotions?.known ?? [],
       jumpLevel: () => levelOfJump(core, meta.map?.nodes.map(({ id }) => id) ?? []),
-      jobs: () => meta.jobs,
+      reconfigurations: () => meta.reconfigurations,
       leadsMeta: meta.isLedHere,
       propose: meta.propose,
       catchUp: () => access.catchUp(),

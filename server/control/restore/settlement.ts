@@ -1,6 +1,11 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { cutOff, isActive, isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import {
+  cutOff,
+  isActive,
+  isRingChange,
+  type Reconfiguration,
+} from "../../../cluster/sharding/reconfiguration.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
 import type { AccessState } from "../../../storage/access/access.ts";
@@ -36,7 +41,7 @@ export interface SettlementOptions extends MarksOptions {
   readonly router: RestoreRouter;
   readonly namespaces: NamespaceLoader;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly ClusterJob[];
+  readonly reconfigurations: () => readonly Reconfiguration[];
   readonly recovery: () => Recovery | null;
   readonly access: () => AccessState;
   /** Returns `RestoreMarkCommand.users` of the present restore. */
@@ -161,15 +166,20 @@ export class Settlement {
     const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
     const hasOpenKeys = states.some(isOpenWithKeys);
     const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
-    const rivals = this.#options.jobs().filter(isActive).filter(isRingJob);
-    // Unless the meta shard has gone back, these jobs are newer than any restore.
+    const rivals = this.#options.reconfigurations().filter(isActive).filter(isRingChange);
+    // Unless the meta shard has gone back, these reconfigurations are newer than any restore.
     if (phase === null || (rivals.length > 0 && !hasGoneBack)) {
       return unchanged(await this.#marks.read(), seen);
     }
     // If one of them stays, the meta shard refuses the mark, and the next round tries again.
-    for (const job of rivals) {
+    for (const reconfiguration of rivals) {
       const ifEpoch = this.#options.map()?.epoch ?? 0;
-      await this.#options.propose({ type: "job", job: cutOff(job), change: null, ifEpoch });
+      await this.#options.propose({
+        type: "job",
+        job: cutOff(reconfiguration),
+        change: null,
+        ifEpoch,
+      });
     }
     if (seen !== null && awaitsRestore(seen) && phase === "withdrawing") {
       return this.#advance(seen, { attempt: term + 1 });

@@ -1,5 +1,5 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
-import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
+import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { revisionOfClock } from "../../../cluster/jumps.ts";
 import {
   type BackupRecord,
@@ -83,9 +83,9 @@ export class WholeRestore {
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
       throw new ServiceError("cluster_refuses", detail);
     }
-    const job = this.#options.jobs().filter(isActive).find(isRingJob);
-    if (job !== undefined && !isRestoring(found)) {
-      const detail = `job ${job.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;
+    const reconfiguration = this.#options.reconfigurations().filter(isActive).find(isRingChange);
+    if (reconfiguration !== undefined && !isRestoring(found)) {
+      const detail = `job ${reconfiguration.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;
       throw new ServiceError("cluster_refuses", detail);
     }
     // Look before closing, so that a restore into the wrong cluster does not disturb its clients.

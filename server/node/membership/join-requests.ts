@@ -1,7 +1,7 @@
 import type { HelloRequest } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap, NodeRecord } from "../../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { onMachine } from "../../../cluster/sharding/machines.ts";
 import { NodeId } from "../../../cluster/types.ts";
 import type { CensusTaker } from "../../control/recovery/census/census.ts";
@@ -16,7 +16,7 @@ export interface JoinRequestsOptions {
   readonly meta: Pick<MetaShard, "propose">;
   readonly log: Log;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly ClusterJob[];
+  readonly reconfigurations: () => readonly Reconfiguration[];
   readonly taker: CensusTaker;
   /**
    * Returns whether this node is connected to the instance that the cluster map records for a node.
@@ -117,7 +117,7 @@ export class JoinRequests {
 
   /** Replaces the recorded instance of a node, unless a shard has no majority without it. */
   async #replace(request: HelloRequest, before: ClusterMap): Promise<void> {
-    const { taker, jobs, log } = this.#options;
+    const { taker, reconfigurations, log } = this.#options;
     const { hello, replaces, abandons } = request;
     const census = await taker.take(before);
     const map = this.#options.map() ?? before;
@@ -126,7 +126,8 @@ export class JoinRequests {
     if (node === null || old === undefined) {
       return;
     }
-    const objection = abandons === replaces ? null : lastCopyObjection(old, map, jobs(), census);
+    const objection =
+      abandons === replaces ? null : lastCopyObjection(old, map, reconfigurations(), census);
     if (objection === null) {
       this.#refusals.delete(hello.instanceId);
       await this.#propose(node, map, replaces);

@@ -99,7 +99,8 @@ export class Member {
       onRefusal: (refusal) => events.onFatal(refusal),
       ...surroundings,
     });
-    const copies = { taker: this.#makeTaker(), map, jobs: () => meta.jobs, log, clock };
+    const reconfigurations = () => meta.reconfigurations;
+    const copies = { taker: this.#makeTaker(), map, reconfigurations, log, clock };
     const onArrival = (id: NodeId, isNewNode: boolean): void => this.#arrived(id, isNewNode);
     this.#joinRequests = new JoinRequests({ ...copies, meta, isConnected, onArrival });
     this.diagnosis = new Diagnosis({

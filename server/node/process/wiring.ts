@@ -44,7 +44,7 @@ export function wireNode(parts: NodeParts, owner: NodeOwner): WiredNode {
     map: () => cluster.meta.newestMap,
     replicas: () => cluster.multiRaft.replicas(),
     longLog: () => cluster.replicas.store.longLog,
-    canStop: () => cluster.jobs.requests.canStop([config.nodeId]),
+    canStop: () => cluster.reconfigurations.requests.canStop([config.nodeId]),
     takeCensus: (map) => cluster.member.takeCensus(map),
   });
   const transport = transportOf(parts, recorders.recorder.outages, () => cluster.member);

@@ -62,7 +62,7 @@ export interface LocalReplicasOptions {
   readonly hub: WatchHub;
   readonly events: MultiRaftEvents;
   readonly onMap: (map: ClusterMap) => void;
-  readonly onJobs: () => void;
+  readonly onReconfigurations: () => void;
   readonly onRestore?: (mark: RestoreMark, before: RestoreMark | null) => void;
   /** Called when a replica on this node has deleted keys whose time to live has ended. */
   readonly onExpired?: () => void;
@@ -329,7 +329,7 @@ export class LocalReplicas implements Replicas {
   }
 
   #open(shard: ShardId): StateMachine {
-    const { home, hub, onMap, onJobs, clock } = this.#options;
+    const { home, hub, onMap, onReconfigurations, clock } = this.#options;
     const { database } = home;
     if (shard === metaShard) {
       const onRestore = this.#onRestore.bind(this);
@@ -338,7 +338,7 @@ export class LocalReplicas implements Replicas {
         store: this.store,
         clock,
         onMap,
-        onJobs,
+        onReconfigurations,
         onRestore,
       });
       return this.#meta;

@@ -104,11 +104,15 @@ export type ClusterNodeEvents = Pick<
   /** Called for each replica whose rows do not match its digest. */
   readonly onWrongRows?: (shard: ShardId) => void;
   readonly onTick: (elapsedTicks: number) => void;
-  /** Called for changes that an operator may want to know about, such as a step of a job. */
+  /**
+   * Called for changes that an operator may want to know about, such as a step of a
+   * reconfiguration.
+   */
   readonly onEvent?: (event: ClusterEvent) => void;
   /**
-   * Called when a job that removes this node has moved all its replicas away. The process must then
-   * shut down normally. The cluster removes the node from its map as soon as it is disconnected.
+   * Called when a reconfiguration that removes this node has moved all its replicas away. The
+   * process must then shut down normally. The cluster removes the node from its map as soon as it
+   * is disconnected.
    */
   readonly onRemoved: () => void;
   /**

@@ -36,7 +36,7 @@ import { dashboardRoutes } from "./dashboard/routes.ts";
 import { loadHistoryRoutes } from "./node/load-history-route.ts";
 import { eventRoutes } from "./node/event-routes.ts";
 import { healthRoutes } from "./node/health-route.ts";
-import { jobRoutes } from "./node/job-routes.ts";
+import { reconfigurationRoutes } from "./node/reconfiguration-routes.ts";
 import { usageRoutes } from "./node/usage-route.ts";
 import { recoveryRoutes } from "./node/recovery-routes.ts";
 import { StreamHeartbeats } from "./kit/heartbeats.ts";
@@ -162,7 +162,13 @@ export async function buildApp(options: AppOptions): Promise<App> {
   // checks, metrics and pages always answer.
   const history = backupHistoryRoutes(options.backupHistory);
   const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
-  const nodes = [canStopRoutes, scrapeTargetRoutes, jobRoutes, ...backups, accessRoutes];
+  const nodes = [
+    canStopRoutes,
+    scrapeTargetRoutes,
+    reconfigurationRoutes,
+    ...backups,
+    accessRoutes,
+  ];
   const local = [eventRoutes(insight), loadHistoryRoutes(insight), compactionRoutes(compactor)];
   const namespaces = namespaceRoutes(options.namespaces);
   const work = [...keyRoutes, clusterRoutes, usageRoutes, ...nodes, namespaces, ...local];

@@ -1,9 +1,18 @@
 import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import { rules } from "../../../cluster/health/findings.ts";
-import type { ActiveJob, BackupState, NodeFacts } from "../../../cluster/health/state.ts";
+import type {
+  ActiveReconfiguration,
+  BackupState,
+  NodeFacts,
+} from "../../../cluster/health/state.ts";
 import { type ClusterHealth, judge, severityOf } from "../../../cluster/health/verdict.ts";
 import { combine, loadsOf, withLoads } from "../../../cluster/health/views.ts";
-import { isActive, isOpen, type ClusterJob, progressOf } from "../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  isOpen,
+  type Reconfiguration,
+  progressOf,
+} from "../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { BackupStatus } from "../../base/api/backups.ts";
 import { jsonCluster, jsonLoads } from "../../base/api/cluster-json.ts";
@@ -113,7 +122,10 @@ export class Examiner {
       state,
       facts,
       unexamined: unreported.map(({ id }) => id).filter((id) => !facts.has(id)),
-      jobs: service.operations.jobs().filter(isActive).map(activeJob),
+      reconfigurations: service.operations
+        .reconfigurations()
+        .filter(isActive)
+        .map(activeReconfiguration),
       absentFounders: absentFounders(),
       backups: backupState(backups()),
     });
@@ -207,7 +219,14 @@ const earlierRelease: NodeFacts = {
   splitFrom: [],
 };
 
-function activeJob({ id, kind, node, waiting, moves, ring }: ClusterJob): ActiveJob {
+function activeReconfiguration({
+  id,
+  kind,
+  node,
+  waiting,
+  moves,
+  ring,
+}: Reconfiguration): ActiveReconfiguration {
   const shares = ring && progressOf(ring);
   const [done, all] = shares
     ? [shares.shareMoved, shares.share]

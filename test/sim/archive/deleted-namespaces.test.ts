@@ -15,8 +15,8 @@ async function begin(nodes: number) {
   const cluster = await startAt(nodes, () => config);
   await takeBase(cluster);
   const put = (name: string, key: string) =>
-    on(cluster, "n1", async ({ jobs, namespaces }, context) => {
-      await jobs.namespaces.put(name);
+    on(cluster, "n1", async ({ reconfigurations, namespaces }, context) => {
+      await reconfigurations.namespaces.put(name);
       const call = { step: () => context, context: () => context, timeoutMs: 5000 } as never;
       await (await namespaces.open(name, call)).run(putOf(key), call);
     });
@@ -28,7 +28,11 @@ async function begin(nodes: number) {
   const remove = async (name: string, node = "n1"): Promise<string | null> => {
     const reasons: string[] = [];
     const terms = { onUnarchived: (reason: string) => reasons.push(reason) };
-    assert.ok(await on(cluster, node, (it) => it.jobs.namespaces.delete(name, undefined, terms)));
+    assert.ok(
+      await on(cluster, node, (it) =>
+        it.reconfigurations.namespaces.delete(name, undefined, terms),
+      ),
+    );
     return reasons[0] ?? null;
   };
   const restore = async (atMs: number, needed?: string[]) => {

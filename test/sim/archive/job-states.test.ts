@@ -166,7 +166,9 @@ test("no job starts early after a move to new shards and a failover", async () =
   const cluster = await startAt(3, () => ({ shards: 1 }));
   const dueMs = await addAll(cluster, 20_000);
   const change = { type: "add", count: 1, request: "a" } as const;
-  const { id } = await ask(cluster, "n1", (jobs, deadlineMs) => jobs.reshape(change, deadlineMs));
+  const { id } = await ask(cluster, "n1", (reconfigurations, deadlineMs) =>
+    reconfigurations.reshape(change, deadlineMs),
+  );
   assert.equal((await ended(cluster, id)).state, "done");
   const { router } = cluster.node("n1");
   assert.equal(new Set(names.map((name) => router.shardOf(bytes(name)))).size, 2);

@@ -145,15 +145,15 @@ test("a replaced source ends its job, closes what opens late, and becomes a stan
   const { source, standby, promote, standbyId = "" } = await startPair(3);
   const meta = () => source.node("n1").meta;
   const namespace = () => meta().map?.shards.find((it) => it.namespace);
-  await on(source, "n1", async ({ jobs }, { deadlineMs }) => {
-    jobs.namespaces.put("shop", {}).catch(() => {});
-    await jobs.requests.reshape({ type: "add", count: 1, request: "r" }, deadlineMs);
+  await on(source, "n1", async ({ reconfigurations }, { deadlineMs }) => {
+    reconfigurations.namespaces.put("shop", {}).catch(() => {});
+    await reconfigurations.requests.reshape({ type: "add", count: 1, request: "r" }, deadlineMs);
   });
   assert.equal(namespace()?.namespace?.isOpen, false);
   stop(source);
   await promote();
   await start(source);
-  await source.until(() => meta().jobs.at(-1)?.state === "done", 30_000);
+  await source.until(() => meta().reconfigurations.at(-1)?.state === "done", 30_000);
   await source.pass(2000);
   const gate = await on(source, "n1", (node) =>
     queryNamespaceReplica(node, node.env.nodeId, namespace()?.id ?? metaShard, { type: "gate" }),

@@ -138,9 +138,13 @@ export async function answer(
     const level = { cluster_id: node.meta.map?.clusterId, feature_level: node.router.featureLevel };
     return { ...level, ...(place && { standby: timed(jsonStandby(place)) }) };
   } else if (route === "/v1/namespaces") {
-    return { namespaces: (await node.jobs.namespaces.list()).map((it) => it.namespace) };
+    return {
+      namespaces: (await node.reconfigurations.namespaces.list()).map((it) => it.namespace),
+    };
   } else if (method === "DELETE") {
-    return { deleted: await node.jobs.namespaces.delete(route.split("/").at(-1) ?? "") };
+    return {
+      deleted: await node.reconfigurations.namespaces.delete(route.split("/").at(-1) ?? ""),
+    };
   }
   const sending = { id: "", trace: "", seen: null, serverTiming: () => "", holdAnswer() {} };
   const exchange = { ...sending, context: () => context };

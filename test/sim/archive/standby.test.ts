@@ -333,8 +333,8 @@ test("a standby that has a part of a lost segment goes back only when that is al
 test("a follower continues a standby whose keys were being deleted", async (context) => {
   const { scene, follower, cluster } = await Scene.start({ ...start, ...numbered(50, "1") });
   follower.kill();
-  const { restorer, jobs } = cluster.node("n1");
-  const crash = context.mock.method(jobs.namespaces, "delete", () =>
+  const { restorer, reconfigurations } = cluster.node("n1");
+  const crash = context.mock.method(reconfigurations.namespaces, "delete", () =>
     Promise.reject(new Error("crash")),
   );
   await assert.rejects(

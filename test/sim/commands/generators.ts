@@ -1,5 +1,5 @@
 import { hash } from "node:crypto";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import { requeue } from "../../../server/data/queues/requeue.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
@@ -363,20 +363,21 @@ const reshape: Generator = async (scene) => {
   const [isAdded, request, choice] = [random.chance(0.6), draws.mark(), random.range(0, 60)];
   const { value: job } = await scene.ask(
     () => "reshape",
-    async ({ jobs, router, meta }, call) => {
+    async ({ reconfigurations, router, meta }, call) => {
       const { shards } = router.table;
       const removal = { type: "remove", shard: shards[choice % shards.length] };
       const change = isAdded || shards.length < 3 ? { type: "add", count: 1, request } : removal;
-      return meta.jobs.some(isActive)
+      return meta.reconfigurations.some(isActive)
         ? null
-        : jobs.requests.reshape(change, call.context().deadlineMs);
+        : reconfigurations.requests.reshape(change, call.context().deadlineMs);
     },
   );
   if (job && random.chance(0.3)) {
     await scene.cluster.time.pause(random.between(1, 400));
     await scene.ask(
       () => "cancel",
-      ({ jobs }, call) => jobs.requests.cancel(job.id, call.context().deadlineMs),
+      ({ reconfigurations }, call) =>
+        reconfigurations.requests.cancel(job.id, call.context().deadlineMs),
     );
   }
 };

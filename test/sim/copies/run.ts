@@ -98,7 +98,11 @@ class Run {
   /** An empty namespace does not raise its revision, so every copy must have a key in it. */
   async #fillNamespace(): Promise<void> {
     const { cluster } = this.#scene;
-    await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("default", {}), 20_000);
+    await cluster.run(
+      "n1",
+      ({ reconfigurations }) => reconfigurations.namespaces.put("default", {}),
+      20_000,
+    );
     await cluster.pass(500);
     const written = await this.#scene.putInNamespace(cluster.machine("n1"), "first");
     check(written !== null, "liveness", () => "a new namespace takes no write");

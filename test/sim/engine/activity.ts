@@ -1,5 +1,5 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import { isRingChange, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { Machine } from "../node/machine.ts";
 import type { Feature } from "./coverage.ts";
@@ -12,15 +12,15 @@ export function activity(stage: Stage): Part {
   let isOn = false;
   const look = (): void => {
     const { meta, restorer } = stage.informed ?? {};
-    const runs = (fits: (job: ClusterJob) => boolean): boolean =>
-      meta?.jobs.some((job) => job.state === "running" && fits(job)) === true;
+    const runs = (fits: (job: Reconfiguration) => boolean): boolean =>
+      meta?.reconfigurations.some((job) => job.state === "running" && fits(job)) === true;
     const joined = machines.find(({ id }) => id === `n${scenario.nodes + 1}`);
     const states: Partial<Record<Feature, boolean>> = {
       joins:
         joined !== undefined &&
         (joined.process?.node.meta.map === null || runs(({ kind }) => kind === "balance")),
       drains: runs(({ kind }) => kind === "drain" || kind === "remove"),
-      shards: runs(isRingJob),
+      shards: runs(isRingChange),
       factor: runs(({ kind }) => kind === "resize"),
       readers: machines.some((it) => it.id.startsWith("r") && replicasOf(it).length > 0),
       restore: isRestoring(restorer?.mark ?? null),

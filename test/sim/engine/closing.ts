@@ -74,10 +74,10 @@ function openTransactionOf({ nodes }: Stage): string | null {
 /** Adds a shard, and removes it again. */
 export async function reshapeOnce(stage: Stage): Promise<void> {
   const complete = async (change: ShardChange): Promise<readonly ShardId[]> => {
-    const { id } = await stage.insist("shards can change", ({ jobs }, call) =>
-      jobs.requests.reshape(change, call.context().deadlineMs),
+    const { id } = await stage.insist("shards can change", ({ reconfigurations }, call) =>
+      reconfigurations.requests.reshape(change, call.context().deadlineMs),
     );
-    const job = () => stage.informed?.meta.jobs.find((each) => each.id === id);
+    const job = () => stage.informed?.meta.reconfigurations.find((each) => each.id === id);
     await stage.until("shards can change", () =>
       job()?.state === "done" ? null : String(JSON.stringify(job())),
     );

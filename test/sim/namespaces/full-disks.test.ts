@@ -18,8 +18,8 @@ async function startWithLow(...names: string[]) {
 const create = (cluster: ScriptedCluster) =>
   cluster.run(
     "n1",
-    ({ jobs }) =>
-      jobs.namespaces.put("a").then(
+    ({ reconfigurations }) =>
+      reconfigurations.namespaces.put("a").then(
         ({ voters }) => voters.toSorted().join(),
         (error) => error.code,
       ),

@@ -14,7 +14,11 @@ async function start(nodes: number, ttlSeconds: number, featureLevel = newestFea
   const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === featureLevel);
   await cluster.until(isReady, 30_000);
   const { deadlineMs } = cluster.context("n1");
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("n", {}, deadlineMs), 30_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("n", {}, deadlineMs),
+    30_000,
+  );
   await cluster.pass(1000);
   const ids = cluster.machines.map(({ id }) => id);
   const replica = (id: string) => {

@@ -17,7 +17,11 @@ test("a long deletion survives the loss of its leader, and is one revision for a
   const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === newestFeatureLevel);
   await cluster.until(isReady, 30_000);
   const { deadlineMs } = cluster.context("n1");
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("n", {}, deadlineMs), 30_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("n", {}, deadlineMs),
+    30_000,
+  );
   await cluster.pass(1000);
   const leader = cluster.node("n1").multiRaft.replica(shard)?.raft.leader ?? assert.fail();
   const others = cluster.machines.map(({ id }) => id).filter((id) => id !== leader);

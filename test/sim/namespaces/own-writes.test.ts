@@ -19,7 +19,11 @@ test("a follower shows its clients what they have just done through it", async (
   const isReady = () => cluster.nodes.every((it) => it.router.featureLevel === newestFeatureLevel);
   await cluster.until(isReady, 30_000);
   const { deadlineMs } = cluster.context("n1");
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("n", {}, deadlineMs), 30_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("n", {}, deadlineMs),
+    30_000,
+  );
   await cluster.pass(1000);
   const ids = cluster.machines.map(({ id }) => id);
   const leader = cluster.node("n1").multiRaft.replica(firstNamespaceShard)?.raft.leader;

@@ -60,7 +60,11 @@ test("a native key is exposed only by a grant for a namespace that covers it", a
   const permissions = ["read"] as const;
   const grants = prefixes.map((prefix) => ({ prefix: Buffer.from(prefix), permissions }));
   await change(cluster, { type: "put_role", name: "team", grants });
-  await cluster.run("n1", ({ jobs }) => jobs.namespaces.put("app", {}), 30_000);
+  await cluster.run(
+    "n1",
+    ({ reconfigurations }) => reconfigurations.namespaces.put("app", {}),
+    30_000,
+  );
   const foundAfter = async (...commands: ReturnType<typeof make.put>[]) => {
     for (const command of commands) {
       const context = { ...cluster.context("n1"), principal: nodeItself };

@@ -1,5 +1,5 @@
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { Violation } from "../violation.ts";
 import type { Machine } from "./machine.ts";
 import { recomputeDigest } from "../../support/rows.ts";
@@ -55,7 +55,7 @@ function unrestOf(machines: readonly Machine[]): string | null {
   for (const { id, process } of machines) {
     const node = process?.node;
     const map = node?.meta.map ?? null;
-    const job = node?.meta.jobs.find(isActive);
+    const job = node?.meta.reconfigurations.find(isActive);
     if (node === undefined || map === null || job !== undefined) {
       return `${id}: ${job === undefined ? "no map" : JSON.stringify(job)}`;
     }

@@ -7,7 +7,11 @@ import { ScriptedCluster } from "./scripted-cluster.ts";
 const timeoutMs = 10_000;
 
 function ask(cluster: ScriptedCluster, ...names: readonly string[]): Promise<StopAnswer> {
-  return cluster.run("n1", (node) => node.jobs.requests.canStop(names.map(NodeId)), timeoutMs);
+  return cluster.run(
+    "n1",
+    (node) => node.reconfigurations.requests.canStop(names.map(NodeId)),
+    timeoutMs,
+  );
 }
 
 test("nodes can be stopped as long as every shard keeps a majority", async () => {

@@ -19,11 +19,11 @@ async function retire(cluster: ScriptedCluster, shard: ShardId, name = "n1"): Pr
   assert.equal((await ended(cluster, id)).state, "done");
 }
 
-for (const call of ["job", "cancel"] as const) {
+for (const call of ["reconfiguration", "cancel"] as const) {
   test(`${call} at a far reader finds the job that another node has just started`, async () => {
     const { cluster } = await withReader(3, {}, 100);
     const { id } = await reshape(cluster, { type: "add", count: 2, request: "a" });
-    assert.ok(!cluster.node(r1).meta.jobs.some((job) => job.id === id));
+    assert.ok(!cluster.node(r1).meta.reconfigurations.some((job) => job.id === id));
     const job = await ask(cluster, r1, (requests, deadlineMs) => requests[call](id, deadlineMs));
     assert.equal(job.id, id);
     const refusal = await ask(cluster, r1, (requests, deadlineMs) =>

@@ -109,7 +109,7 @@ for (const seed of seeds) {
   test(`no read returns an old value once the standby may open (seed ${seed})`, async () => {
     const random = new Prng(seed);
     const cluster = await startReady(4, { shards: 2, replaceAfterMs: 3_600_000 });
-    await on(cluster, "n1", ({ jobs }) => jobs.namespaces.put("shop", {}));
+    await on(cluster, "n1", ({ reconfigurations }) => reconfigurations.namespaces.put("shop", {}));
     const [key = ""] = namesOn(cluster, ShardId(random.between(1, 2)), 1);
     await on(cluster, "n1", () => transact(cluster, "n1", [write("put", key, "old")]));
     const reads = readsOf(key);

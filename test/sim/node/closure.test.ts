@@ -38,7 +38,7 @@ const pairOf = (cluster: ScriptedCluster) =>
   [one, two].flatMap((shard) => namesOn(cluster, shard, 1));
 
 const create = (cluster: ScriptedCluster) =>
-  on(cluster, "n1", ({ jobs }) => jobs.namespaces.put("shop", {}));
+  on(cluster, "n1", ({ reconfigurations }) => reconfigurations.namespaces.put("shop", {}));
 const inShop = <T>(cluster: ScriptedCluster, work: (it: Namespace, call: Call) => Promise<T>) =>
   on(cluster, "n1", (node, context) =>
     withCall(node, context, new AbortController().signal, async (call) =>
@@ -135,7 +135,7 @@ test("a node that lags closes a namespace which has opened just before", async (
       onFrame(from, { ...frame, messages });
     };
     const { deadlineMs } = cluster.context("n1");
-    const made = cluster.node("n1").jobs.namespaces.put("shop", {}, deadlineMs + 5000);
+    const made = cluster.node("n1").reconfigurations.namespaces.put("shop", {}, deadlineMs + 5000);
     return made.then(() => propose(command)).finally(() => (multiRaft.inbox.onFrame = onFrame));
   };
   Object.assign(meta, { propose: slowly });

@@ -243,7 +243,8 @@ test("no replica gives up its data while all have halted", async (context) => {
 
 test("a halted shard 0 leaves the keys alone, and is recovered", async (context) => {
   const { cluster, operator, key, plan, recover, whole } = await start(context, 5, 3);
-  const create = (name: string) => on(cluster, "n1", ({ jobs }) => jobs.namespaces.put(name, {}));
+  const create = (name: string) =>
+    on(cluster, "n1", ({ reconfigurations }) => reconfigurations.namespaces.put(name, {}));
   await assert.rejects(create("poison"), ServiceError);
   await cluster.pass(1000);
   assert.equal(haltedOn(cluster, metaShard).length, 5);
@@ -272,7 +273,7 @@ test("a halted shard 0 leaves the keys alone, and is recovered", async (context)
 
 test("a halted namespace is saved by a backup, and is recovered", async (context) => {
   const { cluster, operator, key, plan, recover, whole } = await start(context, 3);
-  await on(cluster, "n1", ({ jobs }) => jobs.namespaces.put("shop", {}));
+  await on(cluster, "n1", ({ reconfigurations }) => reconfigurations.namespaces.put("shop", {}));
   const id = cluster.node("n1").meta.map?.shards.find((it) => it.namespace)?.id ?? assert.fail();
   const put = (value: string) => putInNamespace(cluster, value);
   await put("acknowledged");

@@ -188,7 +188,7 @@ export class IdentityFaults {
     }
     this.#isDrained = true;
     void asking.ask(random.pick(machines), true, (node, { deadlineMs }) =>
-      node.jobs.requests.vacate(machine.id, false, deadlineMs),
+      node.reconfigurations.requests.vacate(machine.id, false, deadlineMs),
     );
     time.after(500 + random.next() * 3000, () => {
       if (!this.#isOver) {

@@ -38,7 +38,7 @@ test("with two of five replicas dead, no live voter leaves before them", async (
     .filter((id) => !stays.includes(id))
     .slice(0, 2);
   dead.forEach((id) => cluster.machine(id).end("killed"));
-  const jobs = [
+  const reconfigurations = [
     await drain(cluster, "n1", dead[0] ?? ""),
     await drain(cluster, "n1", dead[1] ?? ""),
   ];
@@ -51,7 +51,7 @@ test("with two of five replicas dead, no live voter leaves before them", async (
         `only the voters ${alive.join()} are alive`,
       );
     }
-    return jobs.every(({ id }) => jobOf(cluster, id).state === "done");
+    return reconfigurations.every(({ id }) => jobOf(cluster, id).state === "done");
   }, 3 * moveMs);
   assert.equal(votersOf(cluster, shard).length, 5);
   assert.ok(!votersOf(cluster, shard).some((id) => dead.includes(id)));
@@ -107,15 +107,21 @@ test("a group leaves the joint configuration when the new voter dies in it", asy
 test("two drains end although one node dies during its drain and the other drain is cancelled", async () => {
   const cluster = await start(6);
   const [stopped, undone] = ["n5", "n6"];
-  const jobs = [await drain(cluster, "n1", stopped), await drain(cluster, "n1", undone)];
+  const reconfigurations = [
+    await drain(cluster, "n1", stopped),
+    await drain(cluster, "n1", undone),
+  ];
   await cluster.until(
-    () => jobs.some(({ id }) => jobOf(cluster, id).moves.some(({ state }) => state === "moving")),
+    () =>
+      reconfigurations.some(({ id }) =>
+        jobOf(cluster, id).moves.some(({ state }) => state === "moving"),
+      ),
     moveMs,
   );
   cluster.machine(stopped).end("killed");
   await ask(cluster, "n2", (requests, at) => requests.undrain(NodeId(undone), at));
   const states = [];
-  for (const { id } of jobs) {
+  for (const { id } of reconfigurations) {
     states.push((await ended(cluster, id)).state);
   }
   assert.deepEqual(states, ["done", "cancelled"]);

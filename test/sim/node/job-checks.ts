@@ -1,5 +1,5 @@
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { Violation } from "../violation.ts";
 import { groupOf } from "./moving.ts";
@@ -15,7 +15,7 @@ const unexplainedMs = 15_000;
 export class JobChecks {
   /** The newest map and jobs that a leader of the meta shard has had. */
   map: ClusterMap | null = null;
-  jobs: readonly ClusterJob[] = [];
+  reconfigurations: readonly Reconfiguration[] = [];
   readonly #cluster: ScriptedCluster;
   /** For each job, its last step, and the last time at which it progressed or had a reason. */
   readonly #explained = new Map<number, { readonly step: string; readonly atMs: number }>();
@@ -35,14 +35,14 @@ export class JobChecks {
     const meta = leader === null ? null : cluster.node(leader.id).meta;
     if (meta?.map && meta.map.epoch >= (this.map?.epoch ?? 0)) {
       this.map = meta.map;
-      this.jobs = meta.jobs;
+      this.reconfigurations = meta.reconfigurations;
     }
     this.map?.shards.slice(1).forEach(({ id }) => this.#checkVoters(id));
     const isCopying = cluster.machines.some(
       ({ copyFault, process }) =>
         copyFault?.failsAfter === undefined && process?.node.multiRaft.snapshots.receivingCount,
     );
-    for (const job of this.jobs.filter(isActive)) {
+    for (const job of this.reconfigurations.filter(isActive)) {
       const step = `${leader?.term} ${job.moves.map(({ state }) => state).join()}`;
       const last = this.#explained.get(job.id);
       if (last?.step !== step || job.waiting !== null || meta === null || isCopying) {
@@ -56,7 +56,7 @@ export class JobChecks {
   /**
    * Returns whether only an operator can help a job: a shard has no leader, or too few nodes work.
    */
-  needsOperator({ state }: ClusterJob): boolean {
+  needsOperator({ state }: Reconfiguration): boolean {
     const cluster = this.#cluster;
     const { nodes = [], shards = [], replicationFactor = 0 } = this.map ?? {};
     const working = nodes.filter(({ id, state }) => {

@@ -1,4 +1,4 @@
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
@@ -25,7 +25,7 @@ export function isJobFault(kind: string): kind is JobFault {
 export class JobFaults {
   readonly #options: JobFaultsOptions;
   /** Jobs as they were at some earlier time, with the epoch of the cluster map. */
-  readonly #seen: { readonly job: ClusterJob; readonly epoch: number }[] = [];
+  readonly #seen: { readonly job: Reconfiguration; readonly epoch: number }[] = [];
 
   constructor(options: JobFaultsOptions) {
     this.#options = options;
@@ -34,15 +34,19 @@ export class JobFaults {
   inject(kind: JobFault, machine: Machine): void {
     const { random } = this.#options;
     const meta = machine.process?.node.meta;
-    this.#seen.push(...(meta?.jobs ?? []).map((job) => ({ job, epoch: meta?.map?.epoch ?? 0 })));
+    this.#seen.push(
+      ...(meta?.reconfigurations ?? []).map((job) => ({ job, epoch: meta?.map?.epoch ?? 0 })),
+    );
     switch (kind) {
       case "leave":
-        return void this.#ask((node, at) => node.jobs.requests.vacate(machine.id, false, at));
+        return void this.#ask((node, at) =>
+          node.reconfigurations.requests.vacate(machine.id, false, at),
+        );
       case "undrain":
-        return void this.#ask((node, at) => node.jobs.requests.undrain(machine.id, at));
+        return void this.#ask((node, at) => node.reconfigurations.requests.undrain(machine.id, at));
       case "cancelJob": {
         const id = random.between(1, 4);
-        return void this.#ask((node, at) => node.jobs.requests.cancel(id, at));
+        return void this.#ask((node, at) => node.reconfigurations.requests.cancel(id, at));
       }
       case "lateStep":
         return this.#repeatStep();
@@ -74,7 +78,7 @@ export class JobFaults {
         process?.node.meta.map?.nodes.some((node) => node.id === id && node.state === "draining"),
       );
       if (away !== undefined) {
-        await this.#ask((node, at) => node.jobs.requests.undrain(away.id, at));
+        await this.#ask((node, at) => node.reconfigurations.requests.undrain(away.id, at));
       }
       await time.pause(100);
     }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard } from "../../../cluster/types.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";
@@ -74,8 +74,8 @@ function groupSizes(cluster: ScriptedCluster): readonly number[] {
 
 /** Returns whether no job runs, and all groups have the voters that the map wants. */
 function isBalanced(cluster: ScriptedCluster): boolean {
-  const { jobs, map } = cluster.node("n1").meta;
-  const isDone = jobs.length > 0 && !jobs.some(isActive);
+  const { reconfigurations, map } = cluster.node("n1").meta;
+  const isDone = reconfigurations.length > 0 && !reconfigurations.some(isActive);
   return isDone && groupSizes(cluster).length === map?.shards.length;
 }
 
@@ -110,10 +110,10 @@ test("nodes that join receive their share of the replicas", async () => {
   // A node deletes its replica only when the other members know that the replica has left the
   // group.
   await cluster.until(() => counts().toSorted().join() === "4,5,5,5,5", timeoutMs);
-  assert.equal(cluster.node("n1").meta.jobs.length, 1, "the nodes share one plan");
+  assert.equal(cluster.node("n1").meta.reconfigurations.length, 1, "the nodes share one plan");
   assert.equal(await read(cluster, "n4"), "before");
   await cluster.pass(20_000);
-  assert.equal(cluster.node("n1").meta.jobs.length, 1, "replicas do not move again");
+  assert.equal(cluster.node("n1").meta.reconfigurations.length, 1, "replicas do not move again");
 });
 
 test(`a node that dies at any moment of its admission joins once (SEED=${seed})`, async () => {

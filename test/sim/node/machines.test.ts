@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { crowdedMachines } from "../../support/machine-rule.ts";
@@ -31,13 +31,15 @@ function deadOf(cluster: ScriptedCluster): number {
 
 test("the replicas of one dead machine of three wait for a fourth", async () => {
   const cluster = await start("aabbcc");
-  const jobs = () => cluster.node("n1").meta.jobs.filter(isActive);
+  const reconfigurations = () => cluster.node("n1").meta.reconfigurations.filter(isActive);
   const untilSpread = (isDone: () => boolean) =>
     cluster.until(() => (assert.ok(isSpread(mapOf(cluster))), isDone()), 2 * moveMs);
   ["n5", "n6"].forEach((id) => cluster.machine(id).end("killed"));
-  await untilSpread(() => jobs().filter((job) => job.waiting?.includes("a machine")).length === 2);
+  await untilSpread(
+    () => reconfigurations().filter((job) => job.waiting?.includes("a machine")).length === 2,
+  );
   await cluster.add("n7", "n1", "n7", { machine: "d" }).start();
-  await untilSpread(() => jobs().length === 0);
+  await untilSpread(() => reconfigurations().length === 0);
   assert.ok(mapOf(cluster).shards.every(({ voters }) => voters.includes(NodeId("n7"))));
 });
 
@@ -78,7 +80,7 @@ test("nodes announce their machines after an upgrade, and the voters move apart"
   const machines = () => cluster.node("n1").meta.map?.nodes.map(({ machine }) => machine);
   await cluster.until(() => machines()?.join("") === "aaabc", moveMs);
   assert.ok(!isSpread(mapOf(cluster)));
-  const isCalm = (): boolean => !cluster.node("n1").meta.jobs.some(isActive);
+  const isCalm = (): boolean => !cluster.node("n1").meta.reconfigurations.some(isActive);
   await cluster.until(() => isSpread(mapOf(cluster)) && isCalm(), 2 * moveMs);
   const answer = await ask(cluster, "n1", (requests) => requests.canStop([NodeId("n2")]));
   assert.deepEqual(answer.objections, []);
@@ -88,7 +90,7 @@ test("nodes that know only the first one find each other after a change of all a
   const cluster = await start("a", { replaceAfterMs: 300_000 });
   const joined = ["n2", "n3", "n4"].map((id) => cluster.add(id, "n1", id, { machine: id }));
   await Promise.all(joined.map((machine) => machine.start()));
-  const isCalm = (): boolean => !cluster.node("n1").meta.jobs.some(isActive);
+  const isCalm = (): boolean => !cluster.node("n1").meta.reconfigurations.some(isActive);
   await cluster.until(() => mapOf(cluster).nodes.length === 4, moveMs);
   await cluster.pass(5000);
   await cluster.until(isCalm, moveMs);
@@ -134,7 +136,7 @@ for (const [machines, replicationFactor] of [
     const leaving = cluster.machines.slice(machines.indexOf("z"));
     const remove = () => ask(cluster, "n1", (it, endMs) => it.vacateMachine("z", true, endMs));
     await fill(cluster, 20);
-    const plans = cluster.node("n1").jobs.requests.previewMachine("z", true);
+    const plans = cluster.node("n1").reconfigurations.requests.previewMachine("z", true);
     const targets = plans.flatMap(({ moves }) => moves.flatMap(({ to }) => to));
     assert.ok(targets.length > 0 && !leaving.some(({ id }) => targets.includes(id)));
     assert.ok(plans.every(({ waiting }) => waiting === null));
@@ -142,24 +144,26 @@ for (const [machines, replicationFactor] of [
     const check = noGainsOn(cluster, "z");
     let activeAtFirstJob: number | null = null;
     const watch = (): void => {
-      if (cluster.node("n1").meta.jobs.some(({ kind }) => kind === "remove")) {
+      if (cluster.node("n1").meta.reconfigurations.some(({ kind }) => kind === "remove")) {
         activeAtFirstJob = mapOf(cluster).nodes.filter(({ state }) => state === "active").length;
       } else {
         cluster.time.after(0.1, watch);
       }
     };
     watch();
-    const jobs = await remove();
+    const reconfigurations = await remove();
     assert.equal(activeAtFirstJob, machines.indexOf("z"));
     assert.deepEqual(
       (await remove()).map(({ id }) => id),
-      jobs.map(({ id }) => id),
+      reconfigurations.map(({ id }) => id),
     );
     const isEmpty = (): boolean =>
-      cluster.node("n1").meta.jobs.every((job) => !isActive(job) || job.waiting?.includes("stops"));
+      cluster
+        .node("n1")
+        .meta.reconfigurations.every((job) => !isActive(job) || job.waiting?.includes("stops"));
     await cluster.until(() => (check(), isEmpty()), 3 * moveMs);
     leaving.forEach((machine) => machine.end("killed"));
-    for (const { id } of jobs) {
+    for (const { id } of reconfigurations) {
       assert.equal((await ended(cluster, id)).state, "done");
     }
     await cluster.until(() => mapOf(cluster).nodes.length === machines.indexOf("z"), moveMs);
@@ -171,12 +175,14 @@ test("a drain of a machine that was cut off can be repeated, and undone", async 
   const states = (): string => `${mapOf(cluster).nodes.map(({ state }) => state)}`;
   const node = mapOf(cluster).nodes[1] ?? assert.fail();
   await change(cluster, { type: "putNode", node: { ...node, state: "draining" } });
-  const jobs = await ask(cluster, "n1", (it, endMs) => it.vacateMachine("z", false, endMs));
+  const reconfigurations = await ask(cluster, "n1", (it, endMs) =>
+    it.vacateMachine("z", false, endMs),
+  );
   assert.deepEqual(
-    jobs.map((job) => job.node),
+    reconfigurations.map((job) => job.node),
     ["n2", "n3"],
   );
-  for (const { id } of jobs) {
+  for (const { id } of reconfigurations) {
     await ended(cluster, id);
   }
   assert.ok(mapOf(cluster).shards.every(({ voters }) => voters.join() === "n1"));

@@ -114,7 +114,7 @@ test("a removed node stops, and leaves the map when no group contains it", async
 test("a dead node is replaced, and becomes a spare when it returns", async () => {
   const cluster = await start(5);
   cluster.machine("n4").end("killed");
-  await cluster.until(() => cluster.node("n1").meta.jobs.length > 0, moveMs);
+  await cluster.until(() => cluster.node("n1").meta.reconfigurations.length > 0, moveMs);
   const { state, kind } = await ended(cluster, 1);
   assert.deepEqual([state, kind], ["done", "replace"]);
   checkGroups(cluster, 3);
@@ -128,10 +128,10 @@ test("without a spare node no group shrinks, and the job reports what is missing
   const cluster = await start(3);
   const before = cluster.node("n1").meta.map?.shards;
   cluster.machine("n3").end("killed");
-  await cluster.until(() => cluster.node("n1").meta.jobs.length > 0, moveMs);
-  await cluster.until(() => cluster.node("n1").meta.jobs[0]?.waiting !== null, moveMs);
+  await cluster.until(() => cluster.node("n1").meta.reconfigurations.length > 0, moveMs);
+  await cluster.until(() => cluster.node("n1").meta.reconfigurations[0]?.waiting !== null, moveMs);
   assert.match(
-    cluster.node("n1").meta.jobs[0]?.waiting ?? "",
+    cluster.node("n1").meta.reconfigurations[0]?.waiting ?? "",
     /no other active node .* add a node/,
   );
   assert.deepEqual(cluster.node("n1").meta.map?.shards, before);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { Status } from "../../../cluster/raft/status.ts";
 import type { MapChange } from "../../../cluster/sharding/cluster-map.ts";
-import { isActive, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import { isActive, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
 import type { Config } from "../../../server/base/config/config.ts";
@@ -50,16 +50,22 @@ export function ask<T>(
   run: (requests: ClusterOperations, deadlineMs: number) => Promise<T>,
 ): Promise<T> {
   const { deadlineMs } = cluster.context(name);
-  return cluster.run(name, ({ jobs }) => run(jobs.requests, deadlineMs), moveMs);
+  return cluster.run(
+    name,
+    ({ reconfigurations }) => run(reconfigurations.requests, deadlineMs),
+    moveMs,
+  );
 }
 
-export function jobOf(cluster: ScriptedCluster, id: number): ClusterJob {
-  const views = cluster.nodes.flatMap((node) => node.meta.jobs.filter((job) => job.id === id));
+export function jobOf(cluster: ScriptedCluster, id: number): Reconfiguration {
+  const views = cluster.nodes.flatMap((node) =>
+    node.meta.reconfigurations.filter((job) => job.id === id),
+  );
   return views.sort((a, b) => b.step - a.step)[0] ?? assert.fail(`there is no job ${id}`);
 }
 
 /** Waits until a job has ended, and returns it. */
-export async function ended(cluster: ScriptedCluster, id: number): Promise<ClusterJob> {
+export async function ended(cluster: ScriptedCluster, id: number): Promise<Reconfiguration> {
   await cluster
     .until(() => !isActive(jobOf(cluster, id)), 3 * moveMs)
     .catch((cause: unknown) => {

@@ -87,7 +87,9 @@ function restoreOf(records: readonly BackupRecord[], run: string): RestoreReques
 }
 
 const namesIn = async (cluster: ScriptedCluster) =>
-  (await on(cluster, ({ jobs }) => jobs.namespaces.list())).map((it) => it.namespace.name);
+  (await on(cluster, ({ reconfigurations }) => reconfigurations.namespaces.list())).map(
+    (it) => it.namespace.name,
+  );
 
 test("a backup has each complete namespace, also after a lost majority", async () => {
   const cluster = await filled();
@@ -126,7 +128,7 @@ test("a whole restore of namespaces can be abandoned and continued, and overwrit
   assert.equal(source.node("n1").restorer.mark, null);
 
   const cluster = await start();
-  await on(cluster, ({ jobs }) => jobs.namespaces.put("bystander"));
+  await on(cluster, ({ reconfigurations }) => reconfigurations.namespaces.put("bystander"));
   const half = async (run: string) => {
     await restore(cluster, "begin", run);
     await assert.rejects(restore(cluster, "finish", run), /shop has not arrived/);

@@ -4,7 +4,7 @@ import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
-import { Openings } from "../../../server/control/jobs/namespaces/openings.ts";
+import { Openings } from "../../../server/control/reconfiguration/namespaces/openings.ts";
 import type {
   NamespaceHead,
   NamespaceItem,
@@ -89,7 +89,9 @@ for (const name of ["shop", "default"]) {
     await assert.rejects(finish("n2"), new RegExp(`has lost the namespace ${name}`));
     assert.deepEqual(await backedUp(cluster), []);
     // A client would create `default` again, and find it empty.
-    const left = await on(cluster, "n2", ({ jobs }) => jobs.namespaces.list());
+    const left = await on(cluster, "n2", ({ reconfigurations }) =>
+      reconfigurations.namespaces.list(),
+    );
     assert.equal(left.length, Number(name === "default"));
   });
 }
@@ -123,7 +125,9 @@ test("a namespace that goes back into its import is deleted, and can be imported
 
 test("an import fails if its namespace goes back before the first step", async () => {
   const cluster = await start();
-  const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put("shop"));
+  const { id } = await on(cluster, "n4", ({ reconfigurations }) =>
+    reconfigurations.namespaces.put("shop"),
+  );
   await arrange(cluster, [id]);
   freeze(cluster, [id]);
   const { step } = await begin(cluster, "n4");
@@ -139,8 +143,12 @@ test("an import fails if its namespace goes back before the first step", async (
 for (const name of ["shop", "default"]) {
   test(`${name} does not open empty if its survivor has missed the whole load`, async () => {
     const cluster = await start();
-    const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put(name));
-    const unused = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put("unused"));
+    const { id } = await on(cluster, "n4", ({ reconfigurations }) =>
+      reconfigurations.namespaces.put(name),
+    );
+    const unused = await on(cluster, "n4", ({ reconfigurations }) =>
+      reconfigurations.namespaces.put("unused"),
+    );
     await arrange(cluster, [id, unused.id]);
     freeze(cluster, [id]);
     const { step } = await begin(cluster, "n4", null, { ...head, name });
@@ -170,7 +178,9 @@ test("a node deletes its replica of a namespace that the map has forgotten", asy
   );
   await recover(cluster, await lose(cluster));
   await cluster.until(() => !hasReplica(), 1000);
-  const { id } = await on(cluster, "n2", ({ jobs }) => jobs.namespaces.put("other"));
+  const { id } = await on(cluster, "n2", ({ reconfigurations }) =>
+    reconfigurations.namespaces.put("other"),
+  );
   assert.equal(id, firstNamespaceShard);
   assert.deepEqual(await backedUp(cluster), ["other:0"]);
 });
@@ -178,7 +188,9 @@ test("a node deletes its replica of a namespace that the map has forgotten", asy
 for (const name of ["shop", "default"]) {
   test(`${name} does not open empty if only data shards know of its restore`, async () => {
     const cluster = await start();
-    const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put(name));
+    const { id } = await on(cluster, "n4", ({ reconfigurations }) =>
+      reconfigurations.namespaces.put(name),
+    );
     await arrange(cluster, [metaShard, id]);
     freeze(cluster, [metaShard, id]);
     const request = requestOf("r", [{ ...head, name }]);
@@ -213,12 +225,17 @@ test("a namespace that a recovery has closed is deleted, even if it was not open
   await cluster.pass(3000);
   openings.mock.restore();
   await cluster.pass(3000);
-  assert.deepEqual(await on(cluster, "n2", ({ jobs }) => jobs.namespaces.list()), []);
+  assert.deepEqual(
+    await on(cluster, "n2", ({ reconfigurations }) => reconfigurations.namespaces.list()),
+    [],
+  );
 });
 
 test("an import that no survivor has seen is lost like any other write", async () => {
   const cluster = await start();
-  const { id } = await on(cluster, "n4", ({ jobs }) => jobs.namespaces.put("shop"));
+  const { id } = await on(cluster, "n4", ({ reconfigurations }) =>
+    reconfigurations.namespaces.put("shop"),
+  );
   await arrange(cluster, [metaShard, id]);
   freeze(cluster, [metaShard, id]);
   const { step } = await begin(cluster, "n4");

@@ -18,7 +18,9 @@ const leaseOf = (id: bigint): NamespaceItem => ({ type: "lease", id, ttlSeconds:
 
 async function start(featureLevel?: number) {
   const cluster = await startAt(1, () => ({ shards: 1 }), featureLevel);
-  await on(cluster, "n1", ({ jobs }) => jobs.namespaces.put("shop", { quotaBytes: 5_000_000 }));
+  await on(cluster, "n1", ({ reconfigurations }) =>
+    reconfigurations.namespaces.put("shop", { quotaBytes: 5_000_000 }),
+  );
   const send = (request: ApiRequest) =>
     on(cluster, "n1", (node, context) => answer(node, request, context));
   /** Begins an import or a restore, and sends these records. */

@@ -178,7 +178,11 @@ for (const isFlagKept of [false, true]) {
       accept(false);
       await run("n1", "n2", "n3");
       await write("n1", "unwanted");
-      await cluster.run("n1", ({ jobs }) => jobs.namespaces.put(`unwanted-${at}`, {}), timeoutMs);
+      await cluster.run(
+        "n1",
+        ({ reconfigurations }) => reconfigurations.namespaces.put(`unwanted-${at}`, {}),
+        timeoutMs,
+      );
       await cluster.pass(500);
       stop("n3");
       rollBack.forEach((each) => each());

@@ -2,7 +2,7 @@ import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import type { StateDifference } from "../../../cluster/multiraft/interfaces/events.ts";
 import type { Frame } from "../../../cluster/multiraft/interfaces/transport.ts";
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
@@ -39,7 +39,7 @@ export class Oracle {
   readonly #leaders = new Map<string, NodeId>();
   readonly #committed = new Map<string, number>();
   readonly #jobs = new Map<string, string>();
-  readonly #seenJobs = new WeakSet<ClusterJob>();
+  readonly #seenJobs = new WeakSet<Reconfiguration>();
   /**
    * Clients write unique values. A second change with the same value means that a write was applied
    * twice.
@@ -176,8 +176,8 @@ export class Oracle {
    * Checks that every step of a job is the same on all nodes. In particular, a late step of an old
    * mover must not replace a newer step.
    */
-  #lookAtJobs(jobs: readonly ClusterJob[]): void {
-    for (const job of jobs) {
+  #lookAtJobs(reconfigurations: readonly Reconfiguration[]): void {
+    for (const job of reconfigurations) {
       if (!this.#seenJobs.has(job)) {
         this.#seenJobs.add(job);
         const place = `${job.id}/${job.step}`;
@@ -192,7 +192,7 @@ export class Oracle {
       const replicas = [...(process?.node.multiRaft.replicas() ?? [])].filter(isObserved);
       for (const { shard, raft, machine, state } of replicas) {
         if (shard === metaShard) {
-          this.#lookAtJobs(process?.node.meta.jobs ?? []);
+          this.#lookAtJobs(process?.node.meta.reconfigurations ?? []);
         }
         if (raft.isLeader) {
           this.#same(this.#leaders, `${shard}/${raft.term}`, at, "one-leader", "leads in");

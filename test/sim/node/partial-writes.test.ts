@@ -59,8 +59,8 @@ test("a request for a job says `unknown` if it is refused after a lost answer", 
     onLostAnswer?.();
     return send(shard, command, context);
   };
-  const drain: Request = ({ jobs }) =>
-    jobs.requests.vacate(cluster.node("n3").env.nodeId, false, 0);
+  const drain: Request = ({ reconfigurations }) =>
+    reconfigurations.requests.vacate(cluster.node("n3").env.nodeId, false, 0);
   assert.equal(await failureOf(cluster, drain), "overloaded unknown");
-  assert.equal(cluster.node("n1").meta.jobs.at(-1)?.kind, "drain");
+  assert.equal(cluster.node("n1").meta.reconfigurations.at(-1)?.kind, "drain");
 });

@@ -9,7 +9,9 @@ import type { ScriptedCluster } from "./scripted-cluster.ts";
 import { caughtUp, r1, readAtReader, recordOfReader, withReader } from "./readers.ts";
 
 const vacate = async (cluster: ScriptedCluster, isRemoval: boolean) => {
-  const { id } = await ask(cluster, "n1", (jobs, ms) => jobs.vacate(r1, isRemoval, ms));
+  const { id } = await ask(cluster, "n1", (reconfigurations, ms) =>
+    reconfigurations.vacate(r1, isRemoval, ms),
+  );
   assert.equal((await ended(cluster, id)).state, "done");
 };
 
@@ -25,7 +27,7 @@ test("a running reader can be drained, undrained and removed", async () => {
   await vacate(cluster, false);
   assert.equal(replicaCounts(cluster)[r1], 0);
   assert.equal((await readAtReader(cluster, { type: "stale" })).text, "first");
-  await ask(cluster, "n1", (jobs, ms) => jobs.undrain(r1, ms));
+  await ask(cluster, "n1", (reconfigurations, ms) => reconfigurations.undrain(r1, ms));
   await caughtUp(cluster);
   await vacate(cluster, true);
   await cluster.pass(1000);
@@ -41,7 +43,7 @@ test("a dead reader causes no job, can return, and can be removed", async () => 
   };
   await die();
   assert.ok(await operator.put("n1", "a", "second"));
-  assert.deepEqual(cluster.node("n1").meta.jobs, []);
+  assert.deepEqual(cluster.node("n1").meta.reconfigurations, []);
   cluster.machine(r1).configure({ role: null });
   await cluster.machine(r1).start();
   await caughtUp(cluster);
@@ -61,13 +63,16 @@ test("a reader takes no vote, not even that of a dead voter, and can always stop
   const replicas = [{ id: meta.id, voters: [r1], learners: [] }];
   assert.equal((await change(cluster, { type: "setReplicas", replicas })).type, "refused");
   cluster.machine("n3").end("power");
-  await cluster.until(() => Boolean(cluster.node("n1").meta.jobs[0]?.waiting), moveMs);
-  assert.match(cluster.node("n1").meta.jobs[0]?.waiting ?? "", /no other active node/);
+  await cluster.until(() => Boolean(cluster.node("n1").meta.reconfigurations[0]?.waiting), moveMs);
+  assert.match(cluster.node("n1").meta.reconfigurations[0]?.waiting ?? "", /no other active node/);
   const backup = await operator.backup(r1);
   assert.ok(Array.isArray(backup) && backup.length === 1, String(backup));
   cluster.machine("n2").end("power");
   await cluster.pass(3000);
-  assert.deepEqual((await ask(cluster, "n1", (jobs) => jobs.canStop([r1]))).objections, []);
+  assert.deepEqual(
+    (await ask(cluster, "n1", (reconfigurations) => reconfigurations.canStop([r1]))).objections,
+    [],
+  );
 });
 
 test("a reader forgets a leader that has lost its majority", async () => {
@@ -184,7 +189,7 @@ test("a node keeps its replica of shard 0 while a map that knows the node gives 
   const node = recordOfReader(cluster) ?? assert.fail();
   const replicas = [{ id: metaShard, voters: votersOf(cluster, metaShard), learners: [] }];
   // A banned node that has returned with an empty directory is like this until a mover finds it.
-  cluster.nodes.forEach(({ jobs }) => jobs.stop());
+  cluster.nodes.forEach(({ reconfigurations }) => reconfigurations.stop());
   await change(cluster, { type: "putNode", node: { ...node, state: "dead" } });
   await change(cluster, { type: "setReplicas", replicas });
   await cluster.pass(3000);

@@ -22,7 +22,7 @@ test("a far reader moves no voter and lengthens no election timeout", async (con
   context.after(() => delays.mock.restore());
   const { cluster } = await withReader(3, {}, 75);
   await cluster.pass(15_000);
-  assert.deepEqual(cluster.node("n1").meta.jobs, []);
+  assert.deepEqual(cluster.node("n1").meta.reconfigurations, []);
   for (const shard of cluster.node("n1").meta.map?.shards ?? []) {
     assert.deepEqual([shard.voters.toSorted(), shard.learners], [voters, [r1]]);
   }
@@ -42,7 +42,9 @@ test("writes, balancing and drains continue beside a frozen reader", async () =>
   await cluster.add("n4", "n1").start();
   await cluster.until(() => (replicaCounts(cluster)["n4"] ?? 0) === 3, moveMs);
   await ended(cluster, 1);
-  const drain = await ask(cluster, "n1", (jobs, ms) => jobs.vacate(NodeId("n3"), false, ms));
+  const drain = await ask(cluster, "n1", (reconfigurations, ms) =>
+    reconfigurations.vacate(NodeId("n3"), false, ms),
+  );
   assert.equal((await ended(cluster, drain.id)).state, "done");
   checkGroups(cluster, 3);
   assert.ok(await operator.put("n1", "a", "second"));

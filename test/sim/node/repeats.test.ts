@@ -14,25 +14,37 @@ import { bytes, startReady } from "./transaction-operations.ts";
 type Change = (node: ClusterNode, deadlineMs: number, once?: KeyedChange) => Promise<unknown>;
 
 const n3 = NodeId("n3");
-const undrain: Change = ({ jobs }, at, once) => jobs.requests.undrain(n3, at, once);
-const drain: Change = ({ jobs }, at, once) => jobs.requests.vacate(n3, false, at, once);
-const create: Change = async ({ jobs }, at, once) =>
-  (await jobs.namespaces.put("a", { quotaBytes: 9e6 }, at, once)).id;
+const undrain: Change = ({ reconfigurations }, at, once) =>
+  reconfigurations.requests.undrain(n3, at, once);
+const drain: Change = ({ reconfigurations }, at, once) =>
+  reconfigurations.requests.vacate(n3, false, at, once);
+const create: Change = async ({ reconfigurations }, at, once) =>
+  (await reconfigurations.namespaces.put("a", { quotaBytes: 9e6 }, at, once)).id;
 const putUser: Change = ({ access }, _at, once) =>
   access.change(nodeItself, { type: "put_user", name: "a", roles: [] }, once);
 const lead =
   (id: string): Change =>
-  ({ jobs }, at, once) =>
-    jobs.requests.prefer(ShardId(1), NodeId(id), at, once);
+  ({ reconfigurations }, at, once) =>
+    reconfigurations.requests.prefer(ShardId(1), NodeId(id), at, once);
 
 /** Each change, and the change of another client after it. */
 const pairs: readonly (readonly [Change, Change])[] = [
   [drain, undrain],
   [undrain, drain],
-  [({ jobs }, at, once) => jobs.requests.vacateMachine("n3", true, at, once), undrain],
+  [
+    ({ reconfigurations }, at, once) =>
+      reconfigurations.requests.vacateMachine("n3", true, at, once),
+    undrain,
+  ],
   [lead("n1"), lead("n2")],
-  [create, ({ jobs }, at) => jobs.namespaces.put("a", { quotaBytes: 8e6 }, at)],
-  [({ jobs }, at, once) => jobs.namespaces.delete("a", at, { once }), create],
+  [
+    create,
+    ({ reconfigurations }, at) => reconfigurations.namespaces.put("a", { quotaBytes: 8e6 }, at),
+  ],
+  [
+    ({ reconfigurations }, at, once) => reconfigurations.namespaces.delete("a", at, { once }),
+    create,
+  ],
   [putUser, ({ access }) => access.change(nodeItself, { type: "delete_user", name: "a" })],
 ];
 

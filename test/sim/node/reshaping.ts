@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
 import type { Config } from "../../../server/base/config/config.ts";
 import { ask, moveMs, start } from "./moving.ts";
@@ -20,11 +20,11 @@ export async function reshape(
   cluster: ScriptedCluster,
   change: ShardChange,
   name = "n1",
-): Promise<ClusterJob> {
+): Promise<Reconfiguration> {
   const job = await ask(cluster, name, (requests, deadlineMs) =>
     requests.reshape(change, deadlineMs),
   );
-  assert.ok(cluster.node(name).meta.jobs.some(({ id }) => id === job.id));
+  assert.ok(cluster.node(name).meta.reconfigurations.some(({ id }) => id === job.id));
   return job;
 }
 

@@ -1,6 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isActive, isRingJob, type ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  isRingChange,
+  type Reconfiguration,
+} from "../../../cluster/sharding/reconfiguration.ts";
 import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
@@ -191,13 +195,13 @@ for (const featureLevel of [5, 6]) {
     const { meta } = cluster.node("n1");
     const add = { type: "add", count: 1, request: "r" } as const;
     const { id } = await ask(cluster, "n4", (requests, endMs) => requests.reshape(add, endMs));
-    const isDue = (job: ClusterJob) => job.id === id && job.ring?.attempt !== null;
-    await cluster.until(() => meta.jobs.some(isDue), moveMs);
+    const isDue = (job: Reconfiguration) => job.id === id && job.ring?.attempt !== null;
+    await cluster.until(() => meta.reconfigurations.some(isDue), moveMs);
     freeze(cluster, [metaShard]);
     await ended(cluster, id);
     await restoreAll(cluster, "n4", guarded("r"));
     const plan = await lose(cluster);
-    assert.ok(meta.jobs.filter(isRingJob).some(isActive));
+    assert.ok(meta.reconfigurations.filter(isRingChange).some(isActive));
     let wasExposed = false;
     const look = (): void => {
       wasExposed ||= meta.recovery !== null && !isRestoring(meta.restore) && !meta.access?.isOn;

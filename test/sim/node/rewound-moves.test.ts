@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { containsKey } from "../../../cluster/sharding/arcs.ts";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { LogIndex, metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
@@ -138,7 +138,7 @@ test("a node that restarts after a recovery looks at the shards before it moves 
   await cluster.pass(10);
   void cluster.machine(survivor).start();
   await cluster.until(() => cluster.nodes[0]?.router.hasTable === true, moveMs);
-  assert.equal(cluster.node(survivor).jobs.alignment.allows(null), false);
+  assert.equal(cluster.node(survivor).reconfigurations.alignment.allows(null), false);
   await check(cluster, survivor, await keysOf(cluster, survivor));
 });
 
@@ -264,7 +264,7 @@ async function check(cluster: ScriptedCluster, via: string, expected: readonly s
     assert.equal(job.state, "done");
     return job.ring?.shards[0] ?? assert.fail();
   };
-  await cluster.until(() => !cluster.node(via).meta.jobs.some(isActive), moveMs);
+  await cluster.until(() => !cluster.node(via).meta.reconfigurations.some(isActive), moveMs);
   await checkKeys();
   await run({ type: "remove", shard: await run({ type: "add", count: 1, request: "last" }) });
   await checkKeys();
@@ -309,7 +309,9 @@ class Writers {
           this.all.push(key);
           this.late.push(...(isLate ? [key] : []));
         }
-        const isMoving = cluster.nodes.some(({ meta }) => meta.jobs.at(-1)?.ring?.attempt);
+        const isMoving = cluster.nodes.some(
+          ({ meta }) => meta.reconfigurations.at(-1)?.ring?.attempt,
+        );
         await new Promise<void>((go) => loop.after(isMoving ? 10 : 40, go));
       }
       this.#running -= 1;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import {
   ask,

@@ -1,4 +1,8 @@
-import { isActive, type ClusterJob, type JobMove } from "../../../cluster/sharding/jobs.ts";
+import {
+  isActive,
+  type Reconfiguration,
+  type TrackedMove,
+} from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
 import { Prng } from "../../support/prng.ts";
@@ -108,8 +112,8 @@ class SecondFaults {
     await this.#checkResult();
   }
 
-  #moves(): readonly JobMove[] {
-    const moves = this.#checks.jobs.flatMap((job) => job.moves);
+  #moves(): readonly TrackedMove[] {
+    const moves = this.#checks.reconfigurations.flatMap((job) => job.moves);
     return moves.filter(({ state, shard }) => state === "moving" && shard !== metaShard);
   }
 
@@ -147,7 +151,9 @@ class SecondFaults {
         return this.#request((requests, at) => requests.vacate(id, false, at));
       case "cancel": {
         // A dead node whose replacement is cancelled blocks other jobs, as the operator wanted.
-        const job = this.#checks.jobs.find(({ kind }) => kind === "drain" || kind === "balance");
+        const job = this.#checks.reconfigurations.find(
+          ({ kind }) => kind === "drain" || kind === "balance",
+        );
         return job && this.#request((requests, at) => requests.cancel(job.id, at));
       }
       case "prefer": {
@@ -183,12 +189,12 @@ class SecondFaults {
     const checks = this.#checks;
     await this.#until(() => false, 3 * replaceAfterMs);
     // Later jobs do not count: the balancer tries a broken node again and again.
-    const lastId = checks.jobs.at(-1)?.id ?? 0;
-    const isExcused = (job: ClusterJob): boolean =>
+    const lastId = checks.reconfigurations.at(-1)?.id ?? 0;
+    const isExcused = (job: Reconfiguration): boolean =>
       groupOf(this.#cluster, metaShard) === null ||
       (job.waiting !== null && checks.needsOperator(job));
     const open = () =>
-      checks.jobs.filter((job) => job.id <= lastId && isActive(job) && !isExcused(job));
+      checks.reconfigurations.filter((job) => job.id <= lastId && isActive(job) && !isExcused(job));
     if (!(await this.#until(() => open().length === 0, endMs))) {
       throw new Violation("jobs-end", `enough nodes work, but: ${JSON.stringify(open())}`);
     }
@@ -206,8 +212,8 @@ class SecondFaults {
       }
     }
     const isCalm = (): boolean => {
-      const { jobs, map } = checks;
-      const stuck = jobs.find(
+      const { reconfigurations, map } = checks;
+      const stuck = reconfigurations.find(
         (job) => job.state === "running" && job.waiting?.includes("add a node"),
       );
       if (stuck !== undefined && stuck.kind !== "replace" && checks.needsOperator(stuck)) {
@@ -218,20 +224,23 @@ class SecondFaults {
           groupOf(cluster, id)?.configuration.voters.join() === voters.toSorted().join(),
       );
       const isBack = map?.nodes.every(({ state }) => state !== "dead");
-      return isPlaced === true && isBack === true && !jobs.some(isActive);
+      return isPlaced === true && isBack === true && !reconfigurations.some(isActive);
     };
     await this.#until(() => false, 1000);
     if (!(await this.#until(isCalm, 2 * moveMs))) {
-      const state = { jobs: checks.jobs.filter(isActive), nodes: checks.map?.nodes };
+      const state = {
+        reconfigurations: checks.reconfigurations.filter(isActive),
+        nodes: checks.map?.nodes,
+      };
       throw new Violation("jobs-end", `after healing: ${JSON.stringify(state)}`);
     }
   }
 
   async #checkResult(): Promise<void> {
     const cluster = this.#cluster;
-    const { jobs, map } = this.#checks;
+    const { reconfigurations, map } = this.#checks;
     for (const { id, state } of map?.nodes ?? []) {
-      const last = jobs.findLast(({ node, kind }) => node === id && kind !== "replace");
+      const last = reconfigurations.findLast(({ node, kind }) => node === id && kind !== "replace");
       const isDrained = last?.kind === "drain" && last.state === "done";
       const holds = map?.shards.some(({ voters }) => voters.includes(id));
       if (isDrained && (state !== "draining" || holds)) {
@@ -263,7 +272,7 @@ class SecondFaults {
     const { id } = this.#random.pick(this.#cluster.machines.filter(({ isUp }) => isUp));
     const { loop, node } = this.#cluster.process(id);
     const { deadlineMs } = this.#cluster.context(id);
-    loop.enter("io", () => void run(node.jobs.requests, deadlineMs).catch(() => {}));
+    loop.enter("io", () => void run(node.reconfigurations.requests, deadlineMs).catch(() => {}));
   }
 
   /** Advances the time, with all checks, until `isSo` holds. Resolves to false after `withinMs`. */

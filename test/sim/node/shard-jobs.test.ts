@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
 import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Config } from "../../../server/base/config/config.ts";
-import { retirementMs } from "../../../server/control/jobs/shards/shard-steps.ts";
+import { retirementMs } from "../../../server/control/reconfiguration/shards/shard-steps.ts";
 import { ask, checkGroups, ended, fill, jobOf, leaderOf, moveMs } from "./moving.ts";
 import { checkFilled, newestMap, reshape, startElastic } from "./reshaping.ts";
 import type { ScriptedCluster } from "./scripted-cluster.ts";
@@ -19,10 +19,10 @@ async function filled(nodes: number, config: Partial<Config> = two): Promise<Scr
   return cluster;
 }
 
-const add = (cluster: ScriptedCluster, count: number): Promise<ClusterJob> =>
+const add = (cluster: ScriptedCluster, count: number): Promise<Reconfiguration> =>
   reshape(cluster, { type: "add", count, request: String(cluster.time.now) });
 
-const cancel = (cluster: ScriptedCluster, id: number): Promise<ClusterJob> =>
+const cancel = (cluster: ScriptedCluster, id: number): Promise<Reconfiguration> =>
   ask(cluster, "n1", (requests, deadlineMs) => requests.cancel(id, deadlineMs));
 
 const idsOf = (cluster: ScriptedCluster) => newestMap(cluster).shards.map(({ id }) => id);
@@ -53,7 +53,7 @@ test("shards come and go without pauses between the moves, and no key moves twic
     ).length;
   assert.equal(jobOf(cluster, added.id).ring?.keys, inShards([3, 4, 5, 6]));
   const startedMs = cluster.time.now;
-  const removals: ClusterJob[] = [];
+  const removals: Reconfiguration[] = [];
   for (const id of [1, 4, 6]) {
     removals.push(await reshape(cluster, { type: "remove", shard: ShardId(id) }));
   }
@@ -85,7 +85,9 @@ test("a new leader of the meta shard neither prolongs nor shortens the ten minut
   assert.deepEqual(idsOf(cluster), [0, 1]);
 });
 
-const moments: Readonly<Record<string, (cluster: ScriptedCluster, job: ClusterJob) => boolean>> = {
+const moments: Readonly<
+  Record<string, (cluster: ScriptedCluster, job: Reconfiguration) => boolean>
+> = {
   "it is named": (_, { ring }) => ring?.shards.length === 1,
   "it leads the group": ({ nodes }) =>
     nodes.some(({ multiRaft }) => multiRaft.replica(ShardId(3))?.raft.isLeader),
@@ -104,7 +106,7 @@ for (const [moment, isNow] of Object.entries(moments)) {
     victims.forEach((name) => cluster.machine(name).end("power"));
     await cluster.pass(500);
     await Promise.all(victims.map((name) => cluster.machine(name).start()));
-    await cluster.until(() => cluster.node("n1").meta.jobs.length > 0, moveMs);
+    await cluster.until(() => cluster.node("n1").meta.reconfigurations.length > 0, moveMs);
     await checkDone(cluster, id, 3);
     checkGroups(cluster, 3);
   });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import type { ShardChange } from "../../../server/base/api/operations.ts";
 import type { WatchFilter } from "../../../server/base/api/service.ts";
@@ -42,7 +42,9 @@ async function reshape(
   wanted: ShardChange,
   meanwhile = () => cluster.pass(20),
 ): Promise<void> {
-  const { id } = await ask(cluster, "n1", (jobs, deadlineMs) => jobs.reshape(wanted, deadlineMs));
+  const { id } = await ask(cluster, "n1", (reconfigurations, deadlineMs) =>
+    reconfigurations.reshape(wanted, deadlineMs),
+  );
   for (const endMs = cluster.time.now + 6 * moveMs; isActive(jobOf(cluster, id));) {
     assert.ok(cluster.time.now < endMs, JSON.stringify(jobOf(cluster, id)));
     await meanwhile();

@@ -61,8 +61,8 @@ export class DeletedNamespaces {
 
   async #live(name: string): Promise<void> {
     const stage = this.#stage;
-    await stage.request("namespaces", true, ({ jobs }, call) =>
-      jobs.namespaces.put(name, {}, call.context().deadlineMs),
+    await stage.request("namespaces", true, ({ reconfigurations }, call) =>
+      reconfigurations.namespaces.put(name, {}, call.context().deadlineMs),
     );
     const keys: string[] = [];
     for (const key of ["a", "b", "c"]) {
@@ -77,9 +77,9 @@ export class DeletedNamespaces {
     let isArchived = true;
     let tries = 0;
     const onUnarchived = () => (isArchived = false);
-    const { type } = await stage.request("namespaces", true, ({ jobs }, call) => {
+    const { type } = await stage.request("namespaces", true, ({ reconfigurations }, call) => {
       tries += 1;
-      return jobs.namespaces.delete(name, call.context().deadlineMs, { onUnarchived });
+      return reconfigurations.namespaces.delete(name, call.context().deadlineMs, { onUnarchived });
     });
     moment.isArchived = isArchived && type === "done" && tries === 1;
   }

@@ -1,5 +1,5 @@
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import { isActive, isRingJob } from "../../../cluster/sharding/jobs.ts";
+import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { hasKeys } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, NodeId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
@@ -28,15 +28,17 @@ function operator(
     const random = stage.random.fork();
     const loops = new Loops(stage, random);
     const turn = async (): Promise<void> => {
-      const active = stage.informed?.meta.jobs.filter(isActive) ?? [];
+      const active = stage.informed?.meta.reconfigurations.filter(isActive) ?? [];
       const id = active.length > 0 && random.chance(0.08) ? random.pick(active).id : null;
       const request =
         id === null
           ? act(stage, random)
           : (all: ClusterOperations, atMs: number) => all.cancel(id, atMs);
       if (request !== null && !stage.parts.some((part) => part.holdsClients?.())) {
-        const ending = await stage.operate(id === null ? feature : null, ({ jobs }, call) =>
-          request(jobs.requests, call.context().deadlineMs),
+        const ending = await stage.operate(
+          id === null ? feature : null,
+          ({ reconfigurations }, call) =>
+            request(reconfigurations.requests, call.context().deadlineMs),
         );
         stage.count("operator", id === null ? feature : "cancel", Number(ending.type === "done"));
         stage.note(
@@ -54,9 +56,13 @@ function operator(
 /** Adds and removes shards. Each job takes several moves, and each shard makes a seed slower. */
 export const shards = (jobsMax: number): PartMaker =>
   operator("shards", (stage, random) => {
-    const jobs = stage.informed?.meta.jobs.filter(isRingJob) ?? [];
+    const reconfigurations = stage.informed?.meta.reconfigurations.filter(isRingChange) ?? [];
     const present = stage.map?.shards.filter(hasKeys) ?? [];
-    if (present.length === 0 || jobs.filter(isActive).length >= 2 || jobs.length >= jobsMax) {
+    if (
+      present.length === 0 ||
+      reconfigurations.filter(isActive).length >= 2 ||
+      reconfigurations.length >= jobsMax
+    ) {
       return null;
     }
     const change =

@@ -31,8 +31,8 @@ export function leaders(stage: Stage): Part {
   return {
     prepare: async () => {
       // A cluster with old nodes refuses this.
-      const { type } = await stage.operate(null, ({ jobs }, call) =>
-        jobs.requests.setLeaderZones(preferred, call.context().deadlineMs),
+      const { type } = await stage.operate(null, ({ reconfigurations }, call) =>
+        reconfigurations.requests.setLeaderZones(preferred, call.context().deadlineMs),
       );
       stage.count("operator", "leader zones", Number(type === "done" && preferred.length > 0));
       // Leaders move after about three seconds.

@@ -88,8 +88,8 @@ export class NamespaceWork implements Part {
   async #open(): Promise<boolean> {
     const { name } = this.#shared;
     if (!this.#isOpen) {
-      const { type } = await this.#stage.request("namespaces", true, ({ jobs }, call) =>
-        jobs.namespaces.put(name, { historyMs: 0 }, call.context().deadlineMs),
+      const { type } = await this.#stage.request("namespaces", true, ({ reconfigurations }, call) =>
+        reconfigurations.namespaces.put(name, { historyMs: 0 }, call.context().deadlineMs),
       );
       this.#isOpen = type === "done";
     }
@@ -236,15 +236,15 @@ export function tenants(stage: Stage): Part {
       live.length === 0 || (live.length < 2 && random.chance(0.2)) ? null : random.pick(live);
     if (tenant === null) {
       const name = `tenant${all.length}${generation.suffix}`;
-      const { type } = await stage.request("namespaces", true, ({ jobs }, call) =>
-        jobs.namespaces.put(name, {}, call.context().deadlineMs),
+      const { type } = await stage.request("namespaces", true, ({ reconfigurations }, call) =>
+        reconfigurations.namespaces.put(name, {}, call.context().deadlineMs),
       );
       if (type === "done") {
         all.push({ name, created: placeIn(metaShard), keys: new Map(), deleted: undefined });
       }
     } else if (random.chance(0.2) && all.length < 3) {
-      const { type } = await stage.request("namespaces", true, ({ jobs }, call) =>
-        jobs.namespaces.delete(tenant.name, call.context().deadlineMs),
+      const { type } = await stage.request("namespaces", true, ({ reconfigurations }, call) =>
+        reconfigurations.namespaces.delete(tenant.name, call.context().deadlineMs),
       );
       tenant.deleted = (type === "done" ? placeIn(metaShard) : undefined) ?? "unknown";
     } else {

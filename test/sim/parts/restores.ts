@@ -249,7 +249,9 @@ export class WholeRestore implements Part {
       /restored (is not empty|has been written to)/.test(ending.detail ?? "") &&
       stage.recoveryTerm > 0
     ) {
-      await stage.operate(null, ({ jobs }) => jobs.namespaces.delete(head.name));
+      await stage.operate(null, ({ reconfigurations }) =>
+        reconfigurations.namespaces.delete(head.name),
+      );
     }
     const isTooLate = /has keys or locks|namespace (tenant|simulated)\S* is not empty/.test(
       ending.detail ?? "",

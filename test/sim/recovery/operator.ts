@@ -1,4 +1,4 @@
-import { isActive } from "../../../cluster/sharding/jobs.ts";
+import { isActive } from "../../../cluster/sharding/reconfiguration.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type {
@@ -144,7 +144,7 @@ export class Operator {
       });
     return (
       meta?.meta.map?.shards.every(({ id, voters }) => isFull(id, voters)) === true &&
-      !meta.meta.jobs.some(isActive)
+      !meta.meta.reconfigurations.some(isActive)
     );
   }
 

@@ -6,7 +6,7 @@ import {
   union,
 } from "../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
 import { circle } from "../../../cluster/sharding/tokens.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { Ownership } from "../../../storage/arcs/ownership.ts";
@@ -35,7 +35,7 @@ export class Owners {
   look(): void {
     let isChanged = false;
     for (const { multiRaft, meta } of this.#cluster.nodes) {
-      meta.jobs.forEach(checkAttempt);
+      meta.reconfigurations.forEach(checkAttempt);
       for (const { shard, machine, raft } of multiRaft.replicas()) {
         if (raft.isLeader) {
           this.#checkVoters(shard, raft.configuration.voters, machine.appliedIndex);
@@ -87,7 +87,7 @@ export class Owners {
 }
 
 /** Checks that a job moves arcs only to its new shards, or only from its removed shard. */
-function checkAttempt({ id, kind, ring }: ClusterJob): void {
+function checkAttempt({ id, kind, ring }: Reconfiguration): void {
   const move = ring?.attempt?.move;
   if (ring !== undefined && move !== undefined) {
     const [own, other] = kind === "add_shards" ? [move.to, move.from] : [move.from, move.to];

@@ -3,7 +3,10 @@ import { type ArcMove, arcsOf, containsKey } from "../../../cluster/sharding/arc
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import type { Consistency } from "../../../server/base/api/service.ts";
 import { pause } from "../../../server/base/runtime/timers.ts";
-import { type ArcMoveEnd, runArcMove } from "../../../server/control/jobs/arcs/arc-mover.ts";
+import {
+  type ArcMoveEnd,
+  runArcMove,
+} from "../../../server/control/reconfiguration/arcs/arc-mover.ts";
 import type { ArcCommand } from "../../../storage/commands/arc-commands.ts";
 import type { IncrementCommand } from "../../../storage/commands/commands.ts";
 import { encodeMetaCommand } from "../../../storage/commands/meta-commands.ts";

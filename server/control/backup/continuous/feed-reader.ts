@@ -1,6 +1,6 @@
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import * as field from "../../../../storage/codec/fields.ts";
-import { shardIdField } from "../../../../storage/commands/job-codec.ts";
+import { shardIdField } from "../../../../storage/commands/reconfiguration-codec.ts";
 import { decodeFeedRow, type FeedRow } from "../../../../storage/feed/changes.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";

@@ -1,5 +1,5 @@
 import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import type { ClusterJob } from "../../../../cluster/sharding/jobs.ts";
+import type { Reconfiguration } from "../../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { ClusterEvent } from "../../../base/api/events.ts";
 import type { Log } from "../../../base/runtime/log.ts";
@@ -10,7 +10,7 @@ import { openMoves, shardNames } from "./last-copy.ts";
 export interface DiagnosisOptions {
   readonly taker: CensusTaker;
   readonly map: () => ClusterMap | null;
-  readonly jobs: () => readonly ClusterJob[];
+  readonly reconfigurations: () => readonly Reconfiguration[];
   readonly hasLeader: (shard: ShardId) => boolean;
   /** Returns whether the map makes this node a voter of the shard, although it lacks the data. */
   readonly lacks: (shard: ShardRecord) => boolean;
@@ -63,7 +63,8 @@ export class Diagnosis {
     }
     this.#checkedMs = nowMs;
     const before = this.#sinceMs;
-    // A shard that is being born has no data to lose, and its job replaces it if it gets no leader.
+    // A shard that is being born has no data to lose, and its reconfiguration replaces it if it
+    // gets no leader.
     const leaderless = map.shards.filter(
       ({ id, bornOn }) => bornOn === undefined && !hasLeader(id),
     );
@@ -83,8 +84,8 @@ export class Diagnosis {
   }
 
   #conclude(map: ClusterMap, stuck: readonly ShardRecord[], census: Census): void {
-    const { jobs, clock, hasLeader } = this.#options;
-    const moves = openMoves(jobs());
+    const { reconfigurations, clock, hasLeader } = this.#options;
+    const moves = openMoves(reconfigurations());
     const findings = stuck
       .filter(({ id }) => !hasLeader(id))
       .map(({ id: shard, voters }) => {

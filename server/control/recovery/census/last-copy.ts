@@ -3,9 +3,9 @@ import type { ClusterMap, NodeRecord } from "../../../../cluster/sharding/cluste
 import {
   isActive,
   isOpen,
-  type ClusterJob,
-  type JobMove,
-} from "../../../../cluster/sharding/jobs.ts";
+  type Reconfiguration,
+  type TrackedMove,
+} from "../../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import type { Census, Copy } from "./census.ts";
 
@@ -20,13 +20,13 @@ const namedMax = 8;
 export function lastCopyObjection(
   { id, instanceId }: NodeRecord,
   map: ClusterMap,
-  jobs: readonly ClusterJob[],
+  reconfigurations: readonly Reconfiguration[],
   census: Census,
 ): string | null {
   if (isBanned({ instanceId })) {
     return null;
   }
-  const moves = openMoves(jobs);
+  const moves = openMoves(reconfigurations);
   const needed = map.shards.flatMap(({ id: shard, voters }) => {
     // The map has the voters after a move. Until it has ended, the earlier voters may still count.
     const own = moves.filter((move) => move.shard === shard);
@@ -58,8 +58,8 @@ export function lastCopyObjection(
 }
 
 /** Returns the moves of replicas that have not ended. */
-export function openMoves(jobs: readonly ClusterJob[]): readonly JobMove[] {
-  return jobs.filter(isActive).flatMap(({ moves }) => moves.filter(isOpen));
+export function openMoves(reconfigurations: readonly Reconfiguration[]): readonly TrackedMove[] {
+  return reconfigurations.filter(isActive).flatMap(({ moves }) => moves.filter(isOpen));
 }
 
 /** Returns a text such as `shards 1, 4`. */

@@ -6,7 +6,7 @@ import { decodeMap } from "../../../../cluster/sharding/map-json.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 import { bool, list, optional, struct, uint } from "../../../../storage/codec/fields.ts";
 import { decodeWith, encodeWith, unlessMalformed } from "../../../../storage/codec/wire-codec.ts";
-import { nodeIdField, shardIdField } from "../../../../storage/commands/job-codec.ts";
+import { nodeIdField, shardIdField } from "../../../../storage/commands/reconfiguration-codec.ts";
 import { entryIdField, outlineField } from "../../../../storage/commands/outline-codec.ts";
 import type { CopyDecision } from "../../../../storage/directory/watermarks.ts";
 import { stampOf } from "./rewinds.ts";

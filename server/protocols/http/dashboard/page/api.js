@@ -27,7 +27,7 @@
  *   duration_ms?: number, user?: string | null, prefix?: string, deleted_keys?: number,
  *   written_keys?: number, at_least?: boolean }} ClusterEvent
  * @typedef {NonNullable<Job["moving"]>} ArcMove
- * @typedef {Static<typeof operations.jobSchema>} Job
+ * @typedef {Static<typeof operations.reconfigurationSchema>} Job
  * @typedef {Static<typeof backups.backupStatusSchema>} Backups
  * @typedef {Static<typeof backups.storedBackupsSchema>} Inventory
  * @typedef {Inventory["backups"][number]} Stored

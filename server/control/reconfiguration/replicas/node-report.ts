@@ -1,0 +1,182 @@
+import { hasFeature } from "../../../../cluster/feature-level.ts";
+import type { MultiRaft } from "../../../../cluster/multiraft/multi-raft.ts";
+import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
+import type { LogOutline } from "../../../../cluster/multiraft/interfaces/term-history.ts";
+import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
+import { LogIndex, type NodeId, type ShardId } from "../../../../cluster/types.ts";
+import {
+  type ByteReader,
+  type ByteWriter,
+  readList,
+} from "../../../../storage/codec/wire-codec.ts";
+import { decodeWith, encodeWith, writeList } from "../../../../storage/codec/wire-codec.ts";
+import { nodeIdField, shardIdField } from "../../../../storage/commands/reconfiguration-codec.ts";
+import { outlineField } from "../../../../storage/commands/outline-codec.ts";
+import { KvStateMachine } from "../../../../storage/machine/kv-state-machine.ts";
+
+/** Actual members of a Raft group, reported by its leader. */
+export interface GroupReport {
+  readonly shard: ShardId;
+  readonly term: number;
+  readonly commitIndex: LogIndex;
+  readonly voters: readonly NodeId[];
+  readonly learners: readonly NodeId[];
+  /** Whether the group is in the middle of a change of its voters. */
+  readonly isJoint: boolean;
+  /** Members that have answered the leader recently, and the leader. */
+  readonly alive: readonly NodeId[];
+  /** Members that receive entries from the leader, and the leader. */
+  readonly following: readonly NodeId[];
+  /** Cost of a replica of this shard for its node; see `ShardCosts`. */
+  readonly cost: number;
+}
+
+/** A replica that its leader is copying to a node. */
+export interface CopyReport {
+  readonly shard: ShardId;
+  readonly to: NodeId;
+}
+
+/** Answer of one node to the mover. */
+export interface NodeReport {
+  /** Epoch of the cluster map on the node. */
+  readonly epoch: number;
+  /** All shards of which the node has a replica, even if the replica was removed from its group. */
+  readonly held: readonly ShardId[];
+  /** The groups that the node leads. */
+  readonly led: readonly GroupReport[];
+  /** The copies from this node that progress. Empty without the feature `copy_progress`. */
+  readonly copies: readonly CopyReport[];
+  /** Retired shards that a transaction in one of the led groups still needs. */
+  readonly needed: readonly ShardId[];
+  /** The logs of the led groups, in their order. Only on request, and not from older releases. */
+  readonly outlines?: readonly LogOutline[];
+}
+
+/** Returns the report of this node. `costOf` returns the cost of a shard that it leads. */
+export function reportOf(
+  multiRaft: MultiRaft,
+  map: ClusterMap | null,
+  costOf: (replica: Replica) => number,
+  withOutlines = false,
+): NodeReport {
+  const replicas = [...multiRaft.replicas()];
+  const senders = map !== null && hasFeature(map.featureLevel, "copy_progress") ? replicas : [];
+  return {
+    epoch: map?.epoch ?? 0,
+    copies: senders.flatMap((replica) =>
+      multiRaft.snapshots.progress.receivers(replica).map((to) => ({ shard: replica.shard, to })),
+    ),
+    needed: neededShards(replicas, map),
+    held: replicas.map(({ shard }) => shard),
+    ...(withOutlines && {
+      outlines: replicas.filter(({ raft }) => raft.isLeader).map(({ terms }) => terms.outline),
+    }),
+    led: replicas.flatMap((replica) => {
+      const { shard, raft } = replica;
+      if (!raft.isLeader) {
+        return [];
+      }
+      const { id, term, configuration, progress, commitIndex } = raft.status();
+      const members = [...progress].filter(([, { isQuarantined }]) => !isQuarantined);
+      const alive = members.filter(([, { isRecentlyActive }]) => isRecentlyActive);
+      const following = alive.filter(([, { state }]) => state === "replicate");
+      return {
+        shard,
+        term,
+        commitIndex,
+        voters: configuration.voters,
+        learners: configuration.learners,
+        isJoint: configuration.votersOutgoing.length > 0,
+        alive: [id, ...alive.map(([member]) => member)],
+        following: [id, ...following.map(([member]) => member)],
+        cost: costOf(replica),
+      };
+    }),
+  };
+}
+
+function neededShards(replicas: readonly Replica[], map: ClusterMap | null): readonly ShardId[] {
+  const retired = map?.shards.filter((shard) => shard.retired === true) ?? [];
+  const needed = new Set<ShardId>();
+  for (const { shard, raft, machine } of retired.length > 0 ? replicas : []) {
+    if (raft.isLeader && machine instanceof KvStateMachine) {
+      const { parts, decisions } = machine.ledger;
+      parts.forEach(({ attempt }) => needed.add(attempt.home));
+      if (parts.size + decisions.size > 0) {
+        needed.add(shard);
+      }
+    }
+  }
+  return retired.map(({ id }) => id).filter((id) => needed.has(id));
+}
+
+/** Encodes a report, to be sent to the mover. */
+export function encodeNodeReport(report: NodeReport): Uint8Array {
+  return encodeWith(writeReport, report);
+}
+
+/** Decodes a report. Throws CodecError if `bytes` are not a report. */
+export function decodeNodeReport(bytes: Uint8Array): NodeReport {
+  return decodeWith(readReport, bytes);
+}
+
+function writeReport(writer: ByteWriter, report: NodeReport): void {
+  const { epoch, held, led, copies, needed, outlines } = report;
+  writer.varuint(epoch);
+  writeList(writer, held, (to, shard) => to.varuint(shard));
+  writeList(writer, led, (to, group) => {
+    to.varuint(group.shard);
+    to.varuint(group.term);
+    to.varuint(group.commitIndex);
+    to.varuint(group.cost);
+    to.bool(group.isJoint);
+    for (const ids of [group.voters, group.learners, group.alive, group.following]) {
+      writeList(to, ids, (into, id) => into.string(id));
+    }
+  });
+  // Older releases refuse a report with these lists, even if they are empty.
+  if (copies.length + needed.length > 0 || outlines !== undefined) {
+    writeList(writer, copies, (into, { shard, to }) => {
+      into.varuint(shard);
+      into.string(to);
+    });
+  }
+  if (needed.length > 0 || outlines !== undefined) {
+    writeList(writer, needed, shardIdField.write);
+  }
+  if (outlines !== undefined) {
+    writeList(writer, outlines, outlineField.write);
+  }
+}
+
+function readReport(reader: ByteReader): NodeReport {
+  return {
+    epoch: reader.varuint(),
+    held: readList(reader, shardIdField.read),
+    led: readList(reader, (from) => {
+      return {
+        shard: shardIdField.read(from),
+        term: from.varuint(),
+        commitIndex: LogIndex(from.varuint()),
+        cost: from.varuint(),
+        isJoint: from.bool(),
+        voters: readIds(from),
+        learners: readIds(from),
+        alive: readIds(from),
+        following: readIds(from),
+      };
+    }),
+    copies: reader.remaining === 0 ? [] : readList(reader, readCopy),
+    needed: reader.remaining === 0 ? [] : readList(reader, shardIdField.read),
+    ...(reader.remaining > 0 && { outlines: readList(reader, outlineField.read) }),
+  };
+}
+
+function readCopy(reader: ByteReader): CopyReport {
+  return { shard: shardIdField.read(reader), to: nodeIdField.read(reader) };
+}
+
+function readIds(reader: ByteReader): readonly NodeId[] {
+  return readList(reader, nodeIdField.read);
+}
