@@ -122,7 +122,7 @@ export const layers: Readonly<
     ["cli/formats", "keys in files"],
     ["cli/backup cli/changes cli/access cli/locks cli/terraform", "one group of commands each"],
     ["cli/keys cli/queues cli/health cli/restore", "the groups that also look at backups"],
-    ["cli/recovery cli/transfer/etcd", "the commands that use parts of a restore"],
+    ["cli/standby cli/recovery cli/transfer/etcd", "the commands that use parts of a restore"],
     ["cli/transfer", "import and export"],
     ["cli", "the list of all commands, and the process that runs one"],
   ],

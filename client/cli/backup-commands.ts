@@ -73,7 +73,7 @@ export const backupCommands = [
       ...keyFileOption,
     },
     examples: ["flotilla restore backups/monday --prefix settings/ --on-conflict skip"],
-    load: async () => (await import("./restore/restore.ts")).restore,
+    load: async () => (await import("./standby/follow-and-promote.ts")).restoreOrFollow,
   },
   {
     usage: "promote [target]",
@@ -90,7 +90,7 @@ export const backupCommands = [
       ...keyFileOption,
     },
     examples: ["flotilla promote --keep-tokens"],
-    load: async () => (await import("./restore/standby.ts")).promote,
+    load: async () => (await import("./standby/follow-and-promote.ts")).promote,
   },
   {
     usage: "switchover [target]",
@@ -107,7 +107,7 @@ export const backupCommands = [
       ...keyFileOption,
     },
     examples: ["flotilla switchover --to-context west"],
-    load: async () => (await import("./restore/switchover-command.ts")).switchover,
+    load: async () => (await import("./standby/switchover-command.ts")).switchover,
   },
   {
     usage: "history <key>",

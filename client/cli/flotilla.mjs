@@ -13,7 +13,7 @@ const ownNode = fileURLToPath(new URL("../../node_modules/.bin/node", import.met
 const isRelaunched = process.env.FLOTILLA_LAUNCHER_PID !== undefined;
 const words = process.argv.slice(2);
 const given = givenDescriptors();
-/** Whether the command is a node or a follower, which SIGHUP must not end. */
+/** Whether the command is a node or a replicator, which SIGHUP must not end. */
 const isDaemon =
   words[0] === "start" ||
   (words.includes("restore") && words.includes("--follow") && !words.includes("--"));

@@ -53,9 +53,9 @@ function addCommand(program: Command, description: (typeof commands)[number]): v
       new Set(typed.keys()),
     );
     await runCommand(input, description).catch(async (error: unknown) => {
-      const isFollower = command.name() === "restore" && input.has("follow");
-      throw isFollower
-        ? (await import("./restore/follower-process.ts")).forServiceManager(error)
+      const isReplicator = command.name() === "restore" && input.has("follow");
+      throw isReplicator
+        ? (await import("./standby/replicator-process.ts")).forServiceManager(error)
         : error;
     });
   });

@@ -5,7 +5,7 @@ import { timeText } from "./text.ts";
 
 /** This limit equals that of the alert in deploy/prometheus. */
 const manualBackupMsMax = 2 * 86_400_000;
-/** Number of intervals of continuous backup, and the time of a follower, without progress. */
+/** Number of intervals of continuous backup, and the time of a replicator, without progress. */
 const missedSegmentsMax = 6;
 const silenceMsMax = 60_000;
 /** Age of a standby's last whole state, which also grows while a change keeps failing. */
@@ -127,7 +127,7 @@ export const backupRules = {
   standby_diverged: {
     level: "problem",
     meaning: "The source of a standby may have lost changes, so the standby keeps its state",
-    // The follower reports nothing more while it waits.
+    // The replicator reports nothing more while it waits.
     alert: "FlotillaStandbyStalled",
     find: ({ state: { standby } }) =>
       when(standby?.has_diverged === true, [

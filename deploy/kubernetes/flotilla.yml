@@ -333,7 +333,7 @@ data:
     }
   guard.ts: |
     import { bodyOf, Denial, refusesToken, successOf } from "./api.ts";
-    import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
+    import { Kubernetes, ordinalOf, type Pod, setOf, type ReleaseState } from "./kubernetes.ts";
     import { replaceBroken, undrain } from "./repair.ts";
     import { failuresOf, pauses, type World } from "./world.ts";
 
@@ -357,7 +357,7 @@ data:
     /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
     const firstPauses = 3;
     /** Rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
-    const patienceRounds = 10;
+    const lastingRounds = 10;
     /** The end of the grace period, which the node needs to stop in order. */
     const shutdownMs = 30_000;
     /** These pods create the cluster, and could not join it again. */
@@ -375,10 +375,10 @@ data:
       readonly #world: World;
       readonly #id: string;
       readonly #kubernetes: Kubernetes;
-      #view: View | null = null;
+      #release: ReleaseState | null = null;
       /** The end of the grace period, as far as it is known. */
       #endMs: number;
-      #blindRounds = 0;
+      #roundsWithoutKubernetes = 0;
       #brokenRounds = 0;
       #leaderlessRounds = new Map<number, number>();
       #hasTurn = false;
@@ -386,9 +386,9 @@ data:
 
       constructor(world: World) {
         this.#world = world;
-        this.#id = world.place.pod;
+        this.#id = world.identity.pod;
         this.#endMs = world.now() + world.graceMs;
-        this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
+        this.#kubernetes = new Kubernetes(world.kubernetes, world.identity);
       }
 
       /** Resolves when the node may stop. */
@@ -426,25 +426,25 @@ data:
       }
 
       async #round(): Promise<Verdict> {
-        const view = await this.#kubernetes.look().catch(String);
-        const isBlind = typeof view === "string";
-        this.#blindRounds = isBlind ? this.#blindRounds + 1 : 0;
-        this.#view = isBlind ? this.#view : view;
+        const release = await this.#kubernetes.readRelease().catch(String);
+        const lacksKubernetes = typeof release === "string";
+        this.#roundsWithoutKubernetes = lacksKubernetes ? this.#roundsWithoutKubernetes + 1 : 0;
+        this.#release = lacksKubernetes ? this.#release : release;
         this.#endMs = this.#own?.endMs ?? this.#endMs;
         if (this.#isDue(this.#endMs)) {
           return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
         }
-        if (isBlind) {
-          return this.#withoutKubernetes(view);
+        if (lacksKubernetes) {
+          return this.#withoutKubernetes(release);
         }
-        const { own } = view;
-        if (view.isEnding) {
+        const { own } = release;
+        if (release.isEnding) {
           return { stopsAs: "all pods are meant to stop" };
         }
         if (own === null || own.endMs === null) {
           return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
         }
-        if (view.isSurplus) {
+        if (release.isSurplus) {
           return this.#leave();
         }
         this.#drain = null;
@@ -453,8 +453,8 @@ data:
           return verdict;
         }
         // After a failure, the record of the drain remains for the next pod.
-        await undrain(this.#world, this.#kubernetes, view).catch(() => {});
-        return this.#inTurn(view, own);
+        await undrain(this.#world, this.#kubernetes, release).catch(() => {});
+        return this.#inTurn(release, own);
       }
 
       /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
@@ -466,7 +466,7 @@ data:
         const failure = (await failuresOf(this.#world)).find((name) => name !== "start");
         const isBroken = failure !== undefined && failure !== "directory";
         this.#brokenRounds = isBroken ? this.#brokenRounds + 1 : 0;
-        if (this.#brokenRounds >= patienceRounds) {
+        if (this.#brokenRounds >= lastingRounds) {
           return { stopsAs: `the node does not serve (check "${failure}")` };
         }
         return failure === undefined ? null : { waitsFor: `the node, whose check "${failure}" fails` };
@@ -477,30 +477,30 @@ data:
        * cannot wait, and those that are not ready. The turn is taken only if no other pod took one
        * meanwhile.
        */
-      async #inTurn(view: View, own: Pod): Promise<Verdict> {
-        const down = [...view.others]
+      async #inTurn(release: ReleaseState, own: Pod): Promise<Verdict> {
+        const down = [...release.others]
           .filter(
             ([, pod]) => pod === null || (pod.endMs === null ? !pod.isReady : this.#isDue(pod.endMs)),
           )
           .map(([name]) => name);
-        const absent = [...new Set([...down, ...view.stopping])];
+        const absent = [...new Set([...down, ...release.stopping])];
         const objection = await this.#objection(absent).catch((error: unknown) => {
           if (!(error instanceof Denial)) {
             throw error;
           }
           // The node of an older image may accept no token. Then all other pods must be ready.
-          const areReady = [...view.others.values()].every((pod) => pod?.isReady);
+          const areReady = [...release.others.values()].every((pod) => pod?.isReady);
           return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
         });
         if (objection === null) {
-          this.#hasTurn = await this.#kubernetes.takeTurn(own, view.version);
+          this.#hasTurn = await this.#kubernetes.takeTurn(own, release.version);
           return this.#hasTurn
             ? { stopsAs: "every shard keeps its majority" }
             : { waitsFor: "another pod that stops" };
         }
         // An updated pod that is not ready may have values with which no node works.
-        if (down.every((name) => view.others.get(name)?.isOutdated)) {
-          await replaceBroken(this.#world, this.#kubernetes, view);
+        if (down.every((name) => release.others.get(name)?.isOutdated)) {
+          await replaceBroken(this.#world, this.#kubernetes, release);
         }
         return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
       }
@@ -521,12 +521,12 @@ data:
             leader === null ? (before.get(shard) ?? 0) + 1 : 0,
           ]),
         );
-        const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
+        const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= lastingRounds;
         // No wait helps a shard with one or two replicas, or one that has lost its majority.
-        const hopeless = shards
+        const beyondHelp = shards
           .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
           .map(({ shard }) => shard);
-        const first = objections.find(({ shard }) => !hopeless.includes(shard));
+        const first = objections.find(({ shard }) => !beyondHelp.includes(shard));
         return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
       }
 
@@ -538,7 +538,7 @@ data:
         this.#brokenRounds = (await failuresOf(this.#world)).includes("map")
           ? this.#brokenRounds + 1
           : 0;
-        if (this.#brokenRounds >= patienceRounds) {
+        if (this.#brokenRounds >= lastingRounds) {
           return { stopsAs: "the node has not joined the cluster" };
         }
         try {
@@ -585,7 +585,7 @@ data:
           return { stopsAs: "its service or its pod no longer exists" };
         }
         // A surplus pod may be wanted again by now, so its node neither leaves nor stops.
-        if (this.#blindRounds < patienceRounds || this.#view?.isSurplus === true) {
+        if (this.#roundsWithoutKubernetes < lastingRounds || this.#release?.isSurplus === true) {
           return { waitsFor: `an answer of Kubernetes (${failure})` };
         }
         return (await this.#ifNotNeeded()) ?? this.#byClock();
@@ -615,18 +615,18 @@ data:
 
       /** This pod, or null if Kubernetes has not shown it in this round. */
       get #own(): Pod | null {
-        return this.#blindRounds === 0 ? (this.#view?.own ?? null) : null;
+        return this.#roundsWithoutKubernetes === 0 ? (this.#release?.own ?? null) : null;
       }
 
       get #isReader(): boolean {
-        return setOf(this.#id) !== this.#world.place.voters;
+        return setOf(this.#id) !== this.#world.identity.voters;
       }
     }
   kubernetes.ts: |
     import { type Api, bodyOf, successOf } from "./api.ts";
 
     /** The names of the pod in which the guard runs. */
-    export interface Place {
+    export interface PodIdentity {
       readonly namespace: string;
       /** The StatefulSet of the voters. A reader's pod belongs to another set. */
       readonly voters: string;
@@ -651,7 +651,7 @@ data:
     }
 
     /** The state of the release at one moment. */
-    export interface View {
+    export interface ReleaseState {
       /** Whether all pods are meant to stop. */
       readonly isEnding: boolean;
       /** Whether the StatefulSet has become too small for this pod. */
@@ -720,7 +720,7 @@ data:
     /** The requests of one pod to the API of Kubernetes. */
     export class Kubernetes {
       readonly #api: Api;
-      readonly #place: Place;
+      readonly #identity: PodIdentity;
       readonly #core: string;
       /**
        * A ConfigMap. The entry POD has the unique id that the pod had when it last got its turn to
@@ -728,16 +728,16 @@ data:
        */
       readonly #turns: string;
 
-      constructor(api: Api, place: Place) {
+      constructor(api: Api, identity: PodIdentity) {
         this.#api = api;
-        this.#place = place;
-        this.#core = `/api/v1/namespaces/${place.namespace}`;
-        this.#turns = `${this.#core}/configmaps/${place.voters}-turns`;
+        this.#identity = identity;
+        this.#core = `/api/v1/namespaces/${identity.namespace}`;
+        this.#turns = `${this.#core}/configmaps/${identity.voters}-turns`;
       }
 
       /** Reads the state of the release. */
-      async look(): Promise<View> {
-        const { namespace, voters, pod } = this.#place;
+      async readRelease(): Promise<ReleaseState> {
+        const { namespace, voters, pod } = this.#identity;
         const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
         const main = await this.#get(`${sets}/${voters}`);
         // Kubernetes deletes the pods of a namespace first, and only then its other objects.
@@ -779,14 +779,14 @@ data:
 
       /** Records that this pod begins a drain, so that a later pod can take it back. */
       async recordDrain(): Promise<void> {
-        if (!(await this.#record({ [this.#place.pod + drainSuffix]: "begun" }))) {
+        if (!(await this.#record({ [this.#identity.pod + drainSuffix]: "begun" }))) {
           throw new Error("the drain could not be recorded");
         }
       }
 
       /** Deletes that record. Resolves to false if the list has changed since `version`. */
       forgetDrain(version: string): Promise<boolean> {
-        return this.#record({ [this.#place.pod + drainSuffix]: null }, version);
+        return this.#record({ [this.#identity.pod + drainSuffix]: null }, version);
       }
 
       /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
@@ -802,7 +802,7 @@ data:
 
       /** Adds an event to this pod, which `kubectl describe` shows. Ignores failures. */
       async report(own: Pod | null, message: string, nowMs: number): Promise<void> {
-        const { namespace, pod: name } = this.#place;
+        const { namespace, pod: name } = this.#identity;
         const time = new Date(nowMs).toISOString();
         await this.#api("POST", `${this.#core}/events`, {
           metadata: { generateName: `${name}.guard-` },
@@ -914,7 +914,7 @@ data:
     }
 
     const world: World = {
-      place: { namespace, voters, pod },
+      identity: { namespace, voters, pod },
       graceMs: Number(graceSeconds) * 1000,
       kubernetes: (...request) =>
         httpsApi(
@@ -932,7 +932,7 @@ data:
     await (task === "start" ? afterStart(world) : new Guard(world).beforeStop());
   repair.ts: |
     import { successOf } from "./api.ts";
-    import { Kubernetes, type View } from "./kubernetes.ts";
+    import { Kubernetes, type ReleaseState } from "./kubernetes.ts";
     import { failuresOf, pauses, type World } from "./world.ts";
 
     /**
@@ -949,7 +949,7 @@ data:
      * needs a majority. Call this when the node has run for a while.
      */
     export async function afterStart(world: World): Promise<void> {
-      const kubernetes = new Kubernetes(world.kubernetes, world.place);
+      const kubernetes = new Kubernetes(world.kubernetes, world.identity);
       let lastLine = "";
       for (let failedRounds = 0; ; await pauses(world, pausesPerRound)) {
         try {
@@ -973,36 +973,40 @@ data:
 
     /** Resolves to true if nothing is left to do. */
     async function startRound(world: World, kubernetes: Kubernetes): Promise<boolean> {
-      const view = await kubernetes.look();
-      const { own, others } = view;
-      if (own === null || own.endMs !== null || view.isSurplus) {
+      const release = await kubernetes.readRelease();
+      const { own, others } = release;
+      if (own === null || own.endMs !== null || release.isSurplus) {
         return true;
       }
       if (own.isReady) {
-        return undrain(world, kubernetes, view);
+        return undrain(world, kubernetes, release);
       }
       const hasOpened = !(await failuresOf(world)).some((it) => it === "directory" || it === "answer");
       if (hasOpened && !own.isOutdated && ![...others.values()].some((pod) => pod?.isReady)) {
-        await replaceBroken(world, kubernetes, view);
+        await replaceBroken(world, kubernetes, release);
       }
       return false;
     }
 
     /** Takes back the drain that a guard began, if any. Resolves to false if its record remains. */
-    export async function undrain(world: World, kubernetes: Kubernetes, view: View): Promise<boolean> {
-      if (!view.hasBegunDrain) {
+    export async function undrain(
+      world: World,
+      kubernetes: Kubernetes,
+      release: ReleaseState,
+    ): Promise<boolean> {
+      if (!release.hasBegunDrain) {
         return true;
       }
-      successOf(await world.node("POST", `/v1/nodes/${world.place.pod}/undrain`));
+      successOf(await world.node("POST", `/v1/nodes/${world.identity.pod}/undrain`));
       world.log("The node may have replicas, because its pod is wanted again");
-      return kubernetes.forgetDrain(view.version);
+      return kubernetes.forgetDrain(release.version);
     }
 
     /** Evicts outdated pods that are broken, which a rolling update might never reach. */
     export async function replaceBroken(
       world: World,
       kubernetes: Kubernetes,
-      { own, others }: View,
+      { own, others }: ReleaseState,
     ): Promise<void> {
       for (const pod of others.values()) {
         if (pod === null || !pod.isOutdated || pod.isReady || pod.endMs !== null) {
@@ -1018,11 +1022,11 @@ data:
     }
   world.ts: |
     import type { Api } from "./api.ts";
-    import type { Place } from "./kubernetes.ts";
+    import type { PodIdentity } from "./kubernetes.ts";
 
     /** The surroundings of the hooks of a pod. */
     export interface World {
-      readonly place: Place;
+      readonly identity: PodIdentity;
       /** The grace period of a deletion that names none. */
       readonly graceMs: number;
       readonly kubernetes: Api;

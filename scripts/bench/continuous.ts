@@ -61,14 +61,14 @@ async function measureStandby(
   load: Load,
   perSecond: number,
 ): Promise<void> {
-  const follower = start(standby, "restore", target, "--follow", "--output=json");
+  const replicator = start(standby, "restore", target, "--follow", "--output=json");
   const points: number[] = [];
-  follower.stdout.on("data", (lines: Buffer) => {
+  replicator.stdout.on("data", (lines: Buffer) => {
     for (const [, at = ""] of String(lines).matchAll(/"point_at":"(.*?)"/g)) {
       points.push(Date.parse(at));
     }
   });
-  await once(follower.stdout, "data");
+  await once(replicator.stdout, "data");
   const startMs = Date.now();
   let lagMs = 0;
   const sampler = setInterval(() => {
@@ -83,7 +83,7 @@ async function measureStandby(
   }
   const writes = (1000 * written) / (Date.now() - startMs);
   clearInterval(sampler);
-  follower.kill();
+  replicator.kill();
   const { tookMs } = await run(standby, "promote");
   console.log(
     `standby at ${rate(writes)} writes: lag up to ${ms(lagMs)}, promoted in ${ms(tookMs)}`,

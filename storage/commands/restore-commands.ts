@@ -277,7 +277,7 @@ export interface RestoreMark {
 
 /** The progress of a standby. */
 export interface StandbyPlace {
-  /** The target, as the follower has named it, and the folder of the chain in it. */
+  /** The target, as the replicator has named it, and the folder of the chain in it. */
   readonly target: string;
   readonly chain: string;
   /** The last segment that the cluster has completely. 0 while a difference is being applied. */
@@ -290,7 +290,7 @@ export interface StandbyPlace {
   readonly stamp?: string;
   /** Present while the source lacks changes that the standby has. Needs the same feature. */
   readonly hasDiverged?: true;
-  /** The moment of the segment `applied`, and the time of the follower's last request. */
+  /** The moment of the segment `applied`, and the time of the replicator's last request. */
   readonly pointMs: number;
   readonly seenMs: number;
 }
@@ -307,7 +307,7 @@ export function isRestoring(
   return mark !== null && mark.phase !== "done" && mark.phase !== "withdrawn";
 }
 
-/** The mark of a cluster that is founded closed. Any restore or follower replaces it. */
+/** The mark of a cluster that is founded closed. Any restore or replicator replaces it. */
 export const awaitingMark: RestoreMark = {
   step: 1,
   phase: "checking",

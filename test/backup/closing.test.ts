@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Revision } from "../../cluster/types.ts";
 import { SegmentWriter } from "../../server/control/backup/continuous/segment-writer.ts";
-import { surveyCluster } from "../../server/control/backup/continuous/survey.ts";
+import { observeCluster } from "../../server/control/backup/continuous/observed-cluster.ts";
 import { make, ShardHarness } from "../support/shard-harness.ts";
 
 const { signal } = new AbortController();
@@ -18,7 +18,7 @@ async function surveyed(shards: readonly object[], lastMove = 0, floor = 0) {
     router: { executeShard: async (_: number, command: object) => void commands.push(command) },
   } as never;
   const feeds = { stateOf: async () => ({ revision: 5, closed: 100, lastMove }) } as never;
-  return { core, feeds, commands, survey: await surveyCluster(core, feeds, signal) };
+  return { core, feeds, commands, observed: await observeCluster(core, feeds, signal) };
 }
 
 test("a closed revision stays closed after a restart", async () => {
@@ -31,24 +31,24 @@ test("a closed revision stays closed after a restart", async () => {
 });
 
 test("a segment asks a shard that has given away its keys", async () => {
-  const { survey } = await surveyed([
+  const { observed } = await surveyed([
     { id: 1, tokens: [], retired: true },
     { id: 2, tokens: [1] },
   ]);
-  assert.equal(survey.shards.map(({ id }) => id).join(), "1,2");
+  assert.equal(observed.shards.map(({ id }) => id).join(), "1,2");
 });
 
 test("no segment is written by a map that misses an arc move", async () => {
-  const { core, feeds, survey } = await surveyed([{ id: 1, tokens: [1], lastMove: 3 }], 4);
-  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, survey } as never;
+  const { core, feeds, observed } = await surveyed([{ id: 1, tokens: [1], lastMove: 3 }], 4);
+  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, observed } as never;
   const writer = new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} });
   await assert.rejects(writer.close(), /keys of shard 1 are moving/);
 });
 
 // A base with that revision would count as later than the segment, and lose its namespaces.
 test("a segment ends above shard 0, if that is ahead of the data shards", async () => {
-  const { core, feeds, commands, survey } = await surveyed([{ id: 1, tokens: [1] }], 0, 9);
-  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, survey } as never;
+  const { core, feeds, commands, observed } = await surveyed([{ id: 1, tokens: [1] }], 0, 9);
+  const plan = { place: { chain: 1, number: 1 }, last: null, above: 0, observed } as never;
   await new SegmentWriter(core, feeds, plan, { signal, onProgress: () => {} }).close();
   assert.deepEqual(commands, [{ type: "revision_close", revision: 10 }]);
 });

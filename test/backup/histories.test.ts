@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { describe, mock, test, type TestContext } from "node:test";
 import { awaitPoint } from "../../client/cli/restore/point.ts";
-import { StandbySource } from "../../client/cli/restore/standby-source.ts";
-import { Switchover } from "../../client/cli/restore/switchover.ts";
-import { findDescent } from "../../server/control/backup/continuous/descent.ts";
+import { StandbySource } from "../../client/cli/standby/source.ts";
+import { Switchover } from "../../client/cli/standby/switchover.ts";
+import { findAncestry } from "../../server/control/backup/continuous/ancestry.ts";
 import { chooseHistory, surveyArchive } from "../../storage/backup/archive/archive.ts";
 import { chainIn, segmentTarget } from "../../storage/backup/archive/chains.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
@@ -637,7 +637,7 @@ test("a segment of a dead holder that arrives between two requests is no gap", a
       manifestAt: async ({ number }) => (number <= newest() ? manifestOf(number) : null),
     };
     const claims = { stored: claimAt(8), pending: [claimAt(9)] };
-    const { ancestor, end, isOvertaken } = await findDescent(store, claims, undefined);
+    const { ancestor, end, isOvertaken } = await findAncestry(store, claims, undefined);
     assert.deepEqual([end?.number, isOvertaken], [ancestor?.number, false]);
   }
 });

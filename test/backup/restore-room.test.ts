@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Room } from "../../client/cli/restore/room.ts";
+import { DiskEstimate } from "../../client/cli/restore/disk-estimate.ts";
 import type { BackupRecord } from "../../storage/backup/records/records.ts";
 import { payloadLimits } from "../../storage/payloads/payload-limits.ts";
 
@@ -8,7 +8,7 @@ const gibibyte = 2 ** 30;
 
 /** Returns the estimate for a GiB of values whose files have a fiftieth of that, in GiB. */
 function estimate(type: "key" | "namespace_key", valueBytes: number): number {
-  const room = new Room();
+  const room = new DiskEstimate();
   const record = { type, key: Buffer.from("k"), value: Buffer.alloc(valueBytes) } as BackupRecord;
   for (let bytes = 0; bytes < gibibyte; bytes += valueBytes) {
     room.add(record);

@@ -1,7 +1,7 @@
 // The plans of a standby whose source goes on from an earlier state.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { StandbySource } from "../../client/cli/restore/standby-source.ts";
+import { StandbySource } from "../../client/cli/standby/source.ts";
 import { intervalMs, type ModelCluster } from "../sim/archive/model-cluster.ts";
 import { Site } from "../sim/archive/site.ts";
 

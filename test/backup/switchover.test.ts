@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
-import type { Closing, Standby } from "../../client/cli/restore/standby-steps.ts";
-import { Switchover } from "../../client/cli/restore/switchover.ts";
+import type { Closing, Standby } from "../../client/cli/standby/standby-client.ts";
+import { Switchover } from "../../client/cli/standby/switchover.ts";
 import { closureAfter, closureAfterGates } from "../../server/control/restore/next-closure.ts";
 import { jsonClosure } from "../../server/protocols/http/restore/routes.ts";
 import { chainName } from "../../storage/backup/archive/chains.ts";

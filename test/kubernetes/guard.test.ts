@@ -125,7 +125,7 @@ class Model {
     const { kills } = this;
     return {
       graceMs: graceSeconds * 1000,
-      place: { namespace: "n", voters: "f", pod },
+      identity: { namespace: "n", voters: "f", pod },
       kubernetes: async (method, path, body) => this.#kubernetes(method, path, body),
       node: async (method, path) => this.#node(pod, `${method} ${path}`),
       isNameGone: async () => this.deleted === "everything",

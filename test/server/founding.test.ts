@@ -7,7 +7,7 @@ import type {
   HelloResponse,
 } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
-import { type WayIn, Entrance } from "../../server/node/membership/entry.ts";
+import { type ClusterEntry, Joiner } from "../../server/node/membership/joiner.ts";
 import { Founding, mapOf } from "../../server/node/membership/founding.ts";
 import {
   type Identity,
@@ -51,7 +51,7 @@ class World {
    * Records that an instance has founded a cluster. The simulated cluster has a map as soon as a
    * majority of its nodes has founded it.
    */
-  begin(instanceId: string, entry: Extract<WayIn, { type: "founder" }>): void {
+  begin(instanceId: string, entry: Extract<ClusterEntry, { type: "founder" }>): void {
     const { clusterId, nodes } = entry.map;
     assert.equal(
       this.founded.get(instanceId) ?? clusterId,
@@ -134,7 +134,7 @@ class Founder {
       return;
     }
     const others = new Map(ids.filter((id) => id !== this.id).map((id) => [id, id]));
-    const entrance = new Entrance({
+    const joiner = new Joiner({
       founding,
       own,
       others,
@@ -161,7 +161,7 @@ class Founder {
     if (!begun) {
       founding.open();
     }
-    const entry = begun ? { type: "founder" as const, map: begun } : await entrance.enter();
+    const entry = begun ? { type: "founder" as const, map: begun } : await joiner.enter();
     if (entry?.type === "founder") {
       await this.#world.delay();
       await alive(null);

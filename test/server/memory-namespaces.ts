@@ -40,7 +40,7 @@ export function memoryNamespaceAdmin(
     isDiskLow: () => false,
     propose: (command) => Promise.resolve().then(() => deliver(() => apply(command))),
     catchUp: () => Promise.resolve(),
-    archive: { flush: () => Promise.resolve(null), hurry() {} },
+    archive: { flush: () => Promise.resolve(null), expedite() {} },
     log: { warn() {} },
   });
 }

@@ -4,15 +4,15 @@ import { firstFeatureLevel, newestFeatureLevel } from "../../cluster/feature-lev
 import type { Hello, HelloResponse } from "../../cluster/multiraft/interfaces/transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { systemTimers } from "../../server/base/runtime/timers.ts";
-import { Announcer } from "../../server/node/membership/announcer.ts";
+import { MapUpdater } from "../../server/node/membership/map-updater.ts";
 import { JoinRequests } from "../../server/node/membership/join-requests.ts";
-import { Lookout } from "../../server/node/membership/lookout.ts";
+import { MembershipChecker } from "../../server/node/membership/membership-checker.ts";
 import { objectionTo } from "../../server/node/membership/member.ts";
 import {
-  type Standing,
-  whatForbids,
-  whatMapForbids,
-} from "../../server/node/membership/standing.ts";
+  type OwnView,
+  reasonToStop,
+  reasonToStopInMap,
+} from "../../server/node/membership/reasons-to-stop.ts";
 import { change, found, node } from "../support/maps.ts";
 import { noAnswer } from "../transport/harness.ts";
 
@@ -65,7 +65,7 @@ test("a node with an old map accepts an instance that a newer map records", () =
 });
 
 test("a node stops when a newer map records another instance, or none", () => {
-  const standing: Standing = { own: hello(n2), map: founded, founderCount: 3, isAlone: true };
+  const view: OwnView = { own: hello(n2), map: founded, founderCount: 3, isAlone: true };
   const record = {
     epoch: 2,
     instanceId: "new",
@@ -74,18 +74,18 @@ test("a node stops when a newer map records another instance, or none", () => {
     featureLevel: 1,
   };
   assert.match(
-    whatForbids(standing, [member(n1, record)])?.message ?? "",
+    reasonToStop(view, [member(n1, record)])?.message ?? "",
     /\(instance new\) has replaced/,
   );
   const removed = { ...record, instanceId: null };
-  assert.match(whatForbids(standing, [member(n1, removed)])?.message ?? "", /n2 was removed/);
-  assert.equal(whatForbids(standing, [member(n1, removed)])?.code, "removed");
-  assert.equal(whatForbids(standing, [member(n1, record)])?.code, "wrong_directory");
+  assert.match(reasonToStop(view, [member(n1, removed)])?.message ?? "", /n2 was removed/);
+  assert.equal(reasonToStop(view, [member(n1, removed)])?.code, "removed");
+  assert.equal(reasonToStop(view, [member(n1, record)])?.code, "wrong_directory");
   // The map of n1 is not newer than the map that contains this instance of n2. So the answer of n1
   // does not prove that the instance was replaced, and n2 ignores it.
-  assert.equal(whatForbids(standing, [member(n1, { ...record, epoch: 1 })]), null);
-  assert.match(whatMapForbids(hello(n2), 0, map)?.message ?? "", /has replaced/);
-  assert.equal(whatMapForbids(hello(n2), 3, map), null);
+  assert.equal(reasonToStop(view, [member(n1, { ...record, epoch: 1 })]), null);
+  assert.match(reasonToStopInMap(hello(n2), 0, map)?.message ?? "", /has replaced/);
+  assert.equal(reasonToStopInMap(hello(n2), 3, map), null);
 });
 
 test("a node that does not support the cluster's feature level stops, and peers refuse it", () => {
@@ -93,10 +93,10 @@ test("a node that does not support the cluster's feature level stops, and peers 
   const old = hello(n2, { featureLevel: firstFeatureLevel });
   const reason = /feature level 8, but n2 supports only level 1: start n2 with the same release/;
   assert.match(objectionTo(old, raised) ?? "", reason);
-  assert.match(whatMapForbids(old, 0, raised)?.message ?? "", reason);
+  assert.match(reasonToStopInMap(old, 0, raised)?.message ?? "", reason);
   // The peers refuse this node, so it never receives the new map. It learns the feature level from
   // their answers instead.
-  const standing: Standing = { own: old, map: founded, founderCount: 3, isAlone: true };
+  const view: OwnView = { own: old, map: founded, founderCount: 3, isAlone: true };
   const { epoch, featureLevel } = raised;
   const record = {
     epoch,
@@ -105,30 +105,30 @@ test("a node that does not support the cluster's feature level stops, and peers 
     isConnected: false,
     isReachable: false,
   };
-  assert.match(whatForbids(standing, [member(n1, record)])?.message ?? "", reason);
+  assert.match(reasonToStop(view, [member(n1, record)])?.message ?? "", reason);
   assert.equal(objectionTo(old, founded), null);
-  assert.equal(whatMapForbids(hello(n2), 0, raised), null);
+  assert.equal(reasonToStopInMap(hello(n2), 0, raised), null);
 });
 
 test("a node stops if its peers belong to another cluster, unless they are a minority", () => {
-  const alone: Standing = {
+  const alone: OwnView = {
     own: hello(n1, { founders: new Map([[n1, "i"]]) }),
     map: null,
     founderCount: 3,
     isAlone: true,
   };
   assert.match(
-    whatForbids(alone, [stranger("n2")])?.message ?? "",
+    reasonToStop(alone, [stranger("n2")])?.message ?? "",
     /once started alone. Move the directory aside/,
   );
-  const settled: Standing = { ...alone, own: hello(n1), map: founded };
-  assert.equal(whatForbids(settled, [stranger("n2")]), null, "n2 must stop, not n1");
+  const settled: OwnView = { ...alone, own: hello(n1), map: founded };
+  assert.equal(reasonToStop(settled, [stranger("n2")]), null, "n2 must stop, not n1");
   assert.match(
-    whatForbids(settled, [stranger("n2"), stranger("n3")])?.message ?? "",
+    reasonToStop(settled, [stranger("n2"), stranger("n3")])?.message ?? "",
     /correct --initial-cluster/,
   );
-  assert.match(whatForbids(settled, [stranger("n7")])?.message ?? "", /correct --initial-cluster/);
-  assert.equal(whatForbids({ ...settled, isAlone: false }, [stranger("n7")]), null);
+  assert.match(reasonToStop(settled, [stranger("n7")])?.message ?? "", /correct --initial-cluster/);
+  assert.equal(reasonToStop({ ...settled, isAlone: false }, [stranger("n7")]), null);
 });
 
 /** A cluster of the two processes of n1. */
@@ -139,14 +139,14 @@ const pair = {
 };
 
 test("its own processes do not hide from a node that it was once started alone", async () => {
-  const lookout = new Lookout({
+  const checker = new MembershipChecker({
     ...{ hello: () => hello(n1), map: () => pair, others: new Map([[n2, "n2:1"]]), joins: [] },
     ...{ isConnected: (id) => id === "n1.2", ask: async () => stranger("n2") },
     ...{ split: { bansThisNode: () => false, ownSide: (all) => all } },
     ...{ addresses: { learn: () => {} }, metaLeader: () => n1 },
-    ...{ oldCopy: { places: [], check: () => {} }, clock: () => 0, timers: systemTimers },
+    ...{ oldCopy: { peerAddresses: [], check: () => {} }, clock: () => 0, timers: systemTimers },
   });
-  await assert.rejects(lookout.lookAtStart(), /once started alone.* whole directory/);
+  await assert.rejects(checker.checkAtStart(), /once started alone.* whole directory/);
 });
 
 test("a node that cannot find the meta leader learns its address from a connected peer", async () => {
@@ -158,7 +158,7 @@ test("a node that cannot find the meta leader learns its address from a connecte
     [n2, undefined],
   ] as const) {
     const learned = new Map();
-    const lookout = new Lookout({
+    const checker = new MembershipChecker({
       ...{
         hello: () => hello(n1),
         map: () => founded,
@@ -170,11 +170,11 @@ test("a node that cannot find the meta leader learns its address from a connecte
         address === "n2:new" ? answer : Promise.reject(new Error("refused")),
       split: { bansThisNode: () => false, ownSide: (all) => all },
       addresses: { learn: (all) => all.forEach((address, id) => learned.set(id, address)) },
-      oldCopy: { places: [], check: () => {}, isLate: () => false },
-      homecoming: { consider: async () => {} },
+      oldCopy: { peerAddresses: [], check: () => {}, isLate: () => false },
+      resolver: { consider: async () => {} },
       ...{ clock: () => 0, timers: systemTimers },
     });
-    await lookout.lookAtStart();
+    await checker.checkAtStart();
     assert.equal(learned.get(n3), expected);
   }
 });
@@ -188,6 +188,6 @@ test("a further process keeps its id from new nodes, and its machine if it names
   const newcomer = hello(NodeId("new"), { clusterId: null });
   requests.consider({ hello: newcomer, proposal: null, replaces: null, joins: "unnamed" });
   const own = () => ({ ...further, machine: undefined, peerAddress: "moved:1" });
-  new Announcer({ meta, map: () => pair, own, clock: () => 0 }).check();
+  new MapUpdater({ meta, map: () => pair, own, clock: () => 0 }).check();
   assert.partialDeepStrictEqual(proposed, [{ id: "n2" }, { id: "n1.2", machine: "n1" }]);
 });

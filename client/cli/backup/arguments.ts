@@ -52,6 +52,12 @@ export async function keyOf(input: Input): Promise<BackupKey | null> {
       });
 }
 
+/** Resolves to the keys with which a command reads a target. */
+export async function keysOf(input: Input): Promise<readonly BackupKey[]> {
+  const key = await keyOf(input);
+  return key === null ? [] : [key];
+}
+
 /** Returns a function that writes the command which reads a backup. */
 export function commandFor(verb: "restore" | "verify"): ShowTarget {
   return (target, isEncrypted) => {

@@ -58,7 +58,7 @@ interface Version {
 }
 
 /** The key that is looked for. `namespace` is undefined for a native key. */
-interface Sought {
+interface KeyQuery {
   readonly key: Buffer;
   readonly namespace: string | undefined;
   readonly keys: readonly BackupKey[];
@@ -73,9 +73,9 @@ export async function history(input: Input): Promise<void> {
   const sinceMs = since === undefined ? 0 : parseMoment(since, "--since");
   const key = Buffer.from(keyArgument(input, input.argument(0)));
   const backupKey = await keyOf(input);
-  const sought = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
+  const query = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
   const cluster = input.text("cluster");
-  const archive = await surveyArchive(await openTarget(from, note), { keys: sought.keys, cluster });
+  const archive = await surveyArchive(await openTarget(from, note), { keys: query.keys, cluster });
   if (archive.chains.length === 0) {
     const whose = cluster === undefined ? "" : ` of the cluster ${cluster}`;
     const why = `${from} has no continuous backup${whose}`;
@@ -87,7 +87,7 @@ export async function history(input: Input): Promise<void> {
   const rows: string[][] = [];
   let count = 0;
   const stretches = line.flatMap(({ stretches }) => stretches);
-  const versions = versionsSince(stretches, sought, sinceMs, { problems, warnings });
+  const versions = versionsSince(stretches, query, sinceMs, { problems, warnings });
   for await (const [{ atMs, change, revision, entry }, clusterId] of versions) {
     const at = new Date(atMs).toISOString();
     count += 1;
@@ -120,26 +120,26 @@ export async function history(input: Input): Promise<void> {
 /** Yields the versions with the ids of their clusters, and notes the times that it cannot show. */
 async function* versionsSince(
   all: ChainPart["stretches"],
-  sought: Sought,
+  query: KeyQuery,
   sinceMs: number,
   { problems, warnings }: Record<"problems" | "warnings", string[]>,
 ): AsyncGenerator<readonly [Version, string]> {
-  const textOf = (ms: number): string => new Date(ms).toISOString();
+  const isoTime = (ms: number): string => new Date(ms).toISOString();
   // A stretch after one that reaches the time is later, even if its clock denies that.
   const reaching = all.findIndex(({ untilMs }) => untilMs >= sinceMs);
   const stretches = all.slice(reaching);
   if (reaching === -1 && stretches[0] !== undefined) {
-    warnings.push(`the continuous backup ends at ${textOf(stretches[0].untilMs)}, before --since`);
+    warnings.push(`the continuous backup ends at ${isoTime(stretches[0].untilMs)}, before --since`);
   }
   let exists = false;
   for (const stretch of stretches) {
     const [before, base] = [all[all.indexOf(stretch) - 1], stretch.bases[0]?.manifest];
     if (before && base && (stretch !== stretches[0] || takenAtMs(base) > sinceMs)) {
-      const times = `from ${textOf(before.untilMs)} to ${base.taken_at}`;
+      const times = `from ${isoTime(before.untilMs)} to ${base.taken_at}`;
       warnings.push(`the continuous backup has a gap ${times}, whose changes are not listed`);
     }
     try {
-      for await (const version of versionsIn(stretch, sought, sinceMs, problems)) {
+      for await (const version of versionsIn(stretch, query, sinceMs, problems)) {
         if (exists || version.change !== "absent") {
           yield [version, stretch.end.cluster_id];
         }
@@ -214,13 +214,13 @@ function partOf(survey: ChainSurvey, last: number): ChainPart {
 }
 
 /** Returns the last usable base before a time, or else the first, and its version of the key. */
-async function startOf({ bases }: Stretch, sought: Sought, sinceMs: number) {
+async function startOf({ bases }: Stretch, query: KeyQuery, sinceMs: number) {
   const later = bases.findIndex(({ manifest }) => takenAtMs(manifest) > sinceMs);
   const count = later === -1 ? bases.length : later;
   let failure: unknown;
   for (const base of [...bases.slice(0, count).reverse(), ...bases.slice(count)]) {
     try {
-      return { base, first: await versionInBase(base, sought) };
+      return { base, first: await versionInBase(base, query) };
     } catch (error) {
       if (!(error instanceof BackupError) || error.code === "target") {
         throw error;
@@ -233,17 +233,17 @@ async function startOf({ bases }: Stretch, sought: Sought, sinceMs: number) {
 
 async function* versionsIn(
   stretch: Stretch,
-  sought: Sought,
+  query: KeyQuery,
   sinceMs: number,
   problems: string[],
 ): AsyncGenerator<Version> {
-  const { base, first } = await startOf(stretch, sought, sinceMs);
+  const { base, first } = await startOf(stretch, query, sinceMs);
   if (base !== stretch.bases[0] && takenAtMs(base.manifest) > sinceMs) {
     problems.push(`the bases before ${base.target.name} cannot be read`);
   }
   yield first;
   const range = { ...stretch, first: await firstSegmentAfter(stretch, base.manifest) };
-  const segments = segmentsOf(range, sought.keys);
+  const segments = segmentsOf(range, query.keys);
   const progress = startProgress("Reading segments", segments.last - segments.first + 1);
   // After a damaged segment, the reading goes on with the next one.
   for (let next = segments.first; next <= segments.last; next++) {
@@ -251,14 +251,14 @@ async function* versionsIn(
       for await (const segment of readSegments(segments, numbersOf({ ...segments, first: next }))) {
         const found: ChangeRecord[] = [];
         const { state } = await outlineOf(segment.manifest, segment.records(), (record) => {
-          if (record.type === "change" && sought.key.equals(record.change.key)) {
+          if (record.type === "change" && query.key.equals(record.change.key)) {
             found.push(record);
           }
         });
         const shard =
-          sought.namespace === undefined
+          query.namespace === undefined
             ? 0
-            : state.namespaces.find(({ name }) => name === sought.namespace)?.shard;
+            : state.namespaces.find(({ name }) => name === query.namespace)?.shard;
         const versions = found.filter(({ namespace }) => namespace === shard).flatMap(versionOf);
         yield* versions
           .filter((it) => first.entry === null || it.revision !== first.revision)
@@ -277,14 +277,14 @@ async function* versionsIn(
   }
 }
 
-async function versionInBase(base: Base, { key, namespace, keys }: Sought): Promise<Version> {
+async function versionInBase(base: Base, { key, namespace, keys }: KeyQuery): Promise<Version> {
   let section: string | undefined;
-  const isSought = (record: BackupRecord): boolean =>
+  const isWanted = (record: BackupRecord): boolean =>
     section === namespace && "key" in record && key.equals(record.key);
   for await (const records of batchesOf(await readBackup(base.target, { keys }))) {
     for (const record of records) {
       section = record.type === "namespace" ? record.name : section;
-      if ((record.type === "key" || record.type === "namespace_key") && isSought(record)) {
+      if ((record.type === "key" || record.type === "namespace_key") && isWanted(record)) {
         const entry = entryOf(record, null);
         return {
           atMs: takenAtMs(base.manifest),

@@ -34,48 +34,48 @@ export interface Fact {
   /** The cluster is in one of these states. */
   readonly states: readonly ServingState[];
   /** Reads a further fact. Resolves to what contradicts it, or to null. */
-  readonly objection?: () => Promise<string | null>;
+  readonly contradiction?: () => Promise<string | null>;
 }
 
 /** The message of a command that has done its work, and the facts that make it true. */
 export interface FinalReport {
   readonly document: object;
   readonly sentence: string;
-  readonly claims: readonly [Fact, ...Fact[]];
+  readonly facts: readonly [Fact, ...Fact[]];
 }
 
 /** The looks at a node that may not have applied the last change yet. */
-const looks = { count: 10, pauseMs: 100 };
+const polls = { count: 10, pauseMs: 100 };
 
 /** Reports an outcome. Throws unless its claims hold. */
 export async function conclude(input: Input, outcome: FinalReport): Promise<void> {
-  for (const claim of outcome.claims) {
-    await confirm(claim);
+  for (const fact of outcome.facts) {
+    await confirm(fact);
   }
   report(input, outcome.document, outcome.sentence);
 }
 
 /** Throws unless a claim holds. */
-export async function confirm(claim: Fact): Promise<void> {
-  const objection = await objectionTo(claim).catch((error: unknown) => {
+export async function confirm(fact: Fact): Promise<void> {
+  const contradiction = await contradictionOf(fact).catch((error: unknown) => {
     throw advised(error, "The command has made its requests, but could not read their result.");
   });
-  if (objection !== null) {
+  if (contradiction !== null) {
     const advice = "Check the addresses, and see `flotilla status`.";
-    throw new Exit(exitCodes.error, `${objection}. ${advice}`);
+    throw new Exit(exitCodes.error, `${contradiction}. ${advice}`);
   }
 }
 
-async function objectionTo({ caller, states, objection }: Fact): Promise<string | null> {
-  for (let left = looks.count; ; left--) {
+async function contradictionOf({ caller, states, contradiction }: Fact): Promise<string | null> {
+  for (let left = polls.count; ; left--) {
     const { state, isCertain } = await readState(caller);
     if (states.includes(state)) {
-      return (await objection?.()) ?? null;
+      return (await contradiction?.()) ?? null;
     }
     if (isCertain || left === 0) {
       return `the cluster ${caller.clusterId} ${stateTexts[state]}`;
     }
-    await sleep(looks.pauseMs, caller.closing);
+    await sleep(polls.pauseMs, caller.closing);
   }
 }
 

@@ -6,7 +6,7 @@ import { blockOf, RecordWriter } from "../../../storage/backup/records/records.t
 import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
-import { Divider, post } from "./requests.ts";
+import { SplittingSender, post } from "./requests.ts";
 
 /** Limits of one request. A single key may exceed the size. */
 const requestBytesMax = 256 * 1024;
@@ -15,7 +15,7 @@ const requestRecordsMax = 1000;
 /** Sends the leases and keys of one namespace, in their order and one request at a time. */
 export class NamespaceSender {
   readonly #caller: Caller;
-  readonly #divider: Divider;
+  readonly #sender: SplittingSender;
   readonly #head: NamespaceHead;
   readonly #run: string | undefined;
   readonly #writer = new RecordWriter();
@@ -29,7 +29,7 @@ export class NamespaceSender {
   /** `run` names the restore of a whole cluster to which the namespace belongs. */
   constructor(caller: Caller, head: NamespaceHead, run?: string) {
     this.#caller = caller;
-    this.#divider = new Divider(caller);
+    this.#sender = new SplittingSender(caller);
     this.#head = head;
     this.#run = run;
   }
@@ -87,7 +87,7 @@ export class NamespaceSender {
     if (this.#records > 0) {
       this.#records = 0;
       const body = Buffer.concat([blockOf(this.#head), this.#writer.take()]);
-      await this.#divider.post(this.#pathOf("load"), body);
+      await this.#sender.post(this.#pathOf("load"), body);
     }
   }
 

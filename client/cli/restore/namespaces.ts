@@ -17,7 +17,7 @@ import type { FinalReport } from "./conclusion.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
-import { explainingInterruption, sameCommand } from "./unfinished.ts";
+import { explainingInterruption, sameCommand } from "./interruptions.ts";
 
 /** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
 export async function sendNamespaces(
@@ -74,16 +74,17 @@ export async function restoreNamespace(
   }
   await noteKeptSettings(caller, { ...head, name });
   const facts = { backup_id: id, taken_at: takenAt, namespace: name, keys: head.keys };
-  const objection = async () => (isDryRun ? null : objectionToLoad(caller, name, sender.shard));
+  const contradiction = async () =>
+    isDryRun ? null : contradictionOfLoad(caller, name, sender.shard);
   return {
     document: { ...facts, revision, dry_run: isDryRun },
     sentence: `${isDryRun ? "Would restore" : "Restored"} the namespace ${name}, with ${counted(head.keys, "key")} as of ${takenAt}.`,
-    claims: [{ caller, states: ["open"], objection }],
+    facts: [{ caller, states: ["open"], contradiction }],
   };
 }
 
 /** Resolves to null if the namespace is open in the shard that the command has loaded. */
-async function objectionToLoad(caller: Caller, name: string, shard: number | undefined) {
+async function contradictionOfLoad(caller: Caller, name: string, shard: number | undefined) {
   const found = (await new NamespaceAdmin(caller).list()).find((it) => it.name === name);
   if (found === undefined || found.shard !== shard) {
     return `the cluster lacks the namespace ${name} that this command has loaded`;

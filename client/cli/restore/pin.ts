@@ -5,7 +5,7 @@ import { now, sleep } from "../../base/time.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { exitCodes, refusal } from "../base/failure.ts";
 
-const lookMs = 200;
+const pollMs = 200;
 
 /**
  * Binds a caller to the cluster that its addresses lead to now. Nodes of any other cluster then
@@ -22,7 +22,7 @@ export async function pin(caller: Caller): Promise<ClusterBody> {
       const text = "the node has not joined a cluster yet; see `flotilla status`";
       throw refusal(text, exitCodes.unavailable);
     }
-    await sleep(lookMs, caller.closing);
+    await sleep(pollMs, caller.closing);
     cluster = await readCluster(caller);
   }
   caller.clusterId = cluster.cluster_id;

@@ -22,12 +22,12 @@ import { momentText, parseMoment } from "../backup/moment.ts";
 import { Exit, exitCodes, refusal } from "../base/failure.ts";
 import { note } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
-import { restoreSignals } from "./unfinished.ts";
+import { restoreSignals } from "./interruptions.ts";
 import { asExit } from "../backup/arguments.ts";
 
 /** A moment of this age may still be on its way to the target. The command waits so long for it. */
 const recentMs = 30_000;
-const lookMs = 1000;
+const pollMs = 1000;
 
 /** Returns the point that the text of `--at` names, and says what it has understood. */
 export async function awaitPoint(
@@ -40,7 +40,7 @@ export async function awaitPoint(
   if ((await listFolder(target)) === null) {
     throw new Exit(exitCodes.notFound, await explainNoFolder(target));
   }
-  for (let looks = 0; ; looks++) {
+  for (let polls = 0; ; polls++) {
     const archive = await surveyFor(target, wanted, choice, { keys });
     try {
       const point = await findPoint(archive, wanted, choice, { keys, showTime: momentText });
@@ -49,15 +49,15 @@ export async function awaitPoint(
       return point;
     } catch (error) {
       const ageMs = typeof wanted === "number" ? Date.now() - wanted : Infinity;
-      const isRecent = ageMs <= recentMs && ageMs >= -lookMs && looks * lookMs <= recentMs;
+      const isRecent = ageMs <= recentMs && ageMs >= -pollMs && polls * pollMs <= recentMs;
       if (!(error instanceof ArchiveRefusal && error.kind === "early" && isRecent)) {
         throw asExit(error);
       }
     }
-    if (looks === 0) {
+    if (polls === 0) {
       note("Waiting for the next segment of the continuous backup.");
     }
-    await new Promise<void>((resolve) => after(lookMs, resolve));
+    await new Promise<void>((resolve) => after(pollMs, resolve));
   }
 }
 

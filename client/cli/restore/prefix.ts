@@ -13,18 +13,18 @@ import type { Input } from "../base/input.ts";
 import { formatOf, print } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import type { FinalReport } from "./conclusion.ts";
-import { Difference } from "./exact.ts";
+import { PrefixDifference } from "./prefix-difference.ts";
 import { hashesOf, type LostParts } from "./lost-keys.ts";
 import { post } from "./requests.ts";
-import { type Counts, recordsOf, send } from "./sender.ts";
-import { explainingInterruption, sameCommand } from "./unfinished.ts";
+import { type KeyCounts, recordsOf, send } from "./sender.ts";
+import { explainingInterruption, sameCommand } from "./interruptions.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 /** The choices of `--on-conflict`. */
 export const conflictActions = ["fail", "skip", "overwrite"] as const;
 
 /** The keys that a restore brings back, and what happens to keys that have changed. */
-export interface Selection {
+export interface KeySelection {
   readonly prefix: string;
   /** Unless it is null, only these keys with the prefix return. */
   readonly lost: LostParts | null;
@@ -38,7 +38,7 @@ export async function restorePrefix(
   input: Input,
   { caller, client }: Connection,
   backup: Backup,
-  { prefix, lost, onConflict }: Selection,
+  { prefix, lost, onConflict }: KeySelection,
 ): Promise<FinalReport> {
   const { backup_id: id, taken_at: takenAt } = backup.manifest;
   const arcs = lost && (await hashesOf(caller, lost));
@@ -53,14 +53,14 @@ export async function restorePrefix(
     const which = lost === null ? `that begins with "${prefix}"` : "that these options choose";
     throw new Exit(exitCodes.notFound, `the backup has no key ${which}`);
   }
-  let counts: Counts | null = null;
+  let counts: KeyCounts | null = null;
   if (isDryRun || onConflict === "fail") {
     const path = route({ dry_run: true });
     counts = await send(caller, backup, { title: "Compared", path, isWanted });
     refuseConflicts(counts, onConflict, "Nothing was changed.");
     if (onConflict === "overwrite") {
       // The nodes compare only the contents, but an overwrite also restores times to live.
-      const difference = new Difference(client, backup, prefix, isChosen);
+      const difference = new PrefixDifference(client, backup, prefix, isChosen);
       await difference.read();
       const { returning, changing, unchanged } = await difference.preview(probeOf(caller, id));
       const written = returning.count + changing.count;
@@ -79,7 +79,7 @@ export async function restorePrefix(
   return {
     document: { backup_id: id, taken_at: takenAt, ...counts, dry_run: isDryRun },
     sentence: `${isDryRun ? "Would restore" : "Restored"} ${counted(written, "key")} as of ${takenAt}; ${unchanged} unchanged, ${skipped} skipped.`,
-    claims: [{ caller, states: ["open"] }],
+    facts: [{ caller, states: ["open"] }],
   };
 }
 
@@ -101,7 +101,7 @@ export async function restoreExactly(
       `${why}. \`flotilla del --prefix\` deletes the present ones.`,
     );
   }
-  const difference = new Difference(client, backup, prefix);
+  const difference = new PrefixDifference(client, backup, prefix);
   await difference.read();
   if (facts.dry_run) {
     const { returning, changing, going, unchanged } = await difference.preview(probeOf(caller, id));
@@ -115,7 +115,7 @@ export async function restoreExactly(
     lines.forEach((line) => formatOf(input) !== "json" && print(line));
     const sentence = `As of ${takenAt}, ${counted(returning.count, "key")} would return, ${changing.count} would change and ${going.count} would go; ${unchanged} unchanged.`;
     const document = { ...facts, ...counts, returning_keys: returning.count, ...samples };
-    return { document, sentence, claims: [{ caller, states: ["open"] }] };
+    return { document, sentence, facts: [{ caller, states: ["open"] }] };
   }
   const path = pathWith(`${paths.restores}/prefix`, {
     backup_id: id,
@@ -131,7 +131,7 @@ export async function restoreExactly(
   return {
     document: { ...facts, ...counts, conflicting_keys: kept, deleted_keys: deleted },
     sentence: `Restored ${counted(counts.written_keys, "key")} as of ${takenAt}, and deleted ${deleted}; ${counts.unchanged_keys} unchanged.${others}`,
-    claims: [{ caller, states: ["open"] }],
+    facts: [{ caller, states: ["open"] }],
   };
 }
 
@@ -163,7 +163,11 @@ async function countOf(backup: Backup, isWanted: (record: BackupRecord) => boole
   return count;
 }
 
-function refuseConflicts(counts: Counts, onConflict: Selection["onConflict"], state: string): void {
+function refuseConflicts(
+  counts: KeyCounts,
+  onConflict: KeySelection["onConflict"],
+  state: string,
+): void {
   if (onConflict === "fail" && counts.conflicting_keys > 0) {
     const found = `the cluster has other values for ${counted(counts.conflicting_keys, "key")}`;
     const missing = `and lacked ${counts.written_keys}`;

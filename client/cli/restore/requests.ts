@@ -72,7 +72,7 @@ export async function checkRequestSize(caller: Caller, bytes: number): Promise<v
 }
 
 /** Sends records, and divides the bodies that are too large for a proxy. */
-export class Divider {
+export class SplittingSender {
   readonly #caller: Caller;
   /** Half the size of the smallest body that was refused. */
   #bytesMax = Infinity;
@@ -129,7 +129,7 @@ export function latin1Of(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("latin1");
 }
 
-/** Finds the size of the largest request that a `Divider` cannot divide. */
+/** Finds the size of the largest request that a `SplittingSender` cannot divide. */
 export class LargestRequest {
   #record: BackupRecord | null = null;
   #contentBytes = 0;

@@ -7,7 +7,7 @@ import type { Backup } from "../../../storage/backup/read.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
-import { commandFor, openBackup, targetOf } from "../backup/arguments.ts";
+import { commandFor, openBackup, keysOf, targetOf } from "../backup/arguments.ts";
 import { readBackups } from "../backup/history.ts";
 import { exitCodes, refusal } from "../base/failure.ts";
 import { type Input, UsageError } from "../base/input.ts";
@@ -18,10 +18,9 @@ import { lostKeysOf } from "./lost-keys.ts";
 import { restoreNamespace } from "./namespaces.ts";
 import { pin } from "./pin.ts";
 import { awaitPoint, withPoint } from "./point.ts";
-import { conflictActions, restoreExactly, restorePrefix, type Selection } from "./prefix.ts";
+import { conflictActions, restoreExactly, restorePrefix, type KeySelection } from "./prefix.ts";
 import { post } from "./requests.ts";
-import { follow, keysOf } from "./standby.ts";
-import { explainingEnd } from "./unfinished.ts";
+import { explainingSignal } from "./interruptions.ts";
 import { restoreWhole } from "./whole.ts";
 
 /** The feature level from which a cluster has the routes for a restore. */
@@ -39,7 +38,8 @@ const nativeOptions = [
   "skipSizeCheck",
   "allowEmpty",
 ];
-const singleOptions = [...nativeOptions, "namespace", "as", "dryRun", "at", "minRevision"];
+/** The options of a restore that runs once, unlike `--follow`. */
+export const singleOptions = [...nativeOptions, "namespace", "as", "dryRun", "at", "minRevision"];
 const otherOptions = [...singleOptions, "keyFile", "cluster", "follow"];
 
 /** Restores a backup into an empty cluster, or some keys or a namespace into any cluster. */
@@ -57,17 +57,6 @@ export async function restore(input: Input, connection: Connection): Promise<voi
   }
   if (input.args[0] === undefined) {
     throw new UsageError("name the target that has the backup");
-  }
-  if (input.has("follow")) {
-    input.refuse(
-      ["keepTokens", "recoverAdministrator", "minRevision"],
-      "belongs to `flotilla promote`",
-    );
-    input.refuse(
-      singleOptions.filter((name) => name !== "skipSizeCheck"),
-      "does not apply to --follow",
-    );
-    return follow(input, caller);
   }
   const namespace = input.text("namespace");
   if (namespace === undefined) {
@@ -146,7 +135,7 @@ async function checkRelease(caller: Caller): Promise<ClusterBody> {
   return cluster;
 }
 
-function selectionOf(input: Input): Selection | null {
+function selectionOf(input: Input): KeySelection | null {
   const lost = lostKeysOf(input);
   const prefix = input.text("prefix") ?? (lost === null ? undefined : "");
   const action = input.text("onConflict") ?? (lost === null ? undefined : "skip");
@@ -178,7 +167,7 @@ function selectionOf(input: Input): Selection | null {
 /** Deletes what an interrupted restore has stored, and opens the cluster to clients. */
 async function abandonRestore(caller: Caller): Promise<FinalReport> {
   const path = `${paths.restores}/abandon`;
-  await explainingEnd("Run the command again.", async () => {
+  await explainingSignal("Run the command again.", async () => {
     while ((await post(caller, path, new Uint8Array(0)))["complete"] === false) {
       // Each request deletes keys for a few seconds.
     }
@@ -186,7 +175,7 @@ async function abandonRestore(caller: Caller): Promise<FinalReport> {
   return {
     document: { complete: true },
     sentence: "The restore is abandoned. None of its keys is left.",
-    claims: [{ caller, states: ["open", "closed", "switched"] }],
+    facts: [{ caller, states: ["open", "closed", "switched"] }],
   };
 }
 

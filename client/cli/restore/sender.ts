@@ -10,10 +10,10 @@ import {
 import type { Caller } from "../../connection/caller.ts";
 import type { Document } from "../../connection/http/wire.ts";
 import { startProgress } from "../base/progress.ts";
-import { Divider, latin1Of, post } from "./requests.ts";
+import { SplittingSender, latin1Of, post } from "./requests.ts";
 
 /** The fate of the keys that were sent, with the names that the nodes use. */
-export interface Counts {
+export interface KeyCounts {
   written_keys: number;
   unchanged_keys: number;
   conflicting_keys: number;
@@ -51,7 +51,7 @@ export async function* recordsOf(
 }
 
 /** Sends the wanted records of a backup. No request is in flight when it resolves or rejects. */
-export function send(caller: Caller, backup: Backup, pass: BackupPass): Promise<Counts> {
+export function send(caller: Caller, backup: Backup, pass: BackupPass): Promise<KeyCounts> {
   return sendRecords(caller, recordsOf(backup, pass.title), pass);
 }
 
@@ -60,13 +60,13 @@ export async function sendRecords(
   caller: Caller,
   records: AsyncIterable<readonly BackupRecord[]>,
   pass: Omit<BackupPass, "title">,
-): Promise<Counts> {
+): Promise<KeyCounts> {
   const counts = { written_keys: 0, unchanged_keys: 0, conflicting_keys: 0, ungrouped_keys: 0 };
-  const divider = new Divider(caller);
+  const sender = new SplittingSender(caller);
   const inFlight = new Set<Promise<unknown>>();
   const failures: unknown[] = [];
   const add = (answer: Document): void => {
-    for (const name of Object.keys(counts) as (keyof Counts)[]) {
+    for (const name of Object.keys(counts) as (keyof KeyCounts)[]) {
       counts[name] += Number(answer[name]);
     }
   };
@@ -77,7 +77,7 @@ export async function sendRecords(
   };
   const requests: Requests = {
     start: async (body) => {
-      const request: Promise<unknown> = divider
+      const request: Promise<unknown> = sender
         .post(pass.path, body)
         .then(
           (answers) => answers.forEach(add),

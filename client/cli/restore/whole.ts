@@ -23,15 +23,15 @@ import { NamespaceSender } from "./namespace-sender.ts";
 import { noteReplacedSettings } from "./namespace-settings.ts";
 import { sendNamespaces } from "./namespaces.ts";
 import { checkRequestSize, LargestRequest, post } from "./requests.ts";
-import { Room } from "./room.ts";
+import { DiskEstimate } from "./disk-estimate.ts";
 import { recordsOf, send } from "./sender.ts";
-import { explainingInterruption, sameCommand } from "./unfinished.ts";
+import { explainingInterruption, sameCommand } from "./interruptions.ts";
 import { noteUngrouped } from "./ungrouped.ts";
 
 const dataTypes: ReadonlySet<string> = new Set(["group", "key", "upload", "chunk", "answer"]);
 
 /** A restore that has closed the cluster. */
-interface Begun {
+interface BegunRestore {
   readonly run: string;
   /** The records that the last request needs. */
   readonly outline: Uint8Array;
@@ -54,7 +54,7 @@ export async function restoreWhole(
     return {
       document: facts,
       sentence: `The backup ${id} can be restored, with ${what}.`,
-      claims: [{ caller, states: ["open", "switched", "restoring", "standby"] }],
+      facts: [{ caller, states: ["open", "switched", "restoring", "standby"] }],
     };
   }
   const document = await withAdvice(sameCommand(input, backup), async () => {
@@ -66,13 +66,13 @@ export async function restoreWhole(
   return {
     document,
     sentence: `Restored the backup ${id}, with ${what}.`,
-    claims: [{ caller, states: ["open", "protected"] }],
+    facts: [{ caller, states: ["open", "protected"] }],
   };
 }
 
 /** Checks a backup and the cluster, and closes the cluster unless this is a dry run. */
-async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<Begun> {
-  const { outline, needs, heads, diskBytes } = await survey(backup);
+async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise<BegunRestore> {
+  const { outline, needs, heads, diskBytes } = await inspectBackup(backup);
   const { largest, times } = needs;
   await checkRequestSize(caller, needs.request.bytes);
   const run = randomName();
@@ -111,7 +111,7 @@ async function loadWhole(caller: Caller, backup: Backup, run: string): Promise<n
 export async function finishWhole(
   input: Input,
   caller: Caller,
-  { run, outline }: Omit<Begun, "needsRecords">,
+  { run, outline }: Omit<BegunRestore, "needsRecords">,
 ): Promise<{ token?: string }> {
   const token = input.has("recoverAdministrator") ? newToken() : null;
   if (token !== null) {
@@ -157,10 +157,10 @@ export function restoreQueryOf(input: Input, run: string, token: string | null) 
 }
 
 /** Checks every byte of a backup. Returns what the cluster must know before it takes records. */
-async function survey(backup: Backup) {
+async function inspectBackup(backup: Backup) {
   const outline: BackupRecord[] = [];
   const needs = new RestoreNeeds();
-  const room = new Room();
+  const room = new DiskEstimate();
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
       needs.add(record);

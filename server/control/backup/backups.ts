@@ -21,7 +21,7 @@ import { formOf, type PeerCall } from "../../routing/peer-calls.ts";
 import { CutReader } from "./cut-reader.ts";
 import { type Cut, type CutOptions, makeCut } from "./cut.ts";
 import { backupFailed, chunksLost, isChunkLoss, Unreadable } from "./failures.ts";
-import { Holder } from "./holder.ts";
+import { ShardHolder } from "./shard-holder.ts";
 import { answerField, type BackupAnswer, type BackupRequest, requestField } from "./protocol.ts";
 import { Ring } from "../../../cluster/sharding/ring.ts";
 
@@ -43,7 +43,7 @@ interface Run {
 
 /** Takes backups of the cluster, and takes part in the backups of other nodes. */
 export class Backups implements BackupSource {
-  readonly holder: Holder;
+  readonly holder: ShardHolder;
   readonly #core: NodeCore;
   readonly #options: NodeEnv & CutOptions;
   #run: Run | null = null;
@@ -63,7 +63,12 @@ export class Backups implements BackupSource {
       lossOf: (shard) => (majorities.lacksMajority(shard) ? lossOf(shard, majorities) : null),
     };
     const onPause = (ms: number): void => env.work?.onBackupPause(ms);
-    this.holder = new Holder({ ...env, multiRaft: replicas.multiRaft, isDiskExhausted, onPause });
+    this.holder = new ShardHolder({
+      ...env,
+      multiRaft: replicas.multiRaft,
+      isDiskExhausted,
+      onPause,
+    });
     core.peers.serve(backupCall, (request, from) => this.holder.answer(from, request));
   }
 

@@ -1,7 +1,7 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { RecordBlock } from "../../../storage/backup/shards/shard-records.ts";
 import { pause, type Timer } from "../../base/runtime/timers.ts";
-import { closeCut, type Cut, type CutOptions, setbackOf } from "./cut.ts";
+import { closeCut, type Cut, type CutOptions, failureOf } from "./cut.ts";
 import { chunksLost, errorOf, isChunkLoss, Unreadable } from "./failures.ts";
 import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./protocol.ts";
 import { noRecords } from "../../../storage/backup/records/counts.ts";
@@ -13,8 +13,8 @@ import { chunksOf } from "../../../storage/commands/manifest.ts";
 const keepMs = leaseMs / 6;
 /** Time limit of one request for a block, and the time for which it is repeated. */
 const pullMs = 5000;
-const patienceMs = 15_000;
-const restMs = 200;
+const giveUpMs = 15_000;
+const retryPauseMs = 200;
 /** Number of chunks of a large value that are read ahead. */
 const chunksAhead = 4;
 
@@ -59,13 +59,14 @@ export class CutReader {
     for await (const whole of this.#pull()) {
       const block: RecordBlock = isLeftOut ? withoutFirstKey(whole) : whole;
       const { bytes, counts, upload } = block;
-      const flaw = upload !== null && expectsDamage ? await this.#flawOf(upload, shardOf) : null;
-      isLeftOut = flaw !== null;
+      const defect =
+        upload !== null && expectsDamage ? await this.#defectOf(upload, shardOf) : null;
+      isLeftOut = defect !== null;
       if (upload !== null && isLeftOut) {
         const before = bytes.subarray(0, -blockOf({ type: "upload", ...upload }).length);
         const key = Buffer.from(upload.key).toString();
         yield* before.length > 0 ? [{ bytes: before, counts, upload: null }] : [];
-        if (flaw === "incomplete") {
+        if (defect === "incomplete") {
           this.incomplete.push(key);
         } else {
           const loss = `the large value ${JSON.stringify(key)}`;
@@ -103,7 +104,7 @@ export class CutReader {
     }
   }
 
-  async #flawOf(
+  async #defectOf(
     upload: NonNullable<RecordBlock["upload"]>,
     shardOf: (chunkKey: Uint8Array) => ShardId,
   ): Promise<"damaged" | "incomplete" | null> {
@@ -156,7 +157,7 @@ export class CutReader {
   async #ask<Type extends BackupAnswer["type"]>(node: NodeId, request: BackupRequest, type: Type) {
     const { ask, clock, timers } = this.#options;
     const { signal } = this.#ending;
-    for (const deadlineMs = clock() + patienceMs; ; await pause(timers, restMs)) {
+    for (const deadlineMs = clock() + giveUpMs; ; await pause(timers, retryPauseMs)) {
       signal.throwIfAborted();
       const answer = await ask(node, request, pullMs);
       signal.throwIfAborted();
@@ -164,7 +165,7 @@ export class CutReader {
         return answer as Extract<BackupAnswer, { type: Type }>;
       }
       if (answer !== null || clock() >= deadlineMs) {
-        throw errorOf(setbackOf(node, answer));
+        throw errorOf(failureOf(node, answer));
       }
     }
   }
@@ -174,8 +175,8 @@ export class CutReader {
     this.#timer = timers.after(keepMs, () => this.#keep());
     for (const node of new Set(this.#needed.values())) {
       void ask(node, { type: "keep", id: this.#cut.id }, travelMs).then((answer) => {
-        if (answer?.type === "miss" && [...this.#needed.values()].includes(node)) {
-          this.#ending.abort(errorOf(setbackOf(node, answer)));
+        if (answer?.type === "refused" && [...this.#needed.values()].includes(node)) {
+          this.#ending.abort(errorOf(failureOf(node, answer)));
         }
       });
     }

@@ -5,7 +5,7 @@ import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
 import type { Decision } from "../../../storage/transactions/rows.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
-import { errorOf, type Setback } from "./failures.ts";
+import { errorOf, type CutFailure } from "./failures.ts";
 import {
   type BackupAnswer,
   type BackupRequest,
@@ -53,9 +53,9 @@ export interface Cut {
 const holdsMs = [80, 80, 80, 80, 80, 80, 80, 80, 160, 320, 640] as const;
 const holdMsMax = 1000;
 /** Time after which no further attempt begins. */
-const patienceMs = 20_000;
+const giveUpMs = 20_000;
 /** Minimum time between two attempts, so that the held writes are done before the next pause. */
-const restMs = 200;
+const retryPauseMs = 200;
 
 /**
  * Makes a cut of all shards. The caller must pass it to `closeCut`. Throws a ServiceError if no
@@ -68,7 +68,7 @@ export async function makeCut(
   signal: AbortSignal,
 ): Promise<Cut> {
   const { clock, lossOf, random, timers } = options;
-  const deadlineMs = clock() + patienceMs;
+  const deadlineMs = clock() + giveUpMs;
   for (let attempt = 0, lates = 0; ; attempt++) {
     signal.throwIfAborted();
     const map = newestMap();
@@ -87,7 +87,7 @@ export async function makeCut(
       throw errorOf(result);
     }
     lates += result.reason === "late" ? 1 : 0;
-    await pause(timers, Math.max(restMs, holdMs) * (1 + random()));
+    await pause(timers, Math.max(retryPauseMs, holdMs) * (1 + random()));
   }
 }
 
@@ -99,8 +99,8 @@ export function closeCut({ ask }: CutOptions, { id, holders }: Pick<Cut, "id" | 
 }
 
 /** Returns the setback that an unexpected answer of a node means. */
-export function setbackOf(node: NodeId, answer: BackupAnswer | null): Setback {
-  return answer?.type === "miss" ? { ...answer, node } : { reason: "silent", node, shard: null };
+export function failureOf(node: NodeId, answer: BackupAnswer | null): CutFailure {
+  return answer?.type === "refused" ? { ...answer, node } : { reason: "silent", node, shard: null };
 }
 
 /** A retired shard has no keys, but it may have decided transactions. */
@@ -115,7 +115,7 @@ async function tryCut(
   id: string,
   map: ClusterMap,
   holdMs: number,
-): Promise<Cut | Setback> {
+): Promise<Cut | CutFailure> {
   const { ask, leaderOf, wallClock } = options;
   const shards = shardsOf(map);
   const namespaces = openNamespacesOf(map);
@@ -132,43 +132,43 @@ async function tryCut(
   const cuts: ShardCut[] = [];
   const homes = new Set<ShardId>();
   const decisions: Decision[] = [];
-  const hold = async (node: NodeId): Promise<Setback | null> => {
+  const hold = async (node: NodeId): Promise<CutFailure | null> => {
     const led = shards.filter((shard) => holders.get(shard) === node);
     const request = { type: "hold", id, shards: led, holdMs, namespaces } as const;
     const answer = await ask(node, request, holdMs + travelMs);
     if (answer?.type !== "held") {
-      return setbackOf(node, answer);
+      return failureOf(node, answer);
     }
     cuts.push(...answer.cuts);
     answer.homes.forEach((home) => homes.add(home));
     const shard = led.find((each, at) => answer.lastMoves[at] !== lastMoves.get(each));
     return shard === undefined ? null : { reason: "moving", node, shard };
   };
-  const confirm = async (node: NodeId): Promise<Setback | null> => {
+  const confirm = async (node: NodeId): Promise<CutFailure | null> => {
     const answer = await ask(node, { type: "confirm", id }, confirmMs + travelMs);
-    return answer?.type === "ok" ? null : setbackOf(node, answer);
+    return answer?.type === "ok" ? null : failureOf(node, answer);
   };
-  const collect = async ([shard, node]: readonly [ShardId, NodeId]): Promise<Setback | null> => {
+  const collect = async ([shard, node]: readonly [ShardId, NodeId]): Promise<CutFailure | null> => {
     const answer = await ask(node, { type: "decisions", id, shard }, travelMs);
     decisions.push(...(answer?.type === "decided" ? answer.decisions : []));
-    return answer?.type === "decided" ? null : setbackOf(node, answer);
+    return answer?.type === "decided" ? null : failureOf(node, answer);
   };
-  const unheld = await firstSetback(nodes.map(hold));
+  const unheld = await firstFailure(nodes.map(hold));
   // This is the moment: every state is frozen, and none is confirmed yet.
   const takenAtMs = Math.floor(wallClock());
-  const setback =
+  const failure =
     unheld ??
-    (await firstSetback(nodes.map(confirm))) ??
-    (await firstSetback([...holders].filter(([shard]) => homes.has(shard)).map(collect)));
-  if (setback !== null) {
+    (await firstFailure(nodes.map(confirm))) ??
+    (await firstFailure([...holders].filter(([shard]) => homes.has(shard)).map(collect)));
+  if (failure !== null) {
     closeCut(options, { id, holders });
-    return setback;
+    return failure;
   }
   return { id, takenAtMs, map, shards: cuts.sort((a, b) => a.shard - b.shard), holders, decisions };
 }
 
 /** Resolves to the first setback at once, or to null when all steps have succeeded. */
-function firstSetback(steps: readonly Promise<Setback | null>[]): Promise<Setback | null> {
+function firstFailure(steps: readonly Promise<CutFailure | null>[]): Promise<CutFailure | null> {
   const all = Promise.all(steps).then((results) => results.find((each) => each !== null) ?? null);
   return Promise.race([all, ...steps.map(async (step) => (await step) ?? all)]);
 }

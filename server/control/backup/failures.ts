@@ -1,14 +1,14 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { restoreIncomplete } from "../../base/api/restores.ts";
-import type { Miss } from "./protocol.ts";
+import type { HolderRefusal } from "./protocol.ts";
 
 /**
  * Why a step of a backup has failed: a holder's answer, `silent` if there was none, or `moving` if
  * the arcs of a shard differ from those in the map.
  */
-export interface Setback {
-  readonly reason: Miss["reason"] | "silent" | "moving";
+export interface CutFailure {
+  readonly reason: HolderRefusal["reason"] | "silent" | "moving";
   /** Null if the shard has no known leader. */
   readonly node: NodeId | null;
   readonly shard: ShardId | null;
@@ -44,7 +44,7 @@ export function isChunkLoss(error: unknown): boolean {
 }
 
 /** Returns the error of a backup that has given up after this setback. */
-export function errorOf({ reason, node, shard }: Setback): ServiceError {
+export function errorOf({ reason, node, shard }: CutFailure): ServiceError {
   const options = { retryAfterMs, ...(shard === null ? {} : { shard }) };
   const failed = (detail: string) => new ServiceError("backup_failed", detail, options);
   switch (reason) {

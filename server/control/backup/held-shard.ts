@@ -18,7 +18,12 @@ import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
 import type { Decision } from "../../../storage/transactions/rows.ts";
-import { type Miss, miss, type IncludedNamespace, openNamespacesOf } from "./protocol.ts";
+import {
+  type HolderRefusal,
+  refused,
+  type IncludedNamespace,
+  openNamespacesOf,
+} from "./protocol.ts";
 
 /** The part of one shard in a cut, on the shard's leader. README.md has the steps. */
 export class HeldShard {
@@ -49,7 +54,7 @@ export class HeldShard {
   }
 
   /** Waits until the entries in the log are applied, and freezes the state. */
-  async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | Miss> {
+  async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | HolderRefusal> {
     const { raft, proposals } = this.#replica;
     this.#replica.catchUp();
     if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#standsStill) {
@@ -58,19 +63,19 @@ export class HeldShard {
     this.#replica.flush();
     const { machine, halt } = this.#replica;
     if (!this.#isHeld) {
-      return miss("late", this.shard);
+      return refused("late", this.shard);
     }
     if (!this.#leads) {
-      return miss("not_leader", this.shard);
+      return refused("not_leader", this.shard);
     }
     if (isClosed(this.#replica)) {
-      return miss("restoring");
+      return refused("restoring");
     }
     if (
       machine instanceof MetaStateMachine &&
       !isDeepStrictEqual(namespaces, openNamespacesOf(machine.map))
     ) {
-      return miss("other_namespaces");
+      return refused("other_namespaces");
     }
     const { appliedIndex, revision, digest } = machine;
     const cut = { shard: this.shard, appliedIndex, revision, digest };
@@ -103,7 +108,7 @@ export class HeldShard {
    * is so if the log has no later entry now, and a quorum then confirms that no other node has led
    * the shard. So commands need not wait for the quorum.
    */
-  async confirm(): Promise<Miss | null> {
+  async confirm(): Promise<HolderRefusal | null> {
     if (
       this.#standsStill &&
       this.#replica.machine.appliedIndex === this.#frozen?.cut.appliedIndex
@@ -111,14 +116,14 @@ export class HeldShard {
       return null;
     }
     if (this.#replica.raft.lastIndex !== this.#frozen?.cut.appliedIndex) {
-      return miss(this.#leads ? "late" : "not_leader", this.shard);
+      return refused(this.#leads ? "late" : "not_leader", this.shard);
     }
     const isRead = await new Promise<boolean>((resolve) => {
       if (this.#multiRaft.read(this.shard, (outcome) => resolve(outcome === "ready")) !== null) {
         resolve(false);
       }
     });
-    return isRead && this.#leads ? null : miss("not_leader", this.shard);
+    return isRead && this.#leads ? null : refused("not_leader", this.shard);
   }
 
   /**

@@ -66,7 +66,7 @@ export type BackupRequest = { readonly id: string } & (
  * - `forgotten`: the holder has no frozen states for this attempt, for example after a restart.
  * - `other_namespaces`: the meta shard has other namespaces than the coordinator knows.
  */
-const missReasons = [
+const refusalReasons = [
   "not_leader",
   "late",
   "busy",
@@ -78,9 +78,9 @@ const missReasons = [
 ] as const;
 
 /** The answer of a holder that cannot do what was asked. */
-export interface Miss {
-  readonly type: "miss";
-  readonly reason: (typeof missReasons)[number];
+export interface HolderRefusal {
+  readonly type: "refused";
+  readonly reason: (typeof refusalReasons)[number];
   readonly shard: ShardId | null;
 }
 
@@ -100,11 +100,14 @@ export type BackupAnswer =
   | { readonly type: "pulled"; readonly block: RecordBlock | null; readonly hasChunks: boolean }
   /** Null: the shard does not have the chunk. */
   | { readonly type: "chunk"; readonly bytes: Uint8Array | null }
-  | Miss;
+  | HolderRefusal;
 
 /** Returns the answer for a reason. */
-export function miss(reason: Miss["reason"], shard: ShardId | null = null): Miss {
-  return { type: "miss", reason, shard };
+export function refused(
+  reason: HolderRefusal["reason"],
+  shard: ShardId | null = null,
+): HolderRefusal {
+  return { type: "refused", reason, shard };
 }
 
 const { bytes, list, optional, struct, text: id, uint } = field;
@@ -142,9 +145,9 @@ export const answerField: field.Field<BackupAnswer> = field.union<BackupAnswer>(
       fields: { cuts: list(shardCutField), homes: list(shard), lastMoves: list(uint) },
     },
     pulled: { code: 3, fields: { block: optional(block), hasChunks: field.bool } },
-    miss: {
+    refused: {
       code: 4,
-      fields: { reason: field.oneOf("reason", missReasons), shard: optional(shard) },
+      fields: { reason: field.oneOf("reason", refusalReasons), shard: optional(shard) },
     },
     decided: { code: 5, fields: { decisions } },
     chunk: { code: 6, fields: { bytes: optional(bytes) } },

@@ -35,7 +35,7 @@ export async function findLostKeys(
   const map = { ...census.map, ...(typeof moved === "string" ? {} : moved) };
   const found = lostArcs(map, holdings, core.meta.recovery !== null).map((arcs) => {
     const share = hashCount(arcs.arcs) / hashCount(arcsOf(map.shards, arcs.shard));
-    return { ...arcs, share, mayLose: textOf(arcs, Math.ceil(100 * share)) };
+    return { ...arcs, share, mayLose: lossText(arcs, Math.ceil(100 * share)) };
   });
   const unknown = lost
     .filter(({ shard }) => !holdings.has(shard) && lastMoveOf(map, shard) > 0)
@@ -65,7 +65,7 @@ async function holdingOf(
   return mayPurge ? { ...holding, status: { ...status, transfer: null } } : holding;
 }
 
-function textOf({ shard, kind }: LostArcs, percent: number): string {
+function lossText({ shard, kind }: LostArcs, percent: number): string {
   return kind === "keys"
     ? `up to ${percent} % of the keys of shard ${shard}, however old: they have moved, and no replica that the recovery keeps has them`
     : `the writes to ${percent} % of the keys of shard ${shard} from the time of their move on: survivors have missed the end of that move`;

@@ -84,21 +84,21 @@ export class Split {
    */
   ownSide(responses: readonly HelloResponse[]): readonly HelloResponse[] {
     const { nodeId, instanceId } = this.#options.hello();
-    const banners = responses.filter(this.bansThisNode);
+    const banning = responses.filter(this.bansThisNode);
     const known = new Set([
       ...this.leftBehind(),
       ...responses
         .filter(({ record }) => record?.instanceId === instanceId)
         .flatMap(({ leftBehind = [] }) => leftBehind),
     ]);
-    if (!banners.every(({ hello }) => known.has(hello.nodeId))) {
+    if (!banning.every(({ hello }) => known.has(hello.nodeId))) {
       return responses;
     }
-    banners.forEach(({ hello }) => this.#confirmed.add(hello.nodeId));
+    banning.forEach(({ hello }) => this.#confirmed.add(hello.nodeId));
     const recorded = new Set(this.#options.map()?.nodes.map((node) => node.instanceId));
     const others = responses.filter(
       (response) =>
-        banners.includes(response) ||
+        banning.includes(response) ||
         (recorded.has(bannedId(response.hello.instanceId)) &&
           response.leftBehind?.includes(nodeId) === true),
     );

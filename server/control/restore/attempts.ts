@@ -13,10 +13,10 @@ import { mustSettle, type Settlement, type SettlementOptions } from "./settlemen
 import { superseded } from "./shard-work.ts";
 
 /** Interval at which a running attempt changes the mark. */
-const beatMs = 1000;
+const heartbeatMs = 1000;
 /** Time without a change of the mark after which an attempt counts as interrupted. */
 const silenceMs = 3000;
-const lookMs = 250;
+const pollMs = 250;
 
 interface TakenOver {
   /** The mark that must have stayed as it is. */
@@ -29,7 +29,7 @@ export class RestoreAttempts {
   readonly #options: SettlementOptions;
   readonly #marks: RestoreMarks;
   readonly #settlement: Settlement;
-  #beatAtMs = -Infinity;
+  #heartbeatAtMs = -Infinity;
 
   constructor(options: SettlementOptions, marks: RestoreMarks, settlement: Settlement) {
     this.#options = options;
@@ -96,12 +96,12 @@ export class RestoreAttempts {
       return found;
     }
     // The last requests of an interrupted attempt may still be on their way.
-    await pause(timers, beatMs);
+    await pause(timers, heartbeatMs);
     const mark = this.#options.mark();
     const last = isRestoring(mark) && mark.attempt === found.attempt ? mark : found;
     const endMs = clock() + silenceMs;
     while (clock() < endMs && this.#options.mark()?.step === last.step) {
-      await pause(timers, lookMs);
+      await pause(timers, pollMs);
     }
     return last;
   }
@@ -119,8 +119,8 @@ export class RestoreAttempts {
     // This node may not know yet that the restore has become a standby.
     const isBehind = mark.standby === undefined && records.some(({ type }) => type === "drop");
     refuseDrops(isBehind ? await this.#marks.read() : mark, records);
-    if (clock() - this.#beatAtMs >= beatMs) {
-      this.#beatAtMs = clock();
+    if (clock() - this.#heartbeatAtMs >= heartbeatMs) {
+      this.#heartbeatAtMs = clock();
       // The answer does not matter: if the mark has changed, another node has done the same.
       const next = { ...mark, step: mark.step + 1 };
       await this.#options.propose({ type: "restore", mark: next, access: null });

@@ -16,7 +16,7 @@ import { ownContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { eachShard } from "../backup/continuous/survey.ts";
+import { eachShard } from "../backup/continuous/observed-cluster.ts";
 import { forgottenGate } from "./forgotten.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { closureAfter, closureAfterGates, closureAfterPromotion } from "./next-closure.ts";

@@ -27,7 +27,7 @@ export async function withRestoreLosses(
 ): Promise<readonly LostShard[]> {
   const isMetaLost = shards.some(({ shard }) => shard === metaShard);
   const mark = core.meta.restore;
-  const found = await survey(core, shards.length > 0 ? [...holders] : []);
+  const found = await askReplicas(core, shards.length > 0 ? [...holders] : []);
   const isHalfLoaded = halfLoadedTest(found, mark, isMetaLost);
   const mayMissLoads = isMetaLost && (await mayHaveMissedLoads(core));
   const lossOf = (lost: LostShard): string => {
@@ -52,13 +52,16 @@ export async function withRestoreLosses(
 }
 
 /** The states of the most recent replicas that have answered. */
-interface Survey {
+interface ReplicaStates {
   readonly data: Map<ShardId, RestoreProgress>;
   readonly namespaces: Map<ShardId, NamespaceStatus>;
 }
 
-async function survey(core: NodeCore, holders: readonly [ShardId, NodeId][]): Promise<Survey> {
-  const found: Survey = { data: new Map(), namespaces: new Map() };
+async function askReplicas(
+  core: NodeCore,
+  holders: readonly [ShardId, NodeId][],
+): Promise<ReplicaStates> {
+  const found: ReplicaStates = { data: new Map(), namespaces: new Map() };
   const ask = async ([shard, node]: [ShardId, NodeId]): Promise<void> => {
     if (isNamespace(shard)) {
       const status = await statusOn(core, node, shard);
@@ -78,7 +81,7 @@ async function survey(core: NodeCore, holders: readonly [ShardId, NodeId][]): Pr
 
 /** Returns the test whether a data shard would open without all keys of a restore. */
 function halfLoadedTest(
-  { data, namespaces }: Survey,
+  { data, namespaces }: ReplicaStates,
   mark: RestoreMark | null,
   isMetaLost: boolean,
 ) {

@@ -82,10 +82,10 @@ export function eventOf(mark: RestoreMark, before: RestoreMark | null): ClusterE
   if (mark.phase === "discarding" || mark.phase === "withdrawing") {
     return null;
   }
-  const goesOn = mark.run === before?.run && mark.phase === before.phase;
+  const isSameAttempt = mark.run === before?.run && mark.phase === before.phase;
   if (
     mark.attempt !== before?.attempt &&
-    !goesOn &&
+    !isSameAttempt &&
     mark.run !== "" &&
     mark.standby === undefined
   ) {

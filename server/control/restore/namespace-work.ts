@@ -140,19 +140,19 @@ export class NamespaceWork {
    * Returns the namespaces that do not belong to a standby with this outline: it lacks their names,
    * or they are not being loaded.
    */
-  async strays(outline: readonly BackupRecord[]): Promise<readonly NamespaceShardRecord[]> {
+  async unwanted(outline: readonly BackupRecord[]): Promise<readonly NamespaceShardRecord[]> {
     const names = new Set(headsOf(outline).map(({ name }) => name));
-    const strays: NamespaceShardRecord[] = [];
+    const unwanted: NamespaceShardRecord[] = [];
     for (const each of await this.#loader.admin.list()) {
       const { name, isOpen } = each.namespace;
       if (
         !names.has(name) ||
         (isOpen && !(await this.#loader.status(each.id, this.#context)).isLoading)
       ) {
-        strays.push(each);
+        unwanted.push(each);
       }
     }
-    return strays;
+    return unwanted;
   }
 
   /** Deletes namespaces, but no later ones with their names. */

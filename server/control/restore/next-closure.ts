@@ -85,8 +85,9 @@ export function closureAfterGates(now: Closure | null, sent: Closure): Closure {
 }
 
 /**
- * Returns whether a follower may keep the keys of a cluster, and apply a difference to them. Throws
- * if the cluster has been switched over, but the follower's state does not descend from its own.
+ * Returns whether a replicator may keep the keys of a cluster, and apply a difference to them.
+ * Throws if the cluster has been switched over, but the replicator's state does not descend from
+ * its own.
  */
 export function followsSuccessor(
   now: Closure | null,

@@ -20,7 +20,7 @@ import { summaryOf } from "./outline.ts";
 import { superseded } from "./shard-work.ts";
 
 /**
- * Returns the mark after a request of a follower or a promotion. A new run gets a higher attempt,
+ * Returns the mark after a request of a replicator or a promotion. A new run gets a higher attempt,
  * which makes the shards refuse the earlier runs.
  */
 export function standbyMark(
@@ -62,7 +62,7 @@ export function standbyMark(
       // A report reaches no shard, so they would open below a revision that it has raised.
       revision: previousRun === run ? now.revision : higher(now.revision, summary.revision),
     }),
-    // A follower takes over a standby that is half abandoned, and applies what it lacks.
+    // A replicator takes over a standby that is half abandoned, and applies what it lacks.
     phase: now.phase === "discarding" ? "loading" : now.phase,
     attempt: isNew ? Math.max(now.attempt, era) + 1 : now.attempt,
     run,

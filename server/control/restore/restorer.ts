@@ -22,7 +22,7 @@ import { eventOf, RestoreMarks } from "./marks.ts";
 import { type NamespaceLoader, namespaceLoaderOf } from "./namespace-loader.ts";
 import { levelOfJump } from "./outline.ts";
 import { PrefixRestore } from "./prefix-restore.ts";
-import { checkRoom } from "./room.ts";
+import { checkCapacity } from "./capacity.ts";
 import { Settlement } from "./settlement.ts";
 import { StandbySteps } from "./standby-steps.ts";
 import { Closures } from "./closures.ts";
@@ -32,7 +32,7 @@ import { WholeRestore, type WholeRestoreOptions } from "./whole-restore.ts";
 import { RestoreAttempts } from "./attempts.ts";
 
 /** The longest wait for a look at the target. */
-const lookMs = 5000;
+const pollMs = 5000;
 
 /** Continuous backup, whose rounds look for a promotion if the cluster has been away. */
 interface Archive {
@@ -98,8 +98,8 @@ export class Restorer implements Restores<RequestContext> {
       change: (...words) => attempts.change(...words),
       continue: (...words) => attempts.continue(...words),
       era: () => this.settlement.era,
-      checkRoom: async (size) =>
-        checkRoom(size, router.table, await loads.all(), options.keyDeadlineBytesMax),
+      checkCapacity: async (size) =>
+        checkCapacity(size, router.table, await loads.all(), options.keyDeadlineBytesMax),
     });
     this.#prefixes = new PrefixRestore(options, marks);
   }
@@ -130,7 +130,7 @@ export class Restorer implements Restores<RequestContext> {
     // Otherwise a cluster that has just started would close right after the operator's word.
     if (request.action === "overrule" || request.action === "force_open") {
       const nowMs = this.#options.clock();
-      await this.#archive.flush(nowMs + Math.min(lookMs, (context.deadlineMs - nowMs) / 2));
+      await this.#archive.flush(nowMs + Math.min(pollMs, (context.deadlineMs - nowMs) / 2));
     }
     return writing(context, (it) =>
       request.action === "overrule"

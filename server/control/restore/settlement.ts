@@ -166,13 +166,13 @@ export class Settlement {
     const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
     const hasOpenKeys = states.some(isOpenWithKeys);
     const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
-    const rivals = this.#options.reconfigurations().filter(isActive).filter(isRingChange);
+    const ringChanges = this.#options.reconfigurations().filter(isActive).filter(isRingChange);
     // Unless the meta shard has gone back, these reconfigurations are newer than any restore.
-    if (phase === null || (rivals.length > 0 && !hasGoneBack)) {
+    if (phase === null || (ringChanges.length > 0 && !hasGoneBack)) {
       return unchanged(await this.#marks.read(), seen);
     }
     // If one of them stays, the meta shard refuses the mark, and the next round tries again.
-    for (const reconfiguration of rivals) {
+    for (const reconfiguration of ringChanges) {
       const ifEpoch = this.#options.map()?.epoch ?? 0;
       await this.#options.propose({
         type: "job",
@@ -187,7 +187,7 @@ export class Settlement {
     const { featureLevel } = this.#options.router.table;
     const staysClosed = seen?.phase === "loading" && hasFeature(featureLevel, "standby_steps");
     if (phase === "discarding" && staysClosed && seen.standby !== undefined) {
-      // The follower applies what the standby has lost. The attempt is one after the recovery.
+      // The replicator applies what the standby has lost. The attempt is one after the recovery.
       const standby = { ...seen.standby, applied: 0 };
       return this.#marks.change((now) => {
         unchanged(now, seen);

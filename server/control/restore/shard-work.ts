@@ -220,10 +220,10 @@ export class ShardWork {
   ) {
     const members = keys.filter(({ group }) => group !== null);
     const kept = new Set<RestoredKey>();
-    for await (const [restored, fate] of this.#fates(shard, members, incomplete)) {
-      if (fate !== "written") {
+    for await (const [restored, outcome] of this.#outcomes(shard, members, incomplete)) {
+      if (outcome !== "written") {
         kept.add(restored);
-        counts[fate] += 1;
+        counts[outcome] += 1;
       }
     }
     return keys.filter((each) => !kept.has(each));
@@ -270,8 +270,8 @@ export class ShardWork {
     const slots = new Slots(1);
     return count(loads, (shard, load, counts) =>
       slots.run(async () => {
-        for await (const [, fate] of this.#fates(shard, load.keys, incomplete)) {
-          counts[fate] += 1;
+        for await (const [, outcome] of this.#outcomes(shard, load.keys, incomplete)) {
+          counts[outcome] += 1;
         }
       }),
     );
@@ -313,7 +313,11 @@ export class ShardWork {
   }
 
   /** Yields each key with the count in which a load without `overwrites` would have it. */
-  async *#fates(shard: ShardId, all: readonly RestoredKey[], incomplete: readonly string[] = []) {
+  async *#outcomes(
+    shard: ShardId,
+    all: readonly RestoredKey[],
+    incomplete: readonly string[] = [],
+  ) {
     for (let rest = all; rest.length > 0;) {
       const keys = rest.map(({ key }) => key);
       const query = { type: "get_many", keys, bytesMax: restoreReadBytesMax } as const;

@@ -35,7 +35,7 @@ export interface StandbyStepsOptions
   readonly era: () => number;
   readonly jumpLevel: () => FeatureLevel;
   readonly wallClock: () => number;
-  readonly checkRoom: (size: RestoreSize) => Promise<void>;
+  readonly checkCapacity: (size: RestoreSize) => Promise<void>;
 }
 
 const userTypes: ReadonlySet<string> = new Set(["access", "role", "user"]);
@@ -78,7 +78,7 @@ export class StandbySteps {
 
   /** Checks a step, records it in the mark, and makes all shards refuse the steps before it. */
   async make(asked: StandbyRequest, context: WritingContext): Promise<StandbyState> {
-    const { router, read, change, era, wallClock, checkRoom } = this.#options;
+    const { router, read, change, era, wallClock, checkCapacity } = this.#options;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
     requireSettingsFeature(router, outline);
@@ -89,15 +89,17 @@ export class StandbySteps {
     const isReport = previousRun === null ? asked.place !== null : previousRun === run;
     const place = isReport || previousRun === null ? null : asked.place;
     // They are found before the mark is read, so a late request finds none of a later step.
-    const strays = place === null ? [] : await namespaces.strays(outline);
+    const unwanted = place === null ? [] : await namespaces.unwanted(outline);
     const isNew = (await read())?.run !== run;
     if (isNew && size !== undefined && size.diskBytes > 0) {
-      await checkRoom(size);
+      await checkCapacity(size);
     }
-    const isDoubtful = isNew && place !== null && isWhole(place);
-    const flaw = isDoubtful ? await namespaces.checkAll(outline).then(() => null, asFlaw) : null;
+    const mustCount = isNew && place !== null && isWhole(place);
+    const defect = mustCount
+      ? await namespaces.checkAll(outline).then(() => null, asRefusal)
+      : null;
     // Only a difference mends a state that its segments have not made whole.
-    const request = flaw && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
+    const request = defect && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
     const markOptions = { era: era(), atMs: wallClock(), level: this.#options.jumpLevel() };
     const mark = await change(
       (now) => standbyMark(now, request, markOptions),
@@ -105,7 +107,7 @@ export class StandbySteps {
       context.writes,
     );
     if (!isReport && mark.phase === "loading") {
-      await namespaces.delete(strays);
+      await namespaces.delete(unwanted);
       const shards = new ShardWork(router, context);
       await shards.stage(mark, "loading");
       // A difference may take writes back, whose retries must not be told that they were applied.
@@ -116,8 +118,8 @@ export class StandbySteps {
         await namespaces.fence(mark.attempt);
       }
     }
-    if (flaw !== null) {
-      throw flaw;
+    if (defect !== null) {
+      throw defect;
     }
     return this.#stateOf(mark) as StandbyState;
   }
@@ -127,14 +129,14 @@ export class StandbySteps {
     if (place === null || !isWhole(place) || previousRun === run) {
       return {};
     }
-    // A follower of release 0.3.0 sends no users, so those that are kept go out of date.
+    // A replicator of release 0.3.0 sends no users, so those that are kept go out of date.
     const records = previousRun === null ? [] : outline.filter(({ type }) => userTypes.has(type));
     const users = Buffer.concat(records.map(blockOf));
     return users.equals(this.#options.users()) ? {} : { users };
   }
 }
 
-function asFlaw(error: unknown): ServiceError {
+function asRefusal(error: unknown): ServiceError {
   if (error instanceof ServiceError && error.code === "cluster_refuses") {
     return error;
   }

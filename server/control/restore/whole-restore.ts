@@ -26,7 +26,7 @@ import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
 import { accessOf, requireSettingsFeature, summaryOf } from "./outline.ts";
 import type { PrefixRestoreOptions } from "./prefix-restore.ts";
-import { checkRoom } from "./room.ts";
+import { checkCapacity } from "./capacity.ts";
 import type { SettlementOptions } from "./settlement.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 import { followsSuccessor } from "./next-closure.ts";
@@ -76,9 +76,13 @@ export class WholeRestore {
     const keepsKeys =
       summary.backupId === standbyBackupId &&
       followsSuccessor(this.#options.closure(), request, this.#options.promotions());
-    const isFollower =
+    const isReplicator =
       summary.backupId === standbyBackupId && !request.isAfterPromotion && !keepsKeys;
-    if (isFollower && isPromoted(found) && hasFeature(router.table.featureLevel, "standby_steps")) {
+    if (
+      isReplicator &&
+      isPromoted(found) &&
+      hasFeature(router.table.featureLevel, "standby_steps")
+    ) {
       const detail =
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
       throw new ServiceError("cluster_refuses", detail);
@@ -98,7 +102,7 @@ export class WholeRestore {
     }
     // A restore that continues has filled a part of the room itself.
     if (request.size !== undefined && !hasRecords(found) && !keepsKeys) {
-      checkRoom(request.size, router.table, await loads(), keyDeadlineBytesMax);
+      checkCapacity(request.size, router.table, await loads(), keyDeadlineBytesMax);
     }
     if (request.isDryRun) {
       return { needsRecords: true, ...kept };
@@ -111,8 +115,8 @@ export class WholeRestore {
       context.writes,
     );
     if (mark.phase === "checking") {
-      const look = async () => (keepsKeys ? null : this.#objection(request, later, false));
-      mark = await this.#check(mark, later, look);
+      const findObjection = async () => (keepsKeys ? null : this.#objection(request, later, false));
+      mark = await this.#check(mark, later, findObjection);
     }
     if (mark.phase === "loading") {
       await work.stage(mark, "loading");
@@ -174,11 +178,11 @@ export class WholeRestore {
   async #check(
     checking: RestoreMark,
     context: WritingContext,
-    look: () => Promise<ServiceError | null>,
+    findObjection: () => Promise<ServiceError | null>,
   ): Promise<RestoreMark> {
     const work = new ShardWork(this.#options.router, context);
     await work.stage(checking, "closed");
-    const objection = await look();
+    const objection = await findObjection();
     const phase = objection === null ? "loading" : "withdrawing";
     const mark = await this.#attempts.advance(checking, "checking", phase);
     if (mark.phase === "withdrawing" || mark.phase === "withdrawn") {

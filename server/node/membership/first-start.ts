@@ -10,7 +10,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
 import type { NodeHome } from "../replicas/node-options.ts";
-import { type WayIn, Entrance } from "./entry.ts";
+import { type ClusterEntry, Joiner } from "./joiner.ts";
 import { Founding, mapOf } from "./founding.ts";
 import type { Replicas } from "../../routing/node-core.ts";
 import { configurationOf, desiredReplicas } from "../replicas/map-reconciler.ts";
@@ -45,7 +45,7 @@ const roundPauseMs = 50;
 export class FirstStart {
   readonly founding: Founding;
   readonly #options: FirstStartOptions;
-  #entrance: Entrance | null = null;
+  #joiner: Joiner | null = null;
 
   constructor(options: FirstStartOptions) {
     this.#options = options;
@@ -56,7 +56,7 @@ export class FirstStart {
 
   /** The nodes whose silence keeps this node from founding a cluster. */
   get absentFounders(): readonly string[] {
-    return this.#entrance?.absentFounders ?? [];
+    return this.#joiner?.absentFounders ?? [];
   }
 
   /**
@@ -82,7 +82,7 @@ export class FirstStart {
    * Returns the founding that a crash has interrupted, or null. After the crash, the data directory
    * has replicas but no cluster id.
    */
-  #interrupted(): WayIn | null {
+  #interrupted(): ClusterEntry | null {
     const { accepted } = this.founding;
     const map = accepted && mapOf(accepted);
     return map && this.#options.replicas.multiRaft.replicaCount > 0
@@ -90,7 +90,7 @@ export class FirstStart {
       : null;
   }
 
-  async #begin(entry: WayIn): Promise<void> {
+  async #begin(entry: ClusterEntry): Promise<void> {
     const { home, log, addresses } = this.#options;
     if (entry.type === "founder") {
       const { clusterId, nodes } = entry.map;
@@ -140,10 +140,10 @@ export class FirstStart {
     });
   }
 
-  #enter(): Promise<WayIn | null> {
+  #enter(): Promise<ClusterEntry | null> {
     const { config, hello, others, ask, log, clock, timers, isStopped } = this.#options;
     this.founding.open();
-    this.#entrance = new Entrance({
+    this.#joiner = new Joiner({
       founding: this.founding,
       own: hello,
       others,
@@ -155,6 +155,6 @@ export class FirstStart {
       pause: () => pause(timers, roundPauseMs),
       isStopped,
     });
-    return this.#entrance.enter();
+    return this.#joiner.enter();
   }
 }

@@ -18,17 +18,17 @@ import { loyaltyMs } from "../../routing/lease-limit.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { JoinRequests } from "./join-requests.ts";
 import { archiverOf } from "../../base/config/backups.ts";
-import { Announcer } from "./announcer.ts";
+import { MapUpdater } from "./map-updater.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
-import { Homecoming } from "./homecoming.ts";
-import { OldCopy, type Wiring } from "./old-copy.ts";
+import { OldCopyResolver } from "./old-copy-resolver.ts";
+import { OldCopy, type PeerWiring } from "./old-copy.ts";
 import { encodeReport } from "./copies/report.ts";
 import { FirstStart } from "./first-start.ts";
 import { mapOf } from "./founding.ts";
 import { levelObjection, roleObjection } from "./level-check.ts";
-import { Lookout } from "./lookout.ts";
+import { MembershipChecker } from "./membership-checker.ts";
 import { MembershipRefusal } from "./refusal.ts";
-import { whatMapForbids } from "./standing.ts";
+import { reasonToStopInMap } from "./reasons-to-stop.ts";
 
 const helloTimeoutMs = 1000;
 /** A busy node must not count as away, so a census waits longer. */
@@ -44,11 +44,11 @@ export class Member {
   readonly split: Split;
   readonly oldCopy: OldCopy;
   readonly #node: ClusterNodeOptions;
-  readonly #core: NodeCore & Wiring;
+  readonly #core: NodeCore & PeerWiring;
   readonly #firstStart: FirstStart;
   readonly #joinRequests: JoinRequests;
-  readonly #announcer: Announcer;
-  readonly #lookout: Lookout;
+  readonly #mapUpdater: MapUpdater;
+  readonly #checker: MembershipChecker;
   /** The peer address that each node of the map has named in its last accepted handshake. */
   readonly #advertised = new Map<NodeId, string>();
   #hasReplicas = false;
@@ -58,7 +58,7 @@ export class Member {
   /** The feature level of the last map, or Infinity before the first. */
   #featureLevel = Infinity;
 
-  constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
+  constructor(core: NodeCore & PeerWiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
     const { config, home, transport, log, clock, timers, events } = node;
@@ -71,7 +71,7 @@ export class Member {
     const ask = (address: string, request: HelloRequest): Promise<HelloResponse> =>
       transport.hello(address, request, helloTimeoutMs);
     const isStopped = (): boolean => this.#isStopping;
-    const surroundings = { ask, log, clock, timers };
+    const shared = { ask, log, clock, timers };
     this.#firstStart = new FirstStart({
       config,
       home,
@@ -80,14 +80,14 @@ export class Member {
       others,
       addresses,
       isStopped,
-      ...surroundings,
+      ...shared,
     });
     this.oldCopy = new OldCopy(core, node);
     this.split = this.#makeSplit();
-    this.#lookout = new Lookout({
+    this.#checker = new MembershipChecker({
       split: this.split,
       oldCopy: this.oldCopy,
-      homecoming: new Homecoming(core, this.oldCopy, (of, stamp) => this.#askPromise(of, stamp)),
+      resolver: new OldCopyResolver(core, this.oldCopy, (of, stamp) => this.#askPromise(of, stamp)),
       hello,
       map,
       others,
@@ -97,7 +97,7 @@ export class Member {
       metaLeader: () => leaderOf(metaShard),
       isStopped,
       onRefusal: (refusal) => events.onFatal(refusal),
-      ...surroundings,
+      ...shared,
     });
     const reconfigurations = () => meta.reconfigurations;
     const copies = { taker: this.#makeTaker(), map, reconfigurations, log, clock };
@@ -110,7 +110,7 @@ export class Member {
         voters.includes(config.nodeId) && !multiRaft.replica(id)?.followsGroup,
       onEvent: env.onEvent,
     });
-    this.#announcer = new Announcer({
+    this.#mapUpdater = new MapUpdater({
       meta,
       log,
       clock,
@@ -130,7 +130,7 @@ export class Member {
   #askPromise({ hello }: HelloResponse, promise: number): Promise<HelloResponse | null> {
     const own = this.hello(hello.nodeId);
     const request = { hello: own, proposal: null, replaces: null, joins: null, promise };
-    const address = this.#lookout.addressOf(hello.nodeId) ?? hello.peerAddress;
+    const address = this.#checker.addressOf(hello.nodeId) ?? hello.peerAddress;
     return this.#node.transport.hello(address, request, censusTimeoutMs).catch(() => null);
   }
 
@@ -185,7 +185,7 @@ export class Member {
     await this.oldCopy.start();
     this.#hasReplicas = true;
     if (this.#node.home.identity.clusterId !== null) {
-      await this.#lookout.lookAtStart();
+      await this.#checker.checkAtStart();
     }
     this.split.start();
     return this.#firstStart.run();
@@ -303,7 +303,7 @@ export class Member {
       events.onEvent?.({ kind: "feature_level_raised", detail });
     }
     const refusal =
-      whatMapForbids(this.hello(), home.identity.admittedEpoch, map) ?? this.#wrongRole(map);
+      reasonToStopInMap(this.hello(), home.identity.admittedEpoch, map) ?? this.#wrongRole(map);
     if (refusal !== null) {
       events.onFatal(refusal);
     } else if (map.featureLevel > home.identity.featureLevel) {
@@ -332,8 +332,8 @@ export class Member {
 
   /** Runs the periodic checks. Must be called with each tick. */
   tick(): void {
-    this.#announcer.check();
-    this.#lookout.check();
+    this.#mapUpdater.check();
+    this.#checker.check();
     this.diagnosis.check();
     this.#forgetFounding();
   }

@@ -23,7 +23,7 @@ export interface NamingOptions {
 }
 
 /** Time after which an objection that remains ends the process. */
-const patienceMs = 5_000;
+const giveUpMs = 5_000;
 
 /**
  * Asks the cluster to add this node under a free node id, and resolves to that id. The cluster
@@ -42,7 +42,7 @@ export async function askForNodeId(options: NamingOptions): Promise<NodeId> {
     }
     const refusal = answers.find((answer) => answer.isRefused);
     refusedMs = refusal === undefined ? null : (refusedMs ?? clock());
-    if (refusal !== undefined && clock() - (refusedMs ?? 0) > patienceMs) {
+    if (refusal !== undefined && clock() - (refusedMs ?? 0) > giveUpMs) {
       throw new MembershipRefusal(`the cluster does not add this node: ${refusal.problem}`);
     }
     const problems = answers.flatMap(({ problem }) => problem ?? []);

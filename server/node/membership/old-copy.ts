@@ -10,7 +10,7 @@ import type { AddressBook } from "../replicas/address-book.ts";
 import type { MapReconciler } from "../replicas/map-reconciler.ts";
 import type { ClusterNodeOptions } from "../replicas/node-options.ts";
 import { MembershipRefusal } from "./refusal.ts";
-import { conflictText, contradictionText } from "./copies/complaints.ts";
+import { conflictText, contradictionText } from "./copies/messages.ts";
 import { PeerWatermarks } from "./copies/peer-watermarks.ts";
 import { type DirectoryReport, reportOfReplica } from "./copies/report.ts";
 import { hasPassed, watermarkOf, stampOf, startsMax } from "./copies/rewinds.ts";
@@ -22,13 +22,13 @@ const hashes = 2 ** 32;
 const stampsInIds = 2 ** 20;
 
 /** The parts of a node that know its peers. */
-export interface Wiring {
+export interface PeerWiring {
   readonly addresses: AddressBook;
   readonly reconciler: MapReconciler;
 }
 
 /** The way in which a directory takes part again. */
-export interface WayBack {
+export interface RejoinPlan {
   /** Replicas whose committed entries the other nodes have. */
   readonly restorable: readonly ShardId[];
   /** Replicas that an operator has given up. */
@@ -41,12 +41,12 @@ export interface WayBack {
 
 /**
  * Knows whether this data directory may take part in its cluster. While it may not, the node
- * refuses all peers and serves no replica. `Homecoming` decides when this wait ends.
+ * refuses all peers and serves no replica. `OldCopyResolver` decides when this wait ends.
  * copies/README.md has the reasons.
  */
 export class OldCopy {
   /** Peer addresses that this node has learned during the wait. Its own map may lack them. */
-  readonly places = new Map<NodeId, string>();
+  readonly peerAddresses = new Map<NodeId, string>();
   /** The shards whose leaders have contradicted a node with `--accept-old-copy`. */
   readonly contradicted = new Set<ShardId>();
   /** The time at which the wait has begun, or got a new reason. */
@@ -54,7 +54,7 @@ export class OldCopy {
   /** Whether this process has gone back together with its directory. */
   isProcessOld = false;
   readonly #node: ClusterNodeOptions;
-  readonly #core: NodeCore & Wiring;
+  readonly #core: NodeCore & PeerWiring;
   readonly #peers: PeerWatermarks;
   readonly #hash: number;
   #starts: Starts;
@@ -66,7 +66,7 @@ export class OldCopy {
   /** The time at which each peer has last said that it is an old copy. */
   readonly #oldPeers = new Map<NodeId, number>();
 
-  constructor(core: NodeCore & Wiring, node: ClusterNodeOptions) {
+  constructor(core: NodeCore & PeerWiring, node: ClusterNodeOptions) {
     this.#node = node;
     this.#core = core;
     this.#peers = new PeerWatermarks(core, node.home.watermarks);
@@ -214,7 +214,7 @@ export class OldCopy {
     const missed = this.#missedBy(hello);
     const before = this.missed;
     if (missed !== null || this.isWaiting) {
-      this.places.set(peer, peerAddress);
+      this.peerAddresses.set(peer, peerAddress);
     }
     if (missed === null || this.#isReturning) {
       return;
@@ -314,7 +314,7 @@ export class OldCopy {
   }
 
   /** Empties replicas, and ends the wait. After a crash in between, the node waits again. */
-  async takePart({ restorable, givenUp, passes, decision, map }: WayBack): Promise<void> {
+  async takePart({ restorable, givenUp, passes, decision, map }: RejoinPlan): Promise<void> {
     const { multiRaft } = this.#core.replicas;
     this.#isReturning = true;
     restorable.forEach((shard) => multiRaft.hosted.quarantine(shard));
@@ -337,7 +337,7 @@ export class OldCopy {
     this.#hasFlag = false;
     this.#isReturning = false;
     this.contradicted.clear();
-    this.places.clear();
+    this.peerAddresses.clear();
     multiRaft.hold(this.isWaiting);
     if (map !== null && restorable.includes(metaShard)) {
       this.#core.reconciler.follow(map);

@@ -13,12 +13,12 @@ import { branchOf, eachIn } from "./archive.ts";
 import { clusterCharacters, listChains, readHead, type ReadChain } from "./chains.ts";
 
 /** A segment, and the last time at which its cluster had that state, by that cluster's clock. */
-export interface Sighting extends SegmentPlace {
+export interface SignOfLife extends SegmentPlace {
   readonly at_ms: number;
 }
 
 /** The last sign of life in one branch of a cluster. Copies of a cluster have their own. */
-export interface BranchSighting extends Sighting {
+export interface BranchSignOfLife extends SignOfLife {
   readonly branch: number;
 }
 
@@ -32,11 +32,11 @@ export interface PromotionRecord {
   /** In a switchover, the number of the source's closure. Otherwise 0. */
   readonly closing: number;
   /** The state with which the standby has opened, and its revision. */
-  readonly state: Sighting;
+  readonly state: SignOfLife;
   readonly revision: number;
   /** The last signs when this record was written: in the standby's branch, and in the others. */
-  readonly seen: BranchSighting;
-  readonly others: readonly BranchSighting[];
+  readonly seen: BranchSignOfLife;
+  readonly others: readonly BranchSignOfLife[];
 }
 
 /** The facts of a promotion that need no look at the target. */
@@ -52,7 +52,7 @@ export interface PromotionFacts extends Omit<
 }
 
 /** The newest sign of life in a chain, with the facts of its segment. */
-export interface LastSign extends BranchSighting {
+export interface LastSign extends BranchSignOfLife {
   readonly revision: number;
   readonly featureLevel: number;
 }
@@ -96,13 +96,13 @@ export async function readLastSigns(
       return [];
     }
     const { revision, feature_level: featureLevel } = head.manifest;
-    const sighting = { chain: chain.number, number: head.number, at_ms: head.untilMs };
-    return [{ ...sighting, branch: branchOf(head), revision, featureLevel }];
+    const sign = { chain: chain.number, number: head.number, at_ms: head.untilMs };
+    return [{ ...sign, branch: branchOf(head), revision, featureLevel }];
   });
   return signs.flat();
 }
 
-function sightingOf({ branch, chain, number, at_ms }: BranchSighting): BranchSighting {
+function signOf({ branch, chain, number, at_ms }: BranchSignOfLife): BranchSignOfLife {
   return { branch, chain, number, at_ms };
 }
 
@@ -125,11 +125,11 @@ export async function writePromotion(
       ...facts,
       state: { chain: number, number: applied, at_ms: pointMs },
       revision: revision || sign.revision,
-      seen: sightingOf(sign),
+      seen: signOf(sign),
       others: [...lastIn.values()]
         .filter((it) => it !== sign)
         .slice(-othersMax)
-        .map(sightingOf),
+        .map(signOf),
     };
     const body = { format: formatName, cluster, ...record };
     const proofs = { mac: key && macOf(body, key), sha256: hash("sha256", JSON.stringify(body)) };

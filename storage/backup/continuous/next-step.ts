@@ -25,22 +25,22 @@ import type { Target } from "../targets/target.ts";
 import { openSegment } from "./open-segment.ts";
 import { newestPoints, type Point, problemOf } from "./points.ts";
 
-/** A follower has the state at the end of the segment `applied`. That may be gone, or 0. */
+/** A replicator has the state at the end of the segment `applied`. That may be gone, or 0. */
 export interface ChainPosition {
   readonly chain: string;
   readonly applied: number;
-  /** The revision of that segment, if the follower knows it. */
+  /** The revision of that segment, if the replicator knows it. */
   readonly revision?: number | undefined;
   /** The last segment of which it has at least a part, if that is not `applied`. */
   readonly applying?: number | undefined;
-  /** The stamp of that last segment, if the follower knows it. */
+  /** The stamp of that last segment, if the replicator knows it. */
   readonly stamp?: string | undefined;
 }
 
 /** Options of `nextStep`. */
 export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
-  /** Like `damaged`, for a segment of the follower's chain. */
+  /** Like `damaged`, for a segment of the replicator's chain. */
   readonly unreadable?: number | undefined;
   /** Whether backups by themselves count as points, too. That costs a survey of the target. */
   readonly isThorough?: boolean;
@@ -49,7 +49,7 @@ export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A follower's next step towards the newest point of its history. */
+/** A replicator's next step towards the newest point of its history. */
 export type Step =
   /** The segments up to `last` follow the position. */
   | { readonly type: "segments"; readonly chain: Chain; readonly last: number }
@@ -99,7 +99,9 @@ export async function nextStep(
   );
 }
 
-/** Says how the target's segments differ from those that a follower has. Null if nothing tells. */
+/**
+ * Says how the target's segments differ from those that a replicator has. Null if nothing tells.
+ */
 async function mismatchAt(
   chain: Chain,
   { applied, applying = applied, revision, stamp }: ChainPosition,
@@ -158,7 +160,7 @@ async function segmentsAfter(
   return last > applied ? { type: "segments", chain, last } : null;
 }
 
-/** Returns the step of a follower whose source is idle or dead, without a survey. Else null. */
+/** Returns the step of a replicator whose source is idle or dead, without a survey. Else null. */
 async function quietEnd(
   target: Target,
   chain: Chain,
@@ -190,7 +192,7 @@ async function stepIn(
   options: StepOptions,
 ): Promise<Step> {
   const { own, heirs } = historiesAround(archive, chain);
-  // The follower first takes all that its own branch has.
+  // The replicator first takes all that its own branch has.
   const step: Step =
     typeof own === "string"
       ? { type: "blocked", reason: own, isNewest: false }
@@ -283,7 +285,7 @@ function doubtOfDescent(
   const [next] = chains.flatMap((it) => (it.chain.number > chain.number ? it.stretches : []));
   const isReached = (end: SegmentPlace & { readonly stamp: string }): boolean => {
     const order = comparePlaces(end, { chain: chain.number, number: applied });
-    // The follower knows only the stamp of the segment `applying`.
+    // The replicator knows only the stamp of the segment `applying`.
     return order > 0 || (order === 0 && (!stamp || applying > applied || end.stamp === stamp));
   };
   if (next?.start.lineage?.continues?.some(isReached) === false) {

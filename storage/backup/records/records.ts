@@ -86,7 +86,7 @@ export interface GroupRecord {
   readonly remainingMs: number;
 }
 
-/** The id of the backup with which every follower begins, so that any other one can go on. */
+/** The id of the backup with which every replicator begins, so that any other one can go on. */
 export const standbyBackupId = "standby";
 
 /** A key. The jobs of a queue are keys, too. */

@@ -1,6 +1,6 @@
-import { leaveRecord } from "../../../client/cli/restore/promotion-record.ts";
-import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
-import type { Standby } from "../../../client/cli/restore/standby-steps.ts";
+import { storeRecord } from "../../../client/cli/standby/promotion-record.ts";
+import { StandbySource } from "../../../client/cli/standby/source.ts";
+import type { Standby } from "../../../client/cli/standby/standby-client.ts";
 import { check } from "../violation.ts";
 import { intervalMs, type ModelCluster } from "./model-cluster.ts";
 import { Site } from "./site.ts";
@@ -165,7 +165,7 @@ export class Failovers {
     const run = `promote-${++this.#count}`;
     const source = isLate ? null : { name: target.name, target, keys };
     const nowMs = now + this.#skew();
-    await leaveRecord({ run, clusterId: next.disk.id, standby, source }, () => {});
+    await storeRecord({ run, clusterId: next.disk.id, standby, source }, () => {});
     next.skew(nowMs - now);
     next.restore("", standby.revision ?? 0);
     const times = { pointMs: Date.parse(standby.point_at), seenMs: nowMs };

@@ -224,12 +224,12 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   };
   const { node } = standby.process("n1");
   const world = { time: standby.time, target: source.target, keys: [], send };
-  const follower = new StandbyCommand(world, "first");
+  const replicator = new StandbyCommand(world, "first");
   const earliestMs = standby.time.now + leftMs;
-  void follower.follow();
+  void replicator.follow();
   await standby.until(() => (placeOf(node.restorer.mark)?.applied ?? 0) >= point.last, 60_000);
   await standby.pass(22_000);
-  follower.kill();
+  replicator.kill();
   // The delays must not begin again.
   standby.machine("n1").end("stopped");
   await standby.machine("n1").start();

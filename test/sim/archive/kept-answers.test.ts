@@ -81,15 +81,15 @@ async function startStandby(source: ScriptedCluster, config: object, featureLeve
     const { chain, last } = await findPoint(await surveyArchive(source.target), "latest", {
       isWhole: true,
     });
-    const follower = new StandbyCommand(world, String(++runs));
-    void follower.follow();
+    const replicator = new StandbyCommand(world, String(++runs));
+    void replicator.follow();
     await cluster.until(() => {
       const place = placeOf(node.restorer.mark);
       return (
         place !== null && isWhole(place) && place.chain === chain?.name && place.applied >= last
       );
     }, 60_000);
-    follower.kill();
+    replicator.kill();
   };
   await catchUp();
   return { cluster, catchUp, promote };

@@ -98,13 +98,13 @@ function between(source: ScriptedCluster, standby: ScriptedCluster) {
     follow: async () => {
       await stored(source);
       const { stamp } = source.node("n1").meta.backups.segments?.pending.at(-1) ?? assert.fail();
-      const follower = command();
-      follower.follow().catch(assert.ifError);
+      const replicator = command();
+      replicator.follow().catch(assert.ifError);
       await standby.until(() => {
         const place = placeOf(standby.node("n1").restorer.mark);
         return place !== null && isWhole(place) && place.stamp === stamp;
       }, 20_000);
-      follower.kill();
+      replicator.kill();
     },
     promote: (withoutTarget = false) =>
       on(standby, "n1", () => command().promote({ withoutTarget })),

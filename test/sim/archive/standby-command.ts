@@ -1,10 +1,10 @@
 import { hash } from "node:crypto";
 import type { ApiRequest, Caller } from "../../../client/connection/caller.ts";
-import { StandbyFollower, type Promotion } from "../../../client/cli/restore/follower.ts";
-import { roles } from "../../../client/cli/restore/follower-states.ts";
+import { Replicator, type Promotion } from "../../../client/cli/standby/replicator.ts";
+import { roles } from "../../../client/cli/standby/replicator-states.ts";
 import { post } from "../../../client/cli/restore/requests.ts";
-import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
-import type { Standby } from "../../../client/cli/restore/standby-steps.ts";
+import { StandbySource } from "../../../client/cli/standby/source.ts";
+import type { Standby } from "../../../client/cli/standby/standby-client.ts";
 import { jsonStandby } from "../../../server/base/api/cluster-json.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { RequestContext } from "../../../server/base/api/service.ts";
@@ -73,7 +73,7 @@ export class StandbyCommand {
   }
 
   follow(cluster?: string): Promise<never> {
-    return this.#follower(roles.follower).follow(this.#source(cluster));
+    return this.#replicator(roles.replicator).follow(this.#source(cluster));
   }
 
   /** Resolves to the standby as the command names it. */
@@ -90,7 +90,7 @@ export class StandbyCommand {
       confirm: () => Promise.resolve(options.closing ?? 0),
       finish: (run, outline) => post(this.#caller, `${path}&run=${run}`, outline),
     };
-    return (await this.#follower(roles.promotion).promote(promotion)).standby;
+    return (await this.#replicator(roles.promotion).promote(promotion)).standby;
   }
 
   #source(cluster?: string, discard?: string): StandbySource {
@@ -98,9 +98,9 @@ export class StandbyCommand {
     return new StandbySource(target, target.name, keys, cluster, discard);
   }
 
-  #follower(role: string): StandbyFollower {
+  #replicator(role: string): Replicator {
     const { time, keys, onState = () => {} } = this.#world;
-    return new StandbyFollower({
+    return new Replicator({
       ...{ caller: this.#caller, name: role + this.#name, skipsSizeCheck: false, onState },
       isAfterPromotion: this.#world.isAfterPromotion ?? false,
       withPoint: async (point, use) => use(keep(await foldPoint(point, keys, recordsIn))),

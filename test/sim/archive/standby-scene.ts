@@ -119,9 +119,9 @@ export class Scene {
     origin.key = key;
     await origin.backUp();
     await scene.write(writes);
-    const follower = scene.follow();
+    const replicator = scene.follow();
     await scene.reaches(1);
-    return { scene, follower, origin, cluster };
+    return { scene, replicator, origin, cluster };
   }
 
   get place() {

@@ -29,7 +29,7 @@ const start = { a: "1", b: "1", c: "1", "{g}/1": "1", "shop:a": "1", "shop:b": "
 const changes = { a: "2", b: null, d: "1", "{g}/1": null, "shop:a": "2", "shop:b": null };
 
 test("a backup that is newer than the last segment is no gap", async () => {
-  const { scene, follower, origin, cluster } = await Scene.start(start);
+  const { scene, replicator, origin, cluster } = await Scene.start(start);
   const paths: string[] = [];
   scene.onRequest = ({ path }) => paths.push(path);
   await scene.change(changes);
@@ -37,7 +37,10 @@ test("a backup that is newer than the last segment is no gap", async () => {
   await cluster.pass(2000);
   await origin.store();
   await scene.reaches();
-  assert.deepEqual([follower.notes, paths.filter((it) => /applied=0|contents/.test(it))], [[], []]);
+  assert.deepEqual(
+    [replicator.notes, paths.filter((it) => /applied=0|contents/.test(it))],
+    [[], []],
+  );
   await scene.promotes();
 });
 
@@ -55,7 +58,7 @@ test("a backup after a promotion reaches its revision, so that no node takes ano
 });
 
 test("after a gap, a standby stays closed, and applies only the difference", async () => {
-  const { scene, follower, cluster } = await Scene.start({ ...start, ...numbered(2500, "1") });
+  const { scene, replicator, cluster } = await Scene.start({ ...start, ...numbered(2500, "1") });
   let bytes = 0;
   const phases = new Set<unknown>();
   scene.onRequest = ({ path, body }) => {
@@ -66,12 +69,12 @@ test("after a gap, a standby stays closed, and applies only the difference", asy
   await scene.reaches();
   assert.deepEqual([...phases], ["loading"], "the standby was open");
   assert.ok(bytes < 500, `${bytes} bytes`);
-  assert.match(follower.notes.join(), /1 key added, 2 replaced, 3 deleted and 2502 untouched/);
+  assert.match(replicator.notes.join(), /1 key added, 2 replaced, 3 deleted and 2502 untouched/);
   await scene.promotes();
 });
 
 test("a standby without room for a change keeps its whole state, and says so", async (context) => {
-  const { scene, follower, cluster } = await Scene.start(start);
+  const { scene, replicator, cluster } = await Scene.start(start);
   const { measure } = cluster.loads;
   const disk = { sizeBytes: 2 ** 30, freeBytes: 0 };
   context.mock.method(cluster.loads, "measure", (id: never) => ({ ...measure(id), disk }));
@@ -79,7 +82,10 @@ test("a standby without room for a change keeps its whole state, and says so", a
     await cluster.pass(2000);
     await change();
     await cluster.pass(1000);
-    assert.match(follower.notes.at(-1) ?? "", /disk space.*\n.*whole state of 1970-01-01T00:00:01/);
+    assert.match(
+      replicator.notes.at(-1) ?? "",
+      /disk space.*\n.*whole state of 1970-01-01T00:00:01/,
+    );
     assert.match(await scene.refusal(), /disk space.*\n.*whole state of 1970-01-01T00:00:01/);
   }
   await scene.promotes(1, { withoutTarget: true });
@@ -153,8 +159,8 @@ test("shards refuse a deletion that a node has accepted before the next step", a
 
 test("a promotion applies the intact segments before a damaged one", async () => {
   for (const damage of ["without data", "changed"] as const) {
-    const { scene, follower, origin } = await Scene.start(start);
-    follower.kill();
+    const { scene, replicator, origin } = await Scene.start(start);
+    replicator.kill();
     for (const writes of [changes, { e: "1" }, { f: "1" }]) {
       await scene.write(writes);
     }
@@ -164,8 +170,8 @@ test("a promotion applies the intact segments before a damaged one", async () =>
 });
 
 test("a promotion passes over a damaged segment after a gap", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   await scene.gap(changes);
   await scene.write({ e: "1" });
   await scene.write({ f: "1" });
@@ -175,8 +181,8 @@ test("a promotion passes over a damaged segment after a gap", async () => {
 
 test("a promotion reaches a backup after a gap, unless an older state is allowed", async () => {
   for (const allowsOlder of [false, true]) {
-    const { scene, follower, origin } = await Scene.start(start);
-    follower.kill();
+    const { scene, replicator, origin } = await Scene.start(start);
+    replicator.kill();
     await scene.change(changes);
     await origin.backUp();
     await scene.promotes(allowsOlder ? 1 : 2, { allowsOlder });
@@ -184,10 +190,10 @@ test("a promotion reaches a backup after a gap, unless an older state is allowed
 });
 
 test("the new key alone continues a standby, and the old one promotes nothing", async () => {
-  const { scene, follower } = await Scene.start(start, { key: keyOf(1) });
+  const { scene, replicator } = await Scene.start(start, { key: keyOf(1) });
   await scene.gap(changes, keyOf(2));
-  await scene.cluster.until(() => follower.failure !== undefined, 5000);
-  assert.match(follower.failure ?? "", /key.*whole state/s);
+  await scene.cluster.until(() => replicator.failure !== undefined, 5000);
+  assert.match(replicator.failure ?? "", /key.*whole state/s);
   assert.match(await scene.refusal({}, scene.command(keyOf(1))), /key/);
   scene.follow();
   await scene.reaches();
@@ -195,14 +201,14 @@ test("the new key alone continues a standby, and the old one promotes nothing", 
 });
 
 test("a follower with a wrong key or target displaces no other, and a displaced one waits", async () => {
-  const { scene, follower, cluster } = await Scene.start(start, { key: keyOf(1) });
+  const { scene, replicator, cluster } = await Scene.start(start, { key: keyOf(1) });
   assert.match(String(await scene.ended(scene.command(keyOf(2)).follow())), /key/);
   assert.match(
     String(await scene.ended(scene.command(null, new MemoryTarget()).follow())),
     /nothing of/,
   );
   await cluster.pass(500);
-  assert.equal(follower.failure, undefined);
+  assert.equal(replicator.failure, undefined);
   const second = scene.follow();
   const holder = () => cluster.node("n1").restorer.mark?.run.split(".")[0];
   await cluster.pass(1000);
@@ -210,8 +216,8 @@ test("a follower with a wrong key or target displaces no other, and a displaced 
   await cluster.pass(3000);
   await scene.write(changes);
   await scene.reaches();
-  assert.deepEqual([follower.failure, second.failure, holder()], [undefined, undefined, taker]);
-  assert.match(follower.notes.join(), /another follower/);
+  assert.deepEqual([replicator.failure, second.failure, holder()], [undefined, undefined, taker]);
+  assert.match(replicator.notes.join(), /another follower/);
   assert.doesNotMatch(second.notes.join(), /another follower/);
   second.kill();
   await scene.write({ e: "1" });
@@ -220,7 +226,7 @@ test("a follower with a wrong key or target displaces no other, and a displaced 
 });
 
 test("a promotion that is refused or killed leaves the follower running", async () => {
-  const { scene, follower, cluster } = await Scene.start(start);
+  const { scene, replicator, cluster } = await Scene.start(start);
   const tokens = [{ id: 1, hash: Buffer.alloc(32), createdAtMs: 0, expiresAtMs: null }];
   const user = { type: "user", user: { name: "ann", roles: ["admin"], tokens } } as const;
   scene.users = [{ type: "access", isOn: true, epoch: 5 }, user];
@@ -245,10 +251,10 @@ test("a promotion that is refused or killed leaves the follower running", async 
   scene.onRequest = () => {};
   await scene.write({ f: "1" });
   await scene.reaches();
-  assert.equal(follower.failure, undefined);
+  assert.equal(replicator.failure, undefined);
   await scene.promotes(4, { withoutTarget: true }, scene.command(null, new MemoryTarget()));
   await cluster.pass(1000);
-  assert.match(follower.failure ?? "", /no standby any more/);
+  assert.match(replicator.failure ?? "", /no standby any more/);
 });
 
 test("a standby keeps login rules and limits, and forgets those that were removed", async () => {
@@ -280,8 +286,8 @@ test("a standby keeps login rules and limits, and forgets those that were remove
 });
 
 test("after a crash at any request, a standby is whole or says why not, and goes on", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   const refusals = new Set<string>();
   let isOver = false;
   for (let count = 1; !isOver; count++) {
@@ -318,12 +324,12 @@ test("after a crash at any request, a standby is whole or says why not, and goes
 });
 
 test("a standby that has a part of a lost segment goes back only when that is allowed", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
+  const { scene, replicator, origin } = await Scene.start(start);
   await scene.write({ e: "1" });
   await scene.reaches();
-  scene.onRequest = ({ path }) => path.includes("step=load") && follower.kill();
+  scene.onRequest = ({ path }) => path.includes("step=load") && replicator.kill();
   await scene.write(changes);
-  await scene.ended(follower.killed);
+  await scene.ended(replicator.killed);
   origin.damage(3, "lost");
   origin.damage(2, "lost");
   assert.match(await scene.refusal(), /--allow-older.*not whole/s);
@@ -331,8 +337,8 @@ test("a standby that has a part of a lost segment goes back only when that is al
 });
 
 test("a follower continues a standby whose keys were being deleted", async (context) => {
-  const { scene, follower, cluster } = await Scene.start({ ...start, ...numbered(50, "1") });
-  follower.kill();
+  const { scene, replicator, cluster } = await Scene.start({ ...start, ...numbered(50, "1") });
+  replicator.kill();
   const { restorer, reconfigurations } = cluster.node("n1");
   const crash = context.mock.method(reconfigurations.namespaces, "delete", () =>
     Promise.reject(new Error("crash")),
@@ -349,8 +355,8 @@ test("a follower continues a standby whose keys were being deleted", async (cont
 
 test("the request of release 0.3.0 abandons a standby at every feature level", async () => {
   for (const featureLevel of [4, newestFeatureLevel]) {
-    const { scene, follower } = await Scene.start(start, { featureLevel });
-    follower.kill();
+    const { scene, replicator } = await Scene.start(start, { featureLevel });
+    replicator.kill();
     const answer = await scene.ended(
       scene.send({ method: "POST", path: "/v1/restores/abandon", kind: "repeatable" }),
     );
@@ -359,21 +365,21 @@ test("the request of release 0.3.0 abandons a standby at every feature level", a
 });
 
 test("the follower reports keys that lose their TTL group", async () => {
-  const { scene, follower } = await Scene.start(start);
+  const { scene, replicator } = await Scene.start(start);
   await scene.write(numbered(20, "1", "group/"));
   await scene.reaches();
-  assert.match(follower.notes.join(), /keys cannot join their TTL group/);
+  assert.match(replicator.notes.join(), /keys cannot join their TTL group/);
 });
 
 test("a standby of feature level 4 follows, and applies a difference after the upgrade", async () => {
-  const { scene, follower, cluster } = await Scene.start(start, { featureLevel: 4 });
+  const { scene, replicator, cluster } = await Scene.start(start, { featureLevel: 4 });
   await scene.write(changes);
   await scene.reaches();
   assert.match(await scene.refusal({ withoutTarget: true }), /feature level 5/);
   await scene.gap({ e: "1" });
   await cluster.pass(500);
-  assert.match(follower.notes.join(), /feature level 5.*whole state of 1970-01-01T00:00:02/s);
-  follower.kill();
+  assert.match(replicator.notes.join(), /feature level 5.*whole state of 1970-01-01T00:00:02/s);
+  replicator.kill();
   cluster.machine("n1").end("killed");
   cluster.machine("n1").featureLevel = newestFeatureLevel;
   await cluster.machine("n1").start();
@@ -383,19 +389,19 @@ test("a standby of feature level 4 follows, and applies a difference after the u
 });
 
 test("a standby of feature level 4 is promoted", async () => {
-  const { scene, follower } = await Scene.start(start, { featureLevel: 4 });
-  follower.kill();
+  const { scene, replicator } = await Scene.start(start, { featureLevel: 4 });
+  replicator.kill();
   await scene.write({ ...changes, "shop:a": null, "shop:c": null });
   await scene.promotes();
 });
 
 test("a recovery leaves a standby closed, and its follower loads what it has lost", async () => {
-  const { scene, follower, cluster } = await Scene.start(numbered(20, "1"), { nodes: 5 });
+  const { scene, replicator, cluster } = await Scene.start(numbered(20, "1"), { nodes: 5 });
   await arrange(cluster, [ShardId(1)]);
   freeze(cluster, [ShardId(1)]);
   await scene.write(numbered(20, "2"));
   await scene.reaches();
-  follower.kill();
+  replicator.kill();
   await recover(cluster, await lose(cluster));
   assert.equal(scene.place?.applied, 0);
   assert.match(await scene.promotes(), /0 keys added, [1-9]\d* replaced/);
@@ -432,17 +438,17 @@ async function staysClosed(scene: Scene): Promise<void> {
 }
 
 test("a standby stays closed if a shard goes back to before another was added", async () => {
-  const { scene, follower } = await Scene.start(numbered(40, "1"), { nodes: 5 }, async (it) => {
+  const { scene, replicator } = await Scene.start(numbered(40, "1"), { nodes: 5 }, async (it) => {
     await holdBack(it);
     await reshape(it, { type: "add", count: 1, request: "r" });
   });
-  follower.kill();
+  replicator.kill();
   await staysClosed(scene);
 });
 
 test("a standby stays closed if a shard goes back into a restore before a removal", async () => {
-  const { scene, follower, cluster } = await Scene.start(numbered(40, "1"), { nodes: 5 });
-  follower.kill();
+  const { scene, replicator, cluster } = await Scene.start(numbered(40, "1"), { nodes: 5 });
+  replicator.kill();
   await holdBack(cluster);
   await on(cluster, "n1", ({ restorer }, call) => restorer.abandon(call));
   await reshape(cluster, { type: "remove", shard: ShardId(2) });
@@ -481,34 +487,34 @@ async function originOf(
 }
 
 test("a standby whose chain is gone does not go back to an older backup", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   origin.target.lose(chain);
   await scene.promotes(1);
 });
 
 test("a standby that does not know its revision takes no backup for a later one", async () => {
-  const { scene, follower, origin } = await Scene.start(start, { featureLevel: 4 });
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start, { featureLevel: 4 });
+  replicator.kill();
   origin.target.lose(chain);
   assert.match(await scene.refusal(), /cannot tell.*--without-target.*whole state/s);
 });
 
 test("a follower does not take a standby back from a backup to the segments", async () => {
-  const { scene, follower, origin, cluster } = await Scene.start(start);
+  const { scene, replicator, origin, cluster } = await Scene.start(start);
   await scene.change(changes);
   await origin.backUp();
   scene.onRequest = ({ path }) => /finish.*promote-/.test(path) && assert.fail("no answer");
   assert.match(await scene.refusal(), /no answer/);
   scene.onRequest = () => {};
   await cluster.pass(4000);
-  assert.deepEqual([scene.place?.pointMs, follower.failure], [2000, undefined]);
+  assert.deepEqual([scene.place?.pointMs, replicator.failure], [2000, undefined]);
   await scene.promotes(2);
 });
 
 test("a standby joins no segments of another past, unless --discard names its state", async () => {
-  const { scene, follower, cluster } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, cluster } = await Scene.start(start);
+  replicator.kill();
   for (const revisions of [
     [1, 5],
     [1, 5, 6],
@@ -529,8 +535,8 @@ test("a standby joins no segments of another past, unless --discard names its st
 });
 
 test("the follower and the promotion change to the history that --cluster names", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   await originOf("0123456789ab", [7, 8, 9], origin.target);
   const second = scene.command();
   void second.follow("0123");
@@ -541,8 +547,8 @@ test("the follower and the promotion change to the history that --cluster names"
 });
 
 test("a promotion refuses a backup that need not descend from the segments", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   for (let count = 0; count < 15; count++) {
     await scene.change({});
   }
@@ -571,18 +577,18 @@ async function pastOf(...stamps: readonly string[]): Promise<MemoryTarget> {
 }
 
 test("a standby tells another past by its stamp, and reports that until it is gone", async () => {
-  const { scene, follower: first, origin, cluster } = await Scene.start(start);
+  const { scene, replicator: first, origin, cluster } = await Scene.start(start);
   origin.lineage = lineage;
   await scene.write(changes);
   await scene.reaches();
   first.kill();
   const target = await pastOf("a", "b", "c");
-  const follower = scene.command(null, target);
-  void follower.follow("5bac");
+  const replicator = scene.command(null, target);
+  void replicator.follow("5bac");
   await cluster.pass(1000);
   assert.deepEqual([scene.place?.applying, scene.place?.hasDiverged], [2, true]);
-  assert.match(follower.notes.join(), /another past.*--discard \S+-1\/2.*whole state/s);
-  follower.kill();
+  assert.match(replicator.notes.join(), /another past.*--discard \S+-1\/2.*whole state/s);
+  replicator.kill();
   assert.match(await scene.refusal({}, scene.command(null, target)), /another past/);
   scene.follow();
   await cluster.until(() => scene.place?.hasDiverged === undefined, 1000);
@@ -590,11 +596,11 @@ test("a standby tells another past by its stamp, and reports that until it is go
 });
 
 test("a standby completes no segment with that of another past", async () => {
-  const { scene, follower, origin } = await Scene.start(start);
+  const { scene, replicator, origin } = await Scene.start(start);
   origin.lineage = lineage;
-  scene.onRequest = ({ path }) => path.includes("step=load") && follower.kill();
+  scene.onRequest = ({ path }) => path.includes("step=load") && replicator.kill();
   await scene.write(changes);
-  await scene.ended(follower.killed);
+  await scene.ended(replicator.killed);
   const target = await pastOf("a", "b");
   assert.match(await scene.refusal({}, scene.command(null, target)), /another past.*not whole/s);
   const discard = `${chain}/1`;
@@ -603,28 +609,28 @@ test("a standby completes no segment with that of another past", async () => {
 });
 
 test("a follower warns once of a history for which a promotion would refuse", async () => {
-  const { scene, follower: first, origin, cluster } = await Scene.start(start);
+  const { scene, replicator: first, origin, cluster } = await Scene.start(start);
   first.kill();
   await originOf("0123456789ab", [7, 8, 9], origin.target);
-  const follower = scene.follow();
+  const replicator = scene.follow();
   await cluster.pass(500);
-  assert.equal(follower.notes.join(), "");
+  assert.equal(replicator.notes.join(), "");
   const rival = new Origin([beginOf(1), ...scene.users], origin.target);
   rival.gap();
   rival.lineage = { ...lineage, branch: 2 };
   await rival.change([beginOf(2), ...scene.users, segmentOf(1, 2)]);
   await rival.store();
   await cluster.pass(70_000);
-  assert.equal(follower.notes.length, 1);
-  assert.match(follower.notes.join(), /Warning.*several histories.*--cluster 5bac58ad5c76-2/s);
+  assert.equal(replicator.notes.length, 1);
+  assert.match(replicator.notes.join(), /Warning.*several histories.*--cluster 5bac58ad5c76-2/s);
   assert.match(await scene.refusal(), /several histories/);
   await scene.write(changes);
   await scene.reaches();
 });
 
 test("an idle follower seldom lists its target, and still finds a segment at once", async () => {
-  const { scene, follower, origin, cluster } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin, cluster } = await Scene.start(start);
+  replicator.kill();
   let lists = 0;
   const counted = origin.target.behind(async (kind, effect) => {
     lists += Number(kind === "list");
@@ -658,8 +664,8 @@ test("an idle follower seldom lists its target, and still finds a segment at onc
 });
 
 test("a promotion surveys a target with one history once", async (context) => {
-  const { scene, follower, origin } = await Scene.start(start);
-  follower.kill();
+  const { scene, replicator, origin } = await Scene.start(start);
+  replicator.kill();
   await scene.write(changes);
   const below = context.mock.method(origin.target, "below");
   await scene.promotes();

@@ -1,12 +1,12 @@
-import { roles } from "../../../client/cli/restore/follower-states.ts";
-import { leaveRecord } from "../../../client/cli/restore/promotion-record.ts";
-import { StandbySource } from "../../../client/cli/restore/standby-source.ts";
-import type { Closing, Standby } from "../../../client/cli/restore/standby-steps.ts";
+import { roles } from "../../../client/cli/standby/replicator-states.ts";
+import { storeRecord } from "../../../client/cli/standby/promotion-record.ts";
+import { StandbySource } from "../../../client/cli/standby/source.ts";
+import type { Closing, Standby } from "../../../client/cli/standby/standby-client.ts";
 import {
   type SourceSide,
   type StandbySide,
   Switchover,
-} from "../../../client/cli/restore/switchover.ts";
+} from "../../../client/cli/standby/switchover.ts";
 import { jsonClosure } from "../../../server/protocols/http/restore/routes.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { type Closure, isAfterPromotion } from "../../../storage/commands/closure.ts";
@@ -63,7 +63,7 @@ export class Switchovers {
     for (let round = 0, hasCopy = false; round < rounds && !hasCopy; round++) {
       this.#isCalm = true;
       await site.run(4 * intervalMs);
-      const standby = { run: roles.follower, needs_records: true } as Standby;
+      const standby = { run: roles.replicator, needs_records: true } as Standby;
       const pair: Pair = { source, next, standby, content: "", locks: new Map(), isOpen: false };
       await this.#settled(this.#load(pair));
       const copy = source.copy();
@@ -239,7 +239,7 @@ export class Switchovers {
         const { target, keys } = this.#site;
         const standby = { ...pair.standby, point_at: new Date(0).toJSON() };
         const source = { name: "", target, keys };
-        await leaveRecord({ run, clusterId: pair.next.disk.id, standby, source }, () => {}, number);
+        await storeRecord({ run, clusterId: pair.next.disk.id, standby, source }, () => {}, number);
         await send(() => (pair.standby = { ...own(run), needs_records: false }));
         await send(() => {
           own(run);

@@ -207,7 +207,7 @@ test("a holder sends the same block again if its answer was lost", async () => {
   const first = await pull(0);
   assert.ok(first.type === "pulled" && first.block !== null);
   assert.deepEqual(await pull(0), first);
-  assert.equal((await pull(2)).type, "miss");
+  assert.equal((await pull(2)).type, "refused");
   assert.deepEqual(await pull(1), { type: "pulled", block: null, hasChunks: false });
   assert.deepEqual(await pull(1), { type: "pulled", block: null, hasChunks: false });
 });

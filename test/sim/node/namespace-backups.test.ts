@@ -171,5 +171,5 @@ test("a coordinator that has not heard of a namespace does not leave it out", as
     ({ backups }) => backups.holder.answer(NodeId("n9"), request),
     leader,
   );
-  assert.deepEqual(answer, { type: "miss", reason: "other_namespaces", shard: null });
+  assert.deepEqual(answer, { type: "refused", reason: "other_namespaces", shard: null });
 });

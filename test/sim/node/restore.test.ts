@@ -8,7 +8,7 @@ import type { RestoreRequest } from "../../../server/base/api/restores.ts";
 import type { RequestContext } from "../../../server/base/api/service.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
 import { summaryOf } from "../../../server/control/restore/outline.ts";
-import { checkRoom } from "../../../server/control/restore/room.ts";
+import { checkCapacity } from "../../../server/control/restore/capacity.ts";
 import type { BackupRecord, KeyBackupRecord } from "../../../storage/backup/records/records.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { idleLoad } from "../../support/loads.ts";
@@ -421,7 +421,7 @@ test("a backup that does not fit or breaks a rule is refused before anything cha
   const disk = { sizeBytes: 2 ** 40, freeBytes: 3 * 2 ** 30 };
   const loads = new Map([[cluster.machine("n2").id, { ...idleLoad, disk }]]);
   const check = (diskBytes: number) => () =>
-    checkRoom({ ...size, deadlines: 0, diskBytes }, table, loads, 1);
+    checkCapacity({ ...size, deadlines: 0, diskBytes }, table, loads, 1);
   assert.doesNotThrow(check(1.9 * 2 ** 30));
   assert.throws(check(2.1 * 2 ** 30), /node n2 needs about 2150.4 MiB .* can use 2048.0 MiB/);
   cluster.machines.forEach(({ id }) => loads.set(id, { ...idleLoad, disk, diskId: "shared" }));

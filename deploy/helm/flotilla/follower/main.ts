@@ -1,4 +1,4 @@
-// The first process of the follower's pod: main.ts ARGUMENTS runs `flotilla ARGUMENTS` again and
+// The first process of the replicator's pod: main.ts ARGUMENTS runs `flotilla ARGUMENTS` again and
 // again, except while the cluster is promoted. It never ends by itself, because Kubernetes would
 // call that a crash, and would kill a `flotilla promote` that runs in the same container.
 import { spawn } from "node:child_process";
@@ -13,13 +13,13 @@ const { HAS_FIRST_TOKEN, TMPDIR: scratch = "/tmp" } = process.env;
 const hasFirstToken = HAS_FIRST_TOKEN === "true";
 /** The readiness probe looks for this file. */
 const readyFile = join(scratch, "ready");
-/** Pauses double, because each attempt of a follower may download a whole backup. */
-const pausesMs = { first: 2000, look: 30_000, last: 300_000 };
+/** Pauses double, because each attempt of a replicator may download a whole backup. */
+const pausesMs = { first: 2000, poll: 30_000, last: 300_000 };
 
-/** The reason not to run a follower now. `isSettled`: nothing is wrong with that. */
-interface Rest {
+/** The reason not to run a replicator now. `isExpected`: nothing is wrong with that. */
+interface IdleReason {
   readonly reason: string;
-  readonly isSettled: boolean;
+  readonly isExpected: boolean;
 }
 
 interface State {
@@ -27,7 +27,7 @@ interface State {
   readonly switchover?: { readonly phase: string };
 }
 
-async function restOf(): Promise<Rest | null> {
+async function idleReason(): Promise<IdleReason | null> {
   const advice = "Remove standby.target from the values";
   try {
     const token = (): string => readFileSync(FLOTILLA_TOKEN.slice(1), "utf8");
@@ -39,15 +39,18 @@ async function restOf(): Promise<Rest | null> {
     const { promoted, switchover } = successOf<State>(answer);
     // A promoted cluster that has handed its writes on may follow its successor.
     return promoted === true && switchover?.phase !== "switched"
-      ? { reason: `The cluster has been promoted, so nothing follows. ${advice}.`, isSettled: true }
+      ? {
+          reason: `The cluster has been promoted, so nothing follows. ${advice}.`,
+          isExpected: true,
+        }
       : null;
   } catch (error) {
     // A promotion that keeps the tokens of the source's administrators ends the first token.
     if (error instanceof Denial && hasFirstToken) {
       const reason = `The first token is no longer valid, so nothing follows. ${advice} if the cluster has been promoted. Otherwise set standby.tokenSecret.`;
-      return { reason, isSettled: true };
+      return { reason, isExpected: true };
     }
-    return { reason: `Waiting for the cluster: ${String(error)}`, isSettled: false };
+    return { reason: `Waiting for the cluster: ${String(error)}`, isExpected: false };
   }
 }
 
@@ -55,16 +58,16 @@ function setReady(isReady: boolean): void {
   return isReady ? writeFileSync(readyFile, "") : rmSync(readyFile, { force: true });
 }
 
-/** Runs a follower until it ends. Resolves to whether it has reported a whole state. */
+/** Runs a replicator until it ends. Resolves to whether it has reported a whole state. */
 async function follow(): Promise<boolean> {
-  // A follower that was killed has left its copy of a backup behind.
+  // A replicator that was killed has left its copy of a backup behind.
   const folder = join(scratch, "follower");
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder);
   setReady(false);
   const child = spawn("flotilla", process.argv.slice(2), {
     stdio: ["ignore", "pipe", "inherit"],
-    // The image has these variables for a node, and a follower would warn of them.
+    // The image has these variables for a node, and a replicator would warn of them.
     env: { ...process.env, TMPDIR: folder, FLOTILLA_DATA: "", FLOTILLA_HTTP_HOST: "" },
   });
   let hasFollowed = false;
@@ -75,19 +78,19 @@ async function follow(): Promise<boolean> {
   return hasFollowed;
 }
 
-// Process 1 ignores a signal without a handler. Its end kills the follower, which loses nothing.
+// Process 1 ignores a signal without a handler. Its end kills the replicator, which loses nothing.
 process.on("SIGTERM", () => process.exit(0));
-for (let [said, pauseMs] = ["", pausesMs.first]; ;) {
-  const rest = await restOf();
-  if (rest === null) {
+for (let [reported, pauseMs] = ["", pausesMs.first]; ;) {
+  const idle = await idleReason();
+  if (idle === null) {
     pauseMs = (await follow()) ? pausesMs.first : Math.min(2 * pauseMs, pausesMs.last);
     await delay(pauseMs);
   } else {
-    setReady(rest.isSettled);
-    if (rest.reason !== said) {
-      console.error(rest.reason);
+    setReady(idle.isExpected);
+    if (idle.reason !== reported) {
+      console.error(idle.reason);
     }
-    await delay(rest.isSettled ? pausesMs.look : pausesMs.first);
+    await delay(idle.isExpected ? pausesMs.poll : pausesMs.first);
   }
-  said = rest?.reason ?? "";
+  reported = idle?.reason ?? "";
 }

@@ -1,5 +1,5 @@
 import { bodyOf, Denial, refusesToken, successOf } from "./api.ts";
-import { Kubernetes, ordinalOf, type Pod, setOf, type View } from "./kubernetes.ts";
+import { Kubernetes, ordinalOf, type Pod, setOf, type ReleaseState } from "./kubernetes.ts";
 import { replaceBroken, undrain } from "./repair.ts";
 import { failuresOf, pauses, type World } from "./world.ts";
 
@@ -23,7 +23,7 @@ interface Job {
 /** Pauses in which Kubernetes removes the pod from its service. Clients still send requests. */
 const firstPauses = 3;
 /** Rounds after which a failure of a shard, the node or Kubernetes counts as lasting. */
-const patienceRounds = 10;
+const lastingRounds = 10;
 /** The end of the grace period, which the node needs to stop in order. */
 const shutdownMs = 30_000;
 /** These pods create the cluster, and could not join it again. */
@@ -41,10 +41,10 @@ export class Guard {
   readonly #world: World;
   readonly #id: string;
   readonly #kubernetes: Kubernetes;
-  #view: View | null = null;
+  #release: ReleaseState | null = null;
   /** The end of the grace period, as far as it is known. */
   #endMs: number;
-  #blindRounds = 0;
+  #roundsWithoutKubernetes = 0;
   #brokenRounds = 0;
   #leaderlessRounds = new Map<number, number>();
   #hasTurn = false;
@@ -52,9 +52,9 @@ export class Guard {
 
   constructor(world: World) {
     this.#world = world;
-    this.#id = world.place.pod;
+    this.#id = world.identity.pod;
     this.#endMs = world.now() + world.graceMs;
-    this.#kubernetes = new Kubernetes(world.kubernetes, world.place);
+    this.#kubernetes = new Kubernetes(world.kubernetes, world.identity);
   }
 
   /** Resolves when the node may stop. */
@@ -92,25 +92,25 @@ export class Guard {
   }
 
   async #round(): Promise<Verdict> {
-    const view = await this.#kubernetes.look().catch(String);
-    const isBlind = typeof view === "string";
-    this.#blindRounds = isBlind ? this.#blindRounds + 1 : 0;
-    this.#view = isBlind ? this.#view : view;
+    const release = await this.#kubernetes.readRelease().catch(String);
+    const lacksKubernetes = typeof release === "string";
+    this.#roundsWithoutKubernetes = lacksKubernetes ? this.#roundsWithoutKubernetes + 1 : 0;
+    this.#release = lacksKubernetes ? this.#release : release;
     this.#endMs = this.#own?.endMs ?? this.#endMs;
     if (this.#isDue(this.#endMs)) {
       return { stopsAs: "the grace period ends. Shards may lack a majority until the pod returns" };
     }
-    if (isBlind) {
-      return this.#withoutKubernetes(view);
+    if (lacksKubernetes) {
+      return this.#withoutKubernetes(release);
     }
-    const { own } = view;
-    if (view.isEnding) {
+    const { own } = release;
+    if (release.isEnding) {
       return { stopsAs: "all pods are meant to stop" };
     }
     if (own === null || own.endMs === null) {
       return { stopsAs: "the kubelet ends the container, for example after a failed probe" };
     }
-    if (view.isSurplus) {
+    if (release.isSurplus) {
       return this.#leave();
     }
     this.#drain = null;
@@ -119,8 +119,8 @@ export class Guard {
       return verdict;
     }
     // After a failure, the record of the drain remains for the next pod.
-    await undrain(this.#world, this.#kubernetes, view).catch(() => {});
-    return this.#inTurn(view, own);
+    await undrain(this.#world, this.#kubernetes, release).catch(() => {});
+    return this.#inTurn(release, own);
   }
 
   /** Returns the verdict for a reader or a broken node, and null for a voter that works. */
@@ -132,7 +132,7 @@ export class Guard {
     const failure = (await failuresOf(this.#world)).find((name) => name !== "start");
     const isBroken = failure !== undefined && failure !== "directory";
     this.#brokenRounds = isBroken ? this.#brokenRounds + 1 : 0;
-    if (this.#brokenRounds >= patienceRounds) {
+    if (this.#brokenRounds >= lastingRounds) {
       return { stopsAs: `the node does not serve (check "${failure}")` };
     }
     return failure === undefined ? null : { waitsFor: `the node, whose check "${failure}" fails` };
@@ -143,30 +143,30 @@ export class Guard {
    * cannot wait, and those that are not ready. The turn is taken only if no other pod took one
    * meanwhile.
    */
-  async #inTurn(view: View, own: Pod): Promise<Verdict> {
-    const down = [...view.others]
+  async #inTurn(release: ReleaseState, own: Pod): Promise<Verdict> {
+    const down = [...release.others]
       .filter(
         ([, pod]) => pod === null || (pod.endMs === null ? !pod.isReady : this.#isDue(pod.endMs)),
       )
       .map(([name]) => name);
-    const absent = [...new Set([...down, ...view.stopping])];
+    const absent = [...new Set([...down, ...release.stopping])];
     const objection = await this.#objection(absent).catch((error: unknown) => {
       if (!(error instanceof Denial)) {
         throw error;
       }
       // The node of an older image may accept no token. Then all other pods must be ready.
-      const areReady = [...view.others.values()].every((pod) => pod?.isReady);
+      const areReady = [...release.others.values()].every((pod) => pod?.isReady);
       return areReady && absent.length === 0 ? null : "the node accepts no token to tell more";
     });
     if (objection === null) {
-      this.#hasTurn = await this.#kubernetes.takeTurn(own, view.version);
+      this.#hasTurn = await this.#kubernetes.takeTurn(own, release.version);
       return this.#hasTurn
         ? { stopsAs: "every shard keeps its majority" }
         : { waitsFor: "another pod that stops" };
     }
     // An updated pod that is not ready may have values with which no node works.
-    if (down.every((name) => view.others.get(name)?.isOutdated)) {
-      await replaceBroken(this.#world, this.#kubernetes, view);
+    if (down.every((name) => release.others.get(name)?.isOutdated)) {
+      await replaceBroken(this.#world, this.#kubernetes, release);
     }
     return { waitsFor: `${absent.join(", ") || "the other nodes"}: ${objection}` };
   }
@@ -187,12 +187,12 @@ export class Guard {
         leader === null ? (before.get(shard) ?? 0) + 1 : 0,
       ]),
     );
-    const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= patienceRounds;
+    const isLost = (shard: number): boolean => (before.get(shard) ?? 0) >= lastingRounds;
     // No wait helps a shard with one or two replicas, or one that has lost its majority.
-    const hopeless = shards
+    const beyondHelp = shards
       .filter(({ shard, voters, leader }) => voters.length < 3 || (!leader && isLost(shard)))
       .map(({ shard }) => shard);
-    const first = objections.find(({ shard }) => !hopeless.includes(shard));
+    const first = objections.find(({ shard }) => !beyondHelp.includes(shard));
     return first === undefined ? null : `shard ${first.shard}: ${first.detail}`;
   }
 
@@ -204,7 +204,7 @@ export class Guard {
     this.#brokenRounds = (await failuresOf(this.#world)).includes("map")
       ? this.#brokenRounds + 1
       : 0;
-    if (this.#brokenRounds >= patienceRounds) {
+    if (this.#brokenRounds >= lastingRounds) {
       return { stopsAs: "the node has not joined the cluster" };
     }
     try {
@@ -251,7 +251,7 @@ export class Guard {
       return { stopsAs: "its service or its pod no longer exists" };
     }
     // A surplus pod may be wanted again by now, so its node neither leaves nor stops.
-    if (this.#blindRounds < patienceRounds || this.#view?.isSurplus === true) {
+    if (this.#roundsWithoutKubernetes < lastingRounds || this.#release?.isSurplus === true) {
       return { waitsFor: `an answer of Kubernetes (${failure})` };
     }
     return (await this.#ifNotNeeded()) ?? this.#byClock();
@@ -281,10 +281,10 @@ export class Guard {
 
   /** This pod, or null if Kubernetes has not shown it in this round. */
   get #own(): Pod | null {
-    return this.#blindRounds === 0 ? (this.#view?.own ?? null) : null;
+    return this.#roundsWithoutKubernetes === 0 ? (this.#release?.own ?? null) : null;
   }
 
   get #isReader(): boolean {
-    return setOf(this.#id) !== this.#world.place.voters;
+    return setOf(this.#id) !== this.#world.identity.voters;
   }
 }

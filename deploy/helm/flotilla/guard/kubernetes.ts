@@ -1,7 +1,7 @@
 import { type Api, bodyOf, successOf } from "./api.ts";
 
 /** The names of the pod in which the guard runs. */
-export interface Place {
+export interface PodIdentity {
   readonly namespace: string;
   /** The StatefulSet of the voters. A reader's pod belongs to another set. */
   readonly voters: string;
@@ -26,7 +26,7 @@ export interface Pod {
 }
 
 /** The state of the release at one moment. */
-export interface View {
+export interface ReleaseState {
   /** Whether all pods are meant to stop. */
   readonly isEnding: boolean;
   /** Whether the StatefulSet has become too small for this pod. */
@@ -95,7 +95,7 @@ export function ordinalOf(pod: string): number {
 /** The requests of one pod to the API of Kubernetes. */
 export class Kubernetes {
   readonly #api: Api;
-  readonly #place: Place;
+  readonly #identity: PodIdentity;
   readonly #core: string;
   /**
    * A ConfigMap. The entry POD has the unique id that the pod had when it last got its turn to
@@ -103,16 +103,16 @@ export class Kubernetes {
    */
   readonly #turns: string;
 
-  constructor(api: Api, place: Place) {
+  constructor(api: Api, identity: PodIdentity) {
     this.#api = api;
-    this.#place = place;
-    this.#core = `/api/v1/namespaces/${place.namespace}`;
-    this.#turns = `${this.#core}/configmaps/${place.voters}-turns`;
+    this.#identity = identity;
+    this.#core = `/api/v1/namespaces/${identity.namespace}`;
+    this.#turns = `${this.#core}/configmaps/${identity.voters}-turns`;
   }
 
   /** Reads the state of the release. */
-  async look(): Promise<View> {
-    const { namespace, voters, pod } = this.#place;
+  async readRelease(): Promise<ReleaseState> {
+    const { namespace, voters, pod } = this.#identity;
     const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
     const main = await this.#get(`${sets}/${voters}`);
     // Kubernetes deletes the pods of a namespace first, and only then its other objects.
@@ -154,14 +154,14 @@ export class Kubernetes {
 
   /** Records that this pod begins a drain, so that a later pod can take it back. */
   async recordDrain(): Promise<void> {
-    if (!(await this.#record({ [this.#place.pod + drainSuffix]: "begun" }))) {
+    if (!(await this.#record({ [this.#identity.pod + drainSuffix]: "begun" }))) {
       throw new Error("the drain could not be recorded");
     }
   }
 
   /** Deletes that record. Resolves to false if the list has changed since `version`. */
   forgetDrain(version: string): Promise<boolean> {
-    return this.#record({ [this.#place.pod + drainSuffix]: null }, version);
+    return this.#record({ [this.#identity.pod + drainSuffix]: null }, version);
   }
 
   /** Lets the StatefulSet replace a pod. The disruption budget and its own guard apply. */
@@ -177,7 +177,7 @@ export class Kubernetes {
 
   /** Adds an event to this pod, which `kubectl describe` shows. Ignores failures. */
   async report(own: Pod | null, message: string, nowMs: number): Promise<void> {
-    const { namespace, pod: name } = this.#place;
+    const { namespace, pod: name } = this.#identity;
     const time = new Date(nowMs).toISOString();
     await this.#api("POST", `${this.#core}/events`, {
       metadata: { generateName: `${name}.guard-` },

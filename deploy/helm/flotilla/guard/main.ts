@@ -52,7 +52,7 @@ function log(line: string): void {
 }
 
 const world: World = {
-  place: { namespace, voters, pod },
+  identity: { namespace, voters, pod },
   graceMs: Number(graceSeconds) * 1000,
   kubernetes: (...request) =>
     httpsApi(

@@ -1,5 +1,5 @@
 import { successOf } from "./api.ts";
-import { Kubernetes, type View } from "./kubernetes.ts";
+import { Kubernetes, type ReleaseState } from "./kubernetes.ts";
 import { failuresOf, pauses, type World } from "./world.ts";
 
 /**
@@ -16,7 +16,7 @@ const failedRoundsMax = 120;
  * needs a majority. Call this when the node has run for a while.
  */
 export async function afterStart(world: World): Promise<void> {
-  const kubernetes = new Kubernetes(world.kubernetes, world.place);
+  const kubernetes = new Kubernetes(world.kubernetes, world.identity);
   let lastLine = "";
   for (let failedRounds = 0; ; await pauses(world, pausesPerRound)) {
     try {
@@ -40,36 +40,40 @@ export async function afterStart(world: World): Promise<void> {
 
 /** Resolves to true if nothing is left to do. */
 async function startRound(world: World, kubernetes: Kubernetes): Promise<boolean> {
-  const view = await kubernetes.look();
-  const { own, others } = view;
-  if (own === null || own.endMs !== null || view.isSurplus) {
+  const release = await kubernetes.readRelease();
+  const { own, others } = release;
+  if (own === null || own.endMs !== null || release.isSurplus) {
     return true;
   }
   if (own.isReady) {
-    return undrain(world, kubernetes, view);
+    return undrain(world, kubernetes, release);
   }
   const hasOpened = !(await failuresOf(world)).some((it) => it === "directory" || it === "answer");
   if (hasOpened && !own.isOutdated && ![...others.values()].some((pod) => pod?.isReady)) {
-    await replaceBroken(world, kubernetes, view);
+    await replaceBroken(world, kubernetes, release);
   }
   return false;
 }
 
 /** Takes back the drain that a guard began, if any. Resolves to false if its record remains. */
-export async function undrain(world: World, kubernetes: Kubernetes, view: View): Promise<boolean> {
-  if (!view.hasBegunDrain) {
+export async function undrain(
+  world: World,
+  kubernetes: Kubernetes,
+  release: ReleaseState,
+): Promise<boolean> {
+  if (!release.hasBegunDrain) {
     return true;
   }
-  successOf(await world.node("POST", `/v1/nodes/${world.place.pod}/undrain`));
+  successOf(await world.node("POST", `/v1/nodes/${world.identity.pod}/undrain`));
   world.log("The node may have replicas, because its pod is wanted again");
-  return kubernetes.forgetDrain(view.version);
+  return kubernetes.forgetDrain(release.version);
 }
 
 /** Evicts outdated pods that are broken, which a rolling update might never reach. */
 export async function replaceBroken(
   world: World,
   kubernetes: Kubernetes,
-  { own, others }: View,
+  { own, others }: ReleaseState,
 ): Promise<void> {
   for (const pod of others.values()) {
     if (pod === null || !pod.isOutdated || pod.isReady || pod.endMs !== null) {

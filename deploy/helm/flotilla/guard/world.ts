@@ -1,9 +1,9 @@
 import type { Api } from "./api.ts";
-import type { Place } from "./kubernetes.ts";
+import type { PodIdentity } from "./kubernetes.ts";
 
 /** The surroundings of the hooks of a pod. */
 export interface World {
-  readonly place: Place;
+  readonly identity: PodIdentity;
   /** The grace period of a deletion that names none. */
   readonly graceMs: number;
   readonly kubernetes: Api;

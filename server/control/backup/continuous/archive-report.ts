@@ -1,7 +1,7 @@
 import * as field from "../../../../storage/codec/fields.ts";
 import type { ArchiveMarks } from "../../../base/api/backups.ts";
 import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts";
-import type { PresenceReport } from "./presence.ts";
+import type { ContactReport } from "./target-contact.ts";
 
 /** The knowledge of a node about the chain. An age is null if it knows no such moment. */
 export interface ArchiveReport extends ArchiveMarks {
@@ -11,22 +11,22 @@ export interface ArchiveReport extends ArchiveMarks {
   readonly pointAgeMs: number | null;
   readonly obstacle: string | null;
   /** Only if the request wishes it, because release 0.5.0 refuses further bytes. */
-  readonly presence?: PresenceReport;
+  readonly contact?: ContactReport;
 }
 
 /** The bytes that a request for the report can have. A release ignores those that it lacks. */
-export const wishes = { hurry: 0, appoint: 1, presence: 2 };
+export const requestFlags = { expedite: 0, appoint: 1, contact: 2 };
 
 const { bool, list, nullable, optional, struct, text, uint } = field;
 
-const chainField = struct<Omit<ArchiveReport, "presence">>({
+const chainField = struct<Omit<ArchiveReport, "contact">>({
   revision: uint,
   namespaces: list(struct({ shard: uint, revision: uint })),
   storedAgeMs: nullable,
   pointAgeMs: nullable,
   obstacle: optional(text),
 });
-const presenceField = struct<PresenceReport>({ contactAgeMs: nullable, isLooking: bool });
+const contactField = struct<ContactReport>({ contactAgeMs: nullable, isChecking: bool });
 
 /** Asks a node for its report. */
 export const reportCall: PeerCall<Uint8Array, ArchiveReport> = {
@@ -36,15 +36,13 @@ export const reportCall: PeerCall<Uint8Array, ArchiveReport> = {
     new field.Field<ArchiveReport>(
       (writer, report) => {
         chainField.write(writer, report);
-        if (report.presence !== undefined) {
-          presenceField.write(writer, report.presence);
+        if (report.contact !== undefined) {
+          contactField.write(writer, report.contact);
         }
       },
       (reader) => {
         const report = chainField.read(reader);
-        return reader.remaining === 0
-          ? report
-          : { ...report, presence: presenceField.read(reader) };
+        return reader.remaining === 0 ? report : { ...report, contact: contactField.read(reader) };
       },
     ),
   ),

@@ -14,16 +14,20 @@ import { archiverOf } from "../../../base/config/backups.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { Task } from "../schedule/task.ts";
-import { type ArchiveReport, reportCall, wishes } from "./archive-report.ts";
-import { ChainHolder } from "./chain-holder.ts";
+import { type ArchiveReport, reportCall, requestFlags } from "./archive-report.ts";
+import { ChainWriter } from "./chain-writer.ts";
 import { Deputy } from "./deputy.ts";
 import { FeedSource, Gap } from "./feed-reader.ts";
-import { Presence } from "./presence.ts";
-import { promotionsOf, PromotionWatch, type PromotionWatchOptions } from "./promotion-watch.ts";
+import { TargetContact } from "./target-contact.ts";
+import {
+  promotionsOf,
+  PromotionChecker,
+  type PromotionCheckerOptions,
+} from "./promotion-checker.ts";
 import type { TargetArchive } from "./target-archive.ts";
 
 /** The surroundings of an `Archiver`. */
-export interface ArchiverOptions extends Pick<PromotionWatchOptions, "close"> {
+export interface ArchiverOptions extends Pick<PromotionCheckerOptions, "close"> {
   /** Null if this node has no target. */
   readonly storeOf: ((clusterId: string) => TargetArchive) | null;
   readonly onArchived: (marks: ArchiveMarks) => void;
@@ -46,15 +50,15 @@ export class Archiver implements ContinuousBackup {
   readonly #startedMs: number;
   readonly #own: ArchiverRecord | null;
   readonly #deputy: Deputy;
-  readonly #presence: Presence;
-  #holder: ChainHolder | null = null;
-  /** Exists together with the holder. */
-  #watch: PromotionWatch | null = null;
+  readonly #contact: TargetContact;
+  #writer: ChainWriter | null = null;
+  /** Exists together with the writer. */
+  #checker: PromotionChecker | null = null;
   #round: Task<void> | null = null;
   /** No round begins while one hangs, because a dead mount would use up the database's threads. */
   #isBusy = false;
   /** Whether the next question asks for a round at once. */
-  #isHurried = false;
+  #wantsRound = false;
   #dueMs = -Infinity;
   #marks: ArchiveMarks = { revision: 0, namespaces: [] };
   /** The moments of `ArchiveReport`, on this node's clock. */
@@ -75,25 +79,28 @@ export class Archiver implements ContinuousBackup {
     this.#startedMs = core.env.clock();
     this.#own = archiverOf(core.env.config);
     this.#deputy = new Deputy(core);
-    this.#presence = new Presence(core, this.#own !== null && options.storeOf !== null);
+    this.#contact = new TargetContact(core, this.#own !== null && options.storeOf !== null);
     core.peers.serve(reportCall, (request, from) => {
-      if (request.includes(wishes.appoint)) {
+      if (request.includes(requestFlags.appoint)) {
         this.#deputy.accept(from);
       }
-      if (request.includes(wishes.hurry) && (this.#holder !== null || core.meta.isLedHere())) {
-        this.hurry();
+      if (
+        request.includes(requestFlags.expedite) &&
+        (this.#writer !== null || core.meta.isLedHere())
+      ) {
+        this.expedite();
       }
-      return this.#report(request.includes(wishes.presence));
+      return this.#report(request.includes(requestFlags.contact));
     });
   }
 
-  /** See `Presence.hold`. */
+  /** See `TargetContact.hold`. */
   get hold(): Promise<void> | null {
     // After a pause or a partition, requests arrive before the next tick.
-    if (this.#presence.isUnsure) {
-      this.#tickPresence();
+    if (this.#contact.isStale) {
+      this.#tickContact();
     }
-    return this.#presence.hold;
+    return this.#contact.hold;
   }
 
   /** The settings of this node, or else of another. Null if continuous backup is off. */
@@ -101,7 +108,7 @@ export class Archiver implements ContinuousBackup {
     return this.#own ?? this.#core.meta.newestMap?.archivers?.[0] ?? null;
   }
 
-  readonly #isHolder = (): boolean =>
+  readonly #isWriter = (): boolean =>
     this.#own !== null && (this.#core.meta.isLedHere() || this.#deputy.isAppointed);
 
   status(): ContinuousStatus | null {
@@ -125,7 +132,7 @@ export class Archiver implements ContinuousBackup {
   }
 
   needsBase(): boolean {
-    return this.#holder?.needsBase ?? false;
+    return this.#writer?.needsBase ?? false;
   }
 
   /** Returns whether a segment may still need a large value that was replaced at this time. */
@@ -141,7 +148,7 @@ export class Archiver implements ContinuousBackup {
     const { env, meta } = this.#core;
     const { map } = meta;
     const { storeOf } = this.#options;
-    this.#tickPresence();
+    this.#tickContact();
     if (this.#settings === null || map === null || (this.#own !== null && storeOf === null)) {
       return;
     }
@@ -149,27 +156,27 @@ export class Archiver implements ContinuousBackup {
       this.#obstacle = "it needs feature level 4: upgrade all nodes first";
       return;
     }
-    if (this.#isHolder() !== (this.#holder !== null)) {
-      this.#changeHolder(this.#isHolder() ? (storeOf?.(map.clusterId) ?? null) : null);
+    if (this.#isWriter() !== (this.#writer !== null)) {
+      this.#changeWriter(this.#isWriter() ? (storeOf?.(map.clusterId) ?? null) : null);
     }
     if (!isRestoring(meta.restore)) {
-      this.#watch?.tick();
+      this.#checker?.tick();
     }
     const result = this.#round?.poll(env.config.backupTimeout);
     if (result?.type === "failed") {
-      this.#failed(result.reason);
+      this.#afterFailure(result.reason);
     }
     this.#round = result ? null : this.#round;
-    if (this.#holder !== null && awaitsFinal(meta.closure)) {
-      this.hurry();
+    if (this.#writer !== null && awaitsFinal(meta.closure)) {
+      this.expedite();
     }
     // The moments between a jump of the clock and the next round have no time.
     const hasJumped = Math.abs(env.wallClock() - env.clock() - this.#offsetMs) > jumpMs;
-    const isDue = env.clock() >= this.#dueMs || (this.#holder === null && this.hold !== null);
-    if (isDue && this.#holder === null) {
+    const isDue = env.clock() >= this.#dueMs || (this.#writer === null && this.hold !== null);
+    if (isDue && this.#writer === null) {
       void this.#ask();
-    } else if ((isDue || hasJumped) && this.#holder !== null && !this.#isBusy) {
-      this.#begin(this.#holder);
+    } else if ((isDue || hasJumped) && this.#writer !== null && !this.#isBusy) {
+      this.#begin(this.#writer);
     }
   }
 
@@ -177,42 +184,42 @@ export class Archiver implements ContinuousBackup {
     return isReplaced(this.#core.meta);
   }
 
-  #tickPresence(): void {
-    const isStarting = this.#presence.hold !== null && this.#core.meta.map === null;
+  #tickContact(): void {
+    const isStarting = this.#contact.hold !== null && this.#core.meta.map === null;
     // The gates of a cluster that has just been replaced may not be closed yet.
     const isOn = this.#isOn || isStarting || this.#isReplaced;
     if (isOn) {
-      this.#presence.tick();
+      this.#contact.tick();
     }
-    if (!isOn || this.#watch?.isLooking === false) {
-      this.#presence.clear();
+    if (!isOn || this.#checker?.isChecking === false) {
+      this.#contact.admitClients();
     }
   }
 
-  #changeHolder(store: TargetArchive | null): void {
+  #changeWriter(store: TargetArchive | null): void {
     this.stop();
-    const holder = store && new ChainHolder(this.#core, this.#feeds, store, this.#isHolder);
-    this.#holder = holder;
-    this.#watch =
-      holder &&
-      new PromotionWatch(this.#core, {
+    const writer = store && new ChainWriter(this.#core, this.#feeds, store, this.#isWriter);
+    this.#writer = writer;
+    this.#checker =
+      writer &&
+      new PromotionChecker(this.#core, {
         store: store.promotions,
-        presence: this.#presence,
-        holder,
+        contact: this.#contact,
+        writer,
         askOthers: () => this.#askOthers(),
         close: this.#options.close,
       });
     this.#dueMs = -Infinity;
   }
 
-  /** A node that has become the holder right after its start has not heard of the last look. */
+  /** A node that has become the writer right after its start has not heard of the last look. */
   async #askOthers(): Promise<void> {
     const { env, meta, peers, replicas } = this.#core;
     const askedMs = env.clock();
-    const request = Uint8Array.of(wishes.presence);
+    const request = Uint8Array.of(requestFlags.contact);
     const ask = async (id: NodeId): Promise<void> => {
       const report = await peers.ask(reportCall, id, request, { timeoutMs: askMs });
-      this.#presence.touch(askedMs - (report?.presence?.contactAgeMs ?? Infinity));
+      this.#contact.markReached(askedMs - (report?.contact?.contactAgeMs ?? Infinity));
     };
     const others = (meta.map?.nodes ?? []).map(({ id }) => id).filter((id) => id !== env.nodeId);
     await Promise.all(others.filter((id) => replicas.multiRaft.peers.isReachable(id)).map(ask));
@@ -225,13 +232,13 @@ export class Archiver implements ContinuousBackup {
   async finish(deadlineMs: number): Promise<void> {
     const { clock, timers, log } = this.#core.env;
     const sinceMs = clock();
-    this.#watch?.hurry();
+    this.#checker?.expedite();
     while (this.#storedMs < sinceMs && this.#mayAdvance()) {
       if (clock() >= Math.min(deadlineMs, sinceMs + finishMs.max)) {
         const reason = this.#obstacle ?? "the time is up";
         return log.warn({ reason }, "this node stops before continuous backup has its last writes");
       }
-      this.hurry();
+      this.expedite();
       await pause(timers, finishMs.look);
     }
   }
@@ -247,7 +254,7 @@ export class Archiver implements ContinuousBackup {
       if (clock() >= deadlineMs) {
         return this.#obstacle ?? "the target is slow";
       }
-      this.hurry();
+      this.expedite();
       await pause(timers, finishMs.look);
     }
     return null;
@@ -283,9 +290,9 @@ export class Archiver implements ContinuousBackup {
   }
 
   /** Makes the next round or question due, but keeps the pause after a failure or a gap. */
-  hurry(): void {
-    this.#isHurried = this.#holder === null;
-    if (this.#holder === null || this.#obstacle === null) {
+  expedite(): void {
+    this.#wantsRound = this.#writer === null;
+    if (this.#writer === null || this.#obstacle === null) {
       this.#dueMs = -Infinity;
     }
   }
@@ -294,36 +301,36 @@ export class Archiver implements ContinuousBackup {
   stop(): void {
     this.#round?.cancel("this node no longer holds the chain");
     this.#round = null;
-    this.#watch?.stop();
+    this.#checker?.stop();
   }
 
-  #begin(holder: ChainHolder): void {
+  #begin(writer: ChainWriter): void {
     const { clock, wallClock, config } = this.#core.env;
     const startedMs = clock();
     this.#dueMs = startedMs + config.backupSegmentInterval;
     this.#offsetMs = wallClock() - startedMs;
     this.#isBusy = true;
     this.#round = new Task(clock, async (work) => {
-      const { damage } = holder;
-      const watch = isRestoring(this.#core.meta.restore) ? null : this.#watch;
+      const { damage } = writer;
+      const checker = isRestoring(this.#core.meta.restore) ? null : this.#checker;
       try {
-        await watch?.beforeRound();
+        await checker?.beforeRound();
         if (this.#isReplaced) {
           // Further signs of life would make this history a rival of its successor's.
           this.#obstacle = "a promotion has closed this cluster";
           return;
         }
-        await holder.advance(work);
-        watch?.afterRound(startedMs);
-        this.#reached(holder, startedMs);
+        await writer.advance(work);
+        checker?.afterRound(startedMs);
+        this.#afterSuccess(writer, startedMs);
         this.#failures = 0;
-        if (holder.damage !== null && damage === null) {
-          this.#announce(`continuous backup is damaged, and takes a new base: ${holder.damage}`);
+        if (writer.damage !== null && damage === null) {
+          this.#announce(`continuous backup is damaged, and takes a new base: ${writer.damage}`);
         }
-        const cause = holder.damage === null ? "" : `, because ${holder.damage}`;
-        this.#obstacle = holder.isRestorable ? null : `a base is being taken${cause}`;
+        const cause = writer.damage === null ? "" : `, because ${writer.damage}`;
+        this.#obstacle = writer.isRestorable ? null : `a base is being taken${cause}`;
         // A chain without a base restores nothing, so the next look for one comes soon.
-        this.#dueMs = holder.isRestorable ? this.#dueMs : Math.min(this.#dueMs, clock() + askMs);
+        this.#dueMs = writer.isRestorable ? this.#dueMs : Math.min(this.#dueMs, clock() + askMs);
       } catch (error) {
         // A chain that has ended is no longer inspected.
         this.#hasPoint &&= !(error instanceof Gap);
@@ -333,7 +340,7 @@ export class Archiver implements ContinuousBackup {
     void this.#round.returned.then(() => (this.#isBusy = false));
   }
 
-  #reached({ last, isRestorable }: ChainHolder, atMs: number): void {
+  #afterSuccess({ last, isRestorable }: ChainWriter, atMs: number): void {
     if (last !== null) {
       this.#learn({ revision: last.manifest.revision, namespaces: last.state.namespaces }, atMs);
     }
@@ -354,7 +361,7 @@ export class Archiver implements ContinuousBackup {
     onEvent({ kind: "backup_gap", detail, nodeId });
   }
 
-  #failed(reason: string): void {
+  #afterFailure(reason: string): void {
     const { clock, config, log } = this.#core.env;
     // An election or an arc move fails one round now and then.
     log[++this.#failures === 3 ? "warn" : "debug"](
@@ -380,23 +387,23 @@ export class Archiver implements ContinuousBackup {
     onEvent({ kind: "backup_gap", detail: `continuous backup has a gap: ${reason}`, nodeId });
   }
 
-  #report(hasPresence: boolean): ArchiveReport {
+  #report(withContact: boolean): ArchiveReport {
     const { clock, nodeId } = this.#core.env;
     const ageOf = (atMs: number) => (atMs > -Infinity ? Math.ceil(clock() - atMs) : null);
     const obstacle =
       this.#settings !== null
         ? this.#obstacle
         : `${nodeId} leads shard 0, and lacks --backup-continuous`;
-    const presence = {
-      contactAgeMs: ageOf(clock() - this.#presence.contactAgeMs),
-      isLooking: this.#watch?.isLooking ?? this.hold !== null,
+    const contact = {
+      contactAgeMs: ageOf(clock() - this.#contact.contactAgeMs),
+      isChecking: this.#checker?.isChecking ?? this.hold !== null,
     };
     return {
       ...this.#marks,
       storedAgeMs: ageOf(this.#storedMs),
       pointAgeMs: this.#hasPoint ? ageOf(this.#pointMs) : null,
       obstacle,
-      ...(hasPresence && { presence }),
+      ...(withContact && { contact }),
     };
   }
 
@@ -407,25 +414,25 @@ export class Archiver implements ContinuousBackup {
     const node = appoints ? this.#deputy.choose() : leaderOf(metaShard);
     this.#dueMs = askedMs + Math.min(askMs, this.#settings?.intervalMs ?? askMs);
     const request = Uint8Array.from([
-      wishes.presence,
-      ...(this.#isHurried ? [wishes.hurry] : []),
-      ...(appoints ? [wishes.appoint] : []),
+      requestFlags.contact,
+      ...(this.#wantsRound ? [requestFlags.expedite] : []),
+      ...(appoints ? [requestFlags.appoint] : []),
     ]);
-    this.#isHurried = false;
+    this.#wantsRound = false;
     const report = node ? await peers.ask(reportCall, node, request, { timeoutMs: askMs }) : null;
-    if (this.#holder === null) {
+    if (this.#writer === null) {
       const silence = appoints
         ? "no node with --backup-continuous answers"
         : "the leader of shard 0 does not answer";
       this.#obstacle = report ? report.obstacle : silence;
     }
     // The look may have closed the cluster, which this node must know before it lets clients in.
-    const mayRelease = this.#presence.hold !== null && report?.presence?.isLooking === false;
+    const mayRelease = this.#contact.hold !== null && report?.contact?.isChecking === false;
     if (node && report && (!mayRelease || (await meta.confirm()))) {
       this.#deputy.heard(node);
       const { storedAgeMs, pointAgeMs } = report;
-      if (this.#holder === null) {
-        this.#presence.learn(report.presence, askedMs);
+      if (this.#writer === null) {
+        this.#contact.adopt(report.contact, askedMs);
       }
       this.#learn(report, askedMs - (storedAgeMs ?? Infinity));
       this.#hasPoint = pointAgeMs !== null;

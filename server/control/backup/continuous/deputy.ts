@@ -2,7 +2,7 @@ import { metaShard, type NodeId } from "../../../../cluster/types.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 
 /** Time for which an appointment lasts. The leader renews it at least every second. */
-const termMs = 3000;
+const appointmentMs = 3000;
 
 /**
  * A leader of the meta shard without `--backup-continuous` lets a node with the setting hold the
@@ -23,7 +23,9 @@ export class Deputy {
   get isAppointed(): boolean {
     const appointment = this.#appointment;
     const { env, leaderOf } = this.#core;
-    return appointment?.by === leaderOf(metaShard) && env.clock() - appointment.atMs < termMs;
+    return (
+      appointment?.by === leaderOf(metaShard) && env.clock() - appointment.atMs < appointmentMs
+    );
   }
 
   accept(by: NodeId): void {
@@ -34,7 +36,7 @@ export class Deputy {
   choose(): NodeId | null {
     const { env, meta, replicas } = this.#core;
     const chosen = this.#chosen;
-    if (chosen !== null && env.clock() - chosen.heardMs < termMs) {
+    if (chosen !== null && env.clock() - chosen.heardMs < appointmentMs) {
       return chosen.id;
     }
     const up = (meta.map?.archivers ?? [])

@@ -70,8 +70,8 @@ const feedCall: PeerCall<FeedRequest, FeedPage | null> = {
 
 const askMs = 2000;
 /** Time for which a shard without an answer is asked again, so that an election ends nothing. */
-const patienceMs = 4000;
-const restMs = 100;
+const giveUpMs = 4000;
+const retryPauseMs = 100;
 
 /** Reads the feeds of all shards, from a replica on this node or on another one. */
 export class FeedSource {
@@ -111,7 +111,7 @@ export class FeedSource {
     const { shard } = request;
     const isUp = (node: NodeId): boolean =>
       node !== env.nodeId && replicas.multiRaft.peers.isReachable(node);
-    for (const deadlineMs = env.clock() + patienceMs; env.clock() < deadlineMs;) {
+    for (const deadlineMs = env.clock() + giveUpMs; env.clock() < deadlineMs;) {
       signal.throwIfAborted();
       let page = await this.#answer(request);
       for (const node of (router.table.voters.get(shard) ?? []).filter(isUp)) {
@@ -120,7 +120,7 @@ export class FeedSource {
       if (page !== null) {
         return page;
       }
-      await pause(env.timers, restMs);
+      await pause(env.timers, retryPauseMs);
     }
     throw new Error(`shard ${shard} has no majority that answers, or is deleting many keys`);
   }

@@ -2,7 +2,7 @@ import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { MovedLock } from "../../../../storage/commands/moved-locks.ts";
 import { ownContext } from "../../../base/api/service.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
-import type { ClusterSurvey } from "./survey.ts";
+import type { ObservedCluster } from "./observed-cluster.ts";
 
 const requestMs = 5000;
 const linearizable = { type: "linearizable" } as const;
@@ -10,7 +10,7 @@ const linearizable = { type: "linearizable" } as const;
 /** Yields the locks and claims of a closed cluster, some at a time. It changes none of them. */
 export async function* heldLocks(
   { env, router }: NodeCore,
-  { map, shards }: ClusterSurvey,
+  { map, shards }: ObservedCluster,
   signal: AbortSignal,
 ): AsyncGenerator<readonly MovedLock[]> {
   for (const { id } of hasFeature(map.featureLevel, "moved_locks") ? shards : []) {

@@ -21,14 +21,14 @@ import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
 import { heldLocks } from "./held-locks.ts";
-import { type ClusterSurvey, eachShard, revisionIn, stateOf } from "./survey.ts";
+import { type ObservedCluster, eachShard, revisionIn, stateOf } from "./observed-cluster.ts";
 import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** The inputs of one segment. Without `last`, it begins a chain, and has no changes. */
 export interface SegmentPlan {
   readonly place: SegmentPlace;
   readonly last: StoredSegment | null;
-  readonly survey: ClusterSurvey;
+  readonly observed: ObservedCluster;
   /** It does not count the changes of this segment yet. */
   readonly lineage: Lineage | null;
   /** The revision of the newest base, and one that the segment must exceed. */
@@ -39,7 +39,7 @@ export interface SegmentPlan {
 }
 
 const requestMs = 5000;
-const lookMs = 20;
+const pollMs = 20;
 
 /** Writes one segment: closes a revision on all data shards, and copies the changes up to it. */
 export class SegmentWriter {
@@ -58,7 +58,7 @@ export class SegmentWriter {
     this.#feeds = feeds;
     this.#plan = plan;
     this.#work = work;
-    const revisions = plan.survey.shards.map(({ state }) => state.revision);
+    const revisions = plan.observed.shards.map(({ state }) => state.revision);
     // The revision of a backup also covers shard 0, which can be ahead of all data shards.
     const known = [plan.last?.manifest.revision ?? 0, plan.above, core.replicas.multiRaft.floor];
     this.#revision = Revision(Math.max(...revisions, ...known) + 1);
@@ -66,8 +66,8 @@ export class SegmentWriter {
 
   /** Resolves when all shards have made all changes of the segment. Must precede `write`. */
   async close(): Promise<void> {
-    const { survey } = this.#plan;
-    await eachShard(survey.shards, ({ id, lastMove = 0 }) => this.#close(id, lastMove));
+    const { observed } = this.#plan;
+    await eachShard(observed.shards, ({ id, lastMove = 0 }) => this.#close(id, lastMove));
   }
 
   /** Rejects with a `Gap` if a change cannot be read any more. */
@@ -102,13 +102,13 @@ export class SegmentWriter {
       if (env.clock() >= context.deadlineMs) {
         throw new Error(`a transaction in shard ${shard} is not decided`);
       }
-      await pause(env.timers, lookMs);
+      await pause(env.timers, pollMs);
     }
   }
 
   async *#blocks(): AsyncGenerator<Uint8Array> {
-    const { place, last, survey } = this.#plan;
-    const { map, access, takenAtMs } = survey;
+    const { place, last, observed } = this.#plan;
+    const { map, access, takenAtMs } = observed;
     const { clusterId, featureLevel } = map;
     const revision = this.#revision;
     const writer = this.#writer;
@@ -127,10 +127,10 @@ export class SegmentWriter {
       this.#answers += Number(record.type === "answer");
     }
     if (last !== null) {
-      for (const { id } of survey.shards) {
+      for (const { id } of observed.shards) {
         yield* this.#copy(id, 0, [last.manifest.revision, revision]);
       }
-      for (const { shard, revision: until } of survey.namespaces) {
+      for (const { shard, revision: until } of observed.namespaces) {
         yield* this.#copy(shard, shard, [revisionIn(last, shard), until]);
       }
     }
@@ -180,9 +180,9 @@ export class SegmentWriter {
   }
 
   async *#copyLocks(): AsyncGenerator<Uint8Array> {
-    const { survey, lineage } = this.#plan;
+    const { observed, lineage } = this.#plan;
     const stamp = lineage?.stamp ?? "";
-    for await (const locks of heldLocks(this.#core, survey, this.#work.signal)) {
+    for await (const locks of heldLocks(this.#core, observed, this.#work.signal)) {
       for (const lock of locks) {
         this.#writer.add({ type: "answer", ...answerOfLock({ stamp, lock }) });
       }
@@ -220,7 +220,7 @@ export class SegmentWriter {
   }
 
   #state(): SegmentRecord {
-    const { last, baseRevision, survey } = this.#plan;
+    const { last, baseRevision, observed } = this.#plan;
     const earlier = last?.state.baseRevision === baseRevision ? last.state.changesSinceBase : 0;
     return {
       type: "segment",
@@ -228,7 +228,7 @@ export class SegmentWriter {
       firstRevision: last?.state.firstRevision ?? this.#revision,
       baseRevision,
       changesSinceBase: earlier + this.#changes,
-      ...stateOf(survey, last),
+      ...stateOf(observed, last),
     };
   }
 }

@@ -62,10 +62,10 @@ export interface Inspection {
 }
 
 /** Each inspection reads some files completely: this number, and this many bytes on average. */
-const patrolFiles = 8;
-const patrolBytes = 2 * 1024 * 1024;
+const scrubFiles = 8;
+const scrubBytes = 2 * 1024 * 1024;
 /** A larger backup or segment is read in parts, of which none exceeds this either. */
-const patrolBytesMax = 64 * 1024 * 1024;
+const scrubBytesMax = 64 * 1024 * 1024;
 /** Size of these parts, and the number of them that is not exceeded: half a day by default. */
 const parts = { bytesMin: 4 * 1024 * 1024, countMax: 1440 };
 const lostMax = 16;
@@ -80,7 +80,7 @@ export class TargetArchive {
   readonly #keys: readonly BackupKey[];
   readonly #clusterId: string;
   /** The next segment to read, or 0 for the base, and the next one after which to list. */
-  #patrol = { subject: "", next: 0, listed: 0, creditBytes: 0 };
+  #scrub = { subject: "", next: 0, listed: 0, creditBytes: 0 };
   /** The large segments, and the base as 0, that wait to be read. The first one has its turn. */
   readonly #large = new Map<number, { readonly check: GradualCheck; readonly bytes: number }>();
 
@@ -207,14 +207,14 @@ export class TargetArchive {
    */
   async inspect(last: StoredSegment, base: Base, weight: number, work: Work): Promise<Inspection> {
     const subject = `${last.chain} ${base.manifest.backup_id}`;
-    if (this.#patrol.subject !== subject) {
-      this.#patrol = { ...this.#patrol, subject, next: 0 };
+    if (this.#scrub.subject !== subject) {
+      this.#scrub = { ...this.#scrub, subject, next: 0 };
       this.#large.clear();
     }
-    const patrol = this.#patrol;
-    patrol.listed = patrol.listed < last.number ? patrol.listed + 1000 : 1;
+    const scrub = this.#scrub;
+    scrub.listed = scrub.listed < last.number ? scrub.listed + 1000 : 1;
     const { stretches, problems, refusal } = await surveyChain(this.#chainOf(last.chain), [base], {
-      ...{ keys: this.#keys, signal: work.signal, listsAfter: patrol.listed - 1 },
+      ...{ keys: this.#keys, signal: work.signal, listsAfter: scrub.listed - 1 },
     });
     const stretch = stretches.find((it) => it.last >= last.number && it.bases.length > 0);
     const lost = [...problems.keys()].sort((a, b) => a - b);
@@ -232,19 +232,19 @@ export class TargetArchive {
     weight: number,
     work: Work,
   ): Promise<Inspection | null> {
-    const patrol = this.#patrol;
+    const scrub = this.#scrub;
     const { chain } = stretch;
     const { signal } = work;
-    patrol.creditBytes = Math.min(patrolBytes, patrol.creditBytes + weight * patrolBytes);
-    for (let left = patrolFiles; left > 0 && patrol.creditBytes > 0; left--) {
-      const number = patrol.next;
+    scrub.creditBytes = Math.min(scrubBytes, scrub.creditBytes + weight * scrubBytes);
+    for (let left = scrubFiles; left > 0 && scrub.creditBytes > 0; left--) {
+      const number = scrub.next;
       const target = number === 0 ? base.target : segmentTarget(chain, number);
       const found =
         number === 0
           ? base.manifest
           : await segmentManifest(chain, number, signal).catch(refusalOf);
       const bytes = found instanceof BackupError ? 0 : storedBytesOf(found);
-      const depth = bytes <= patrolBytesMax ? "bytes" : "sizes";
+      const depth = bytes <= scrubBytesMax ? "bytes" : "sizes";
       const problem =
         found instanceof BackupError
           ? found
@@ -256,11 +256,11 @@ export class TargetArchive {
         const check = new GradualCheck(target, (found as Manifest).files);
         this.#large.set(number, { check, bytes });
       }
-      patrol.creditBytes -= depth === "bytes" ? bytes : 0;
-      patrol.next =
+      scrub.creditBytes -= depth === "bytes" ? bytes : 0;
+      scrub.next =
         number === 0 ? await firstSegmentAfter(stretch, base.manifest, signal) : number + 1;
-      if (patrol.next > stretch.last) {
-        patrol.next = 0;
+      if (scrub.next > stretch.last) {
+        scrub.next = 0;
         break;
       }
     }
@@ -274,7 +274,7 @@ export class TargetArchive {
       return { problem: null, lost: [] };
     }
     const share = Math.max(parts.bytesMin, large.bytes / parts.countMax);
-    const bytes = Math.ceil(Math.min(weight * share, patrolBytesMax));
+    const bytes = Math.ceil(Math.min(weight * share, scrubBytesMax));
     const problem = await large.check.advance(bytes, signal, onProgress);
     if (large.check.isOver) {
       this.#large.delete(number);

@@ -5,7 +5,7 @@ import {
   refusalOf,
 } from "../../../../storage/backup/targets/backup-error.ts";
 import {
-  type BranchSighting,
+  type BranchSignOfLife,
   type PromotionFacts,
   promotionFile,
   type PromotionRecord,
@@ -54,7 +54,7 @@ export class TargetPromotions {
   }
 
   /** Resolves to the last sign of life in each chain of this cluster, or to none if refused. */
-  async lastSigns({ signal }: Work): Promise<readonly BranchSighting[]> {
+  async lastSigns({ signal }: Work): Promise<readonly BranchSignOfLife[]> {
     const options = { keys: this.#key ? [this.#key] : [], signal };
     const signs = await readLastSigns(this.#target, this.#clusterId, options).catch(refusalOf);
     return signs instanceof BackupError ? [] : signs;
@@ -65,7 +65,7 @@ export class TargetPromotions {
    * state.
    * Resolves to false if the target has no chain of the source.
    */
-  async supply(facts: PromotionFacts, work: Work): Promise<boolean> {
+  async storeUnlessKnown(facts: PromotionFacts, work: Work): Promise<boolean> {
     const found = await this.read(work, () => {}, sourceIn(facts.chain).cluster);
     const isLater =
       found !== null && (found.revision - facts.revision || found.state.at_ms - facts.pointMs) > 0;

@@ -1,6 +1,6 @@
 import { basename } from "node:path";
 import type { RecordedBackup } from "../../../../storage/commands/backup-ledger.ts";
-import type { LedgerWatch } from "./ledger-watch.ts";
+import type { LedgerObserver } from "./ledger-observer.ts";
 import type { BackupStore, Work } from "./store.ts";
 import type { Task } from "./task.ts";
 
@@ -12,7 +12,7 @@ export interface EarlyBackupsOptions {
   /** Returns whether clients have written to a shard of this node. */
   readonly isWritten: () => boolean;
   readonly store: BackupStore;
-  readonly watch: LedgerWatch;
+  readonly observer: LedgerObserver;
 }
 
 /** Age from which an empty backup of a cluster with data is followed by another one. */
@@ -28,7 +28,7 @@ export class EarlyBackups {
   readonly #start: (run: (work: Work) => Promise<boolean>) => Task<boolean>;
   /** The `restoredRevision` for which this node has found a backup, or has leased one. */
   #settledRevision = -1;
-  #look: { readonly subject: string; readonly task: Task<boolean> } | null = null;
+  #check: { readonly subject: string; readonly task: Task<boolean> } | null = null;
   #hasFollowedEmpty = false;
 
   /** `start` runs work on the target. */
@@ -47,10 +47,10 @@ export class EarlyBackups {
       return this.#followsEmpty(last);
     }
     const subject = `${revision} ${last.target}`;
-    if (this.#look?.subject !== subject) {
-      this.#look = { subject, task: this.#start((work) => this.#isCovered(last, revision, work)) };
+    if (this.#check?.subject !== subject) {
+      this.#check = { subject, task: this.#start((work) => this.#isCovered(last, revision, work)) };
     }
-    const result = this.#look.task.poll(this.#options.timeoutMs);
+    const result = this.#check.task.poll(this.#options.timeoutMs);
     if (result?.type === "done" && result.value) {
       this.#settledRevision = revision;
       return false;
@@ -61,11 +61,11 @@ export class EarlyBackups {
 
   /** Returns why the look at the target has been given up, once. Call it while work runs. */
   stall(): string | null {
-    const result = this.#look?.task.poll(this.#options.timeoutMs);
+    const result = this.#check?.task.poll(this.#options.timeoutMs);
     if (result?.type !== "failed") {
       return null;
     }
-    this.#look = null;
+    this.#check = null;
     return result.reason;
   }
 
@@ -73,18 +73,18 @@ export class EarlyBackups {
   onAttempt(last: RecordedBackup | null): void {
     this.#settledRevision = this.#options.restoredRevision();
     this.#hasFollowedEmpty ||= last !== null && this.#followsEmpty(last);
-    this.#look = null;
+    this.#check = null;
   }
 
   stop(): void {
-    this.#look?.task.cancel("the node was stopped");
+    this.#check?.task.cancel("the node was stopped");
   }
 
   /** A new cluster saves its empty store before an import or the first clients fill it. */
   #followsEmpty(last: RecordedBackup): boolean {
-    const { watch, isWritten } = this.#options;
+    const { observer, isWritten } = this.#options;
     return (
-      last.keys === 0 && !this.#hasFollowedEmpty && watch.ageMs(last) >= emptyMs && isWritten()
+      last.keys === 0 && !this.#hasFollowedEmpty && observer.ageMs(last) >= emptyMs && isWritten()
     );
   }
 

@@ -20,14 +20,14 @@ import { metaShard } from "../../../../cluster/types.ts";
 import { isRestoring, restoredRevisionOf } from "../../../../storage/commands/restore-commands.ts";
 import type { BackupSource } from "../../../base/api/operations.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
-import { LedgerWatch, type LedgerWatchOptions } from "./ledger-watch.ts";
+import { LedgerObserver, type LedgerObserverOptions } from "./ledger-observer.ts";
 import { Schedule, type ScheduleOptions } from "./schedule.ts";
 import type { BackupStore } from "./store.ts";
 
 /** The dependencies of `BackupMonitor`. */
 export interface MonitorOptions
   extends
-    LedgerWatchOptions,
+    LedgerObserverOptions,
     Pick<
       ScheduleOptions,
       "incarnation" | "obstacle" | "take" | "log" | "restoredRevision" | "isWritten" | "continuous"
@@ -85,13 +85,13 @@ const futureMaxMs = 3_600_000;
 /** Reports the state of backups on every node, and runs the schedule on nodes that have one. */
 export class BackupMonitor implements BackupHistory {
   readonly #options: MonitorOptions;
-  readonly #watch: LedgerWatch;
+  readonly #observer: LedgerObserver;
   readonly #schedule: Schedule | null;
   #announced: BackupLedger | null = null;
 
   constructor(options: MonitorOptions) {
     this.#options = options;
-    this.#watch = new LedgerWatch(options);
+    this.#observer = new LedgerObserver(options);
     const { config, store, map } = options;
     this.#schedule =
       store &&
@@ -109,13 +109,13 @@ export class BackupMonitor implements BackupHistory {
         obstacle: () => this.#obstacle(),
         namespaces: () => namespacesOf(map() ?? { shards: [] }).map((it) => it.namespace.name),
         onOmitted: (namespace, target) => this.#warnOfOmission(namespace, target),
-        watch: this.#watch,
+        observer: this.#observer,
       });
   }
 
   /** Must be called with each tick. */
   tick(): void {
-    const ledger = this.#watch.tick();
+    const ledger = this.#observer.tick();
     if (ledger !== this.#announced) {
       this.#announce(ledger);
     }
@@ -132,15 +132,15 @@ export class BackupMonitor implements BackupHistory {
     // Commands that run in other directories use this name.
     const target = given && parseTarget(given) === null ? resolve(given) : given;
     const { scheduled, manual, running, failure, failuresInRow } = this.#options.ledger();
-    const watch = this.#watch;
+    const observer = this.#observer;
     const aged = <Event extends { node: string; atMs: number }>(event: Event): Aged<Event> => ({
       ...event,
-      ageMs: watch.ageMs(event),
+      ageMs: observer.ageMs(event),
     });
     const verified = scheduled && { ...aged(scheduled), kind: "scheduled" as const };
     const known: KnownBackup[] = verified === null ? [] : [verified];
     if (manual !== null) {
-      known.push({ ...manual, ageMs: watch.ageByTimeOfDay(manual), kind: "manual" });
+      known.push({ ...manual, ageMs: observer.ageByTimeOfDay(manual), kind: "manual" });
     }
     return {
       schedule:

@@ -48,7 +48,7 @@ export interface ScheduleOptions extends EarlyBackupsOptions {
 /** A node acts only after it has followed the meta shard for this time. */
 const settleMs = 3000;
 /** Time for which the other nodes leave a due backup to the preferred node. */
-const courtesyMs = 3000;
+const headStartMs = 3000;
 const renewMs = 10_000;
 /** A lease that is not renewed for this time has failed. */
 export const leaseMs = 60_000;
@@ -132,7 +132,7 @@ export class Schedule {
   }
 
   #nextChange(ledger: BackupLedger): BackupChange | null {
-    const { watch, timeoutMs, nodeId } = this.#options;
+    const { observer, timeoutMs, nodeId } = this.#options;
     const { running } = ledger;
     if (this.#taking !== null) {
       const obstacle = this.#options.obstacle();
@@ -141,21 +141,21 @@ export class Schedule {
       }
       const result = this.#taking.task.poll(timeoutMs);
       if (result === null) {
-        return watch.unchangedMs >= renewMs ? { type: "renew" } : null;
+        return observer.unchangedMs >= renewMs ? { type: "renew" } : null;
       }
       return result.type === "done"
         ? { type: "verified", backup: result.value }
         : this.#failed(result.reason);
     }
     const deleted = this.#deleting?.poll(timeoutMs);
-    if (watch.inContactMs < settleMs) {
+    if (observer.inContactMs < settleMs) {
       return null;
     }
     if (running !== null) {
       if (running.node === nodeId) {
         return this.#failed("the node was stopped");
       }
-      const isSilent = watch.unchangedMs >= leaseMs;
+      const isSilent = observer.unchangedMs >= leaseMs;
       return isSilent ? this.#failed("the node does not answer", running.node) : null;
     }
     if (deleted?.type === "failed") {
@@ -181,7 +181,7 @@ export class Schedule {
    */
   #isDue(ledger: BackupLedger): boolean {
     const { scheduled, failure, failuresInRow } = ledger;
-    const { watch, intervalMs, nodeId, obstacle, continuous } = this.#options;
+    const { observer, intervalMs, nodeId, obstacle, continuous } = this.#options;
     // A backup that precedes the first segment of its branch looks like one of the old branch.
     const isEarly = isBranching(ledger) && continuous.status() !== null && !continuous.needsBase();
     if (this.#tasks > 0 || obstacle() !== null || isEarly) {
@@ -189,15 +189,16 @@ export class Schedule {
     }
     if (failure !== null && failuresInRow > 0) {
       const pauseMs = Math.min(retryMs.first * 2 ** (failuresInRow - 1), retryMs.max, intervalMs);
-      return watch.ageMs(failure) >= pauseMs + (failure.node === nodeId ? courtesyMs : 0);
+      return observer.ageMs(failure) >= pauseMs + (failure.node === nodeId ? headStartMs : 0);
     }
     if (scheduled === null || continuous.needsBase()) {
       return true;
     }
     const isPreferred = scheduled.node === nodeId;
-    const isLate = watch.ageMs(scheduled) >= intervalMs + (isPreferred ? 0 : courtesyMs);
+    const isLate = observer.ageMs(scheduled) >= intervalMs + (isPreferred ? 0 : headStartMs);
     return (
-      (isPreferred || watch.unchangedMs >= courtesyMs) && (isLate || this.#early.isDue(scheduled))
+      (isPreferred || observer.unchangedMs >= headStartMs) &&
+      (isLate || this.#early.isDue(scheduled))
     );
   }
 

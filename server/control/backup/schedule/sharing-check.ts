@@ -10,15 +10,15 @@ export interface SharingOptions {
   readonly clock: () => number;
 }
 
-const lookMs = 10_000;
+const pollMs = 10_000;
 /** Network file systems may show a new folder only after a minute. */
-const patienceMs = 65_000;
+const giveUpMs = 65_000;
 
 /** Looks whether the target of this node has the backups that other nodes take. */
 export class SharingCheck {
   readonly #options: SharingOptions;
   readonly #start: (run: (work: Work) => Promise<boolean>) => Task<boolean>;
-  #look: { readonly target: string; readonly task: Task<boolean> } | null = null;
+  #check: { readonly target: string; readonly task: Task<boolean> } | null = null;
   /** The last backup that this node has found, or has reported as missing. */
   #settled = "";
   #dueMs = -Infinity;
@@ -37,26 +37,26 @@ export class SharingCheck {
   /** Returns, once for each backup, why this node lacks it. Call it only while no work runs. */
   problemOf({ target, node }: RecordedBackup): string | null {
     const { store, clock, timeoutMs } = this.#options;
-    const result = this.#look?.target === target ? this.#look.task.poll(timeoutMs) : null;
-    this.#look = null;
+    const result = this.#check?.target === target ? this.#check.task.poll(timeoutMs) : null;
+    this.#check = null;
     if (result?.type === "done") {
       this.#missedMs = result.value ? Infinity : Math.min(this.#missedMs, clock());
-      const isLacking = clock() - this.#missedMs >= patienceMs;
+      const isLacking = clock() - this.#missedMs >= giveUpMs;
       this.#settled = result.value || isLacking ? target : this.#settled;
       return isLacking
         ? `its target lacks ${target}, which ${node} has written. If the nodes do not share their target, the backups are lost with their machines`
         : null;
     }
     if (target !== this.#settled && clock() >= this.#dueMs) {
-      this.#dueMs = clock() + lookMs;
+      this.#dueMs = clock() + pollMs;
       const isIt = (name: string): boolean => name === basename(target);
       const task = this.#start(async (work) => (await store.list(isIt, work)).length > 0);
-      this.#look = { target, task };
+      this.#check = { target, task };
     }
     return null;
   }
 
   stop(): void {
-    this.#look?.task.cancel("the node was stopped");
+    this.#check?.task.cancel("the node was stopped");
   }
 }

@@ -37,7 +37,7 @@ export interface NamespaceRequestsOptions extends Slicing {
 /** Continuous backup, as far as a deletion needs it; see `Archiver`. */
 export interface NamespaceArchive {
   flush(deadlineMs: number): Promise<string | null>;
-  hurry(): void;
+  expedite(): void;
 }
 
 /** Time limit of a request that names none. */
@@ -172,7 +172,7 @@ export class NamespaceRequests implements NamespaceOperations {
     };
     await Writes.during((writes) => this.#change(deadlineMs, writes, decide, once));
     // A restore refuses the moments between the deletion and the segments around it.
-    archive.hurry();
+    archive.expedite();
     if (reason !== null) {
       log.warn(
         { namespace: name, reason },

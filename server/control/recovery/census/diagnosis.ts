@@ -25,7 +25,7 @@ export interface DiagnosisOptions {
  */
 const intervalMs = 1000;
 /** Time after which absent nodes cause a warning. A restart takes less. */
-const patienceMs = 10_000;
+const warnAfterMs = 10_000;
 
 const none: readonly NodeId[] = [];
 
@@ -95,7 +95,7 @@ export class Diagnosis {
           voters.filter((id) => !targets.includes(id) && census.copyOn(map, id, shard) === copy);
         const [empty, away] = [those("empty").filter((id) => !census.isOldCopy(id)), those("away")];
         const isGone = empty.length * 2 >= voters.length;
-        const isOld = clock() - (this.#sinceMs.get(shard) ?? Infinity) >= patienceMs;
+        const isOld = clock() - (this.#sinceMs.get(shard) ?? Infinity) >= warnAfterMs;
         const isAway = !isGone && isOld && (empty.length + away.length) * 2 >= voters.length;
         return { shard, empty, away, isGone, isAway };
       });

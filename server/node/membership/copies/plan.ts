@@ -7,14 +7,14 @@ import type { CopyDecision } from "../../../../storage/directory/watermarks.ts";
 import type { ReportedCopy, ReplicaReport } from "./report.ts";
 
 /** The content of a decision. It can be made only if no shard is `lacking`. */
-export interface Plan {
+export interface DecisionPlan {
   readonly members: CopyDecision["members"];
   /** The shards that need the answers of more voters. */
   readonly lacking: readonly ShardId[];
 }
 
 /** A replica of one of the copies. */
-interface Held extends ReplicaReport {
+interface CopiedReplica extends ReplicaReport {
   readonly id: NodeId;
   /** The stamp of the decision that the replica belongs to. */
   readonly stamp: number;
@@ -22,8 +22,8 @@ interface Held extends ReplicaReport {
 
 /** The replica whose log a shard goes on with, and all replicas that stay. */
 interface Choice {
-  readonly best: Held | undefined;
-  readonly kept: readonly Held[];
+  readonly best: CopiedReplica | undefined;
+  readonly kept: readonly CopiedReplica[];
   readonly isLacking: boolean;
 }
 
@@ -31,7 +31,7 @@ interface Choice {
  * Decides which replicas of some copies stay. Those of each shard must be a state that Raft could
  * have reached without a rollback. If there was none, they have every committed entry.
  */
-export function planDecision(all: readonly ReportedCopy[]): Plan {
+export function planDecision(all: readonly ReportedCopy[]): DecisionPlan {
   const { best } = choose(metaShard, all, null);
   const map = all.find(({ id }) => id === best?.id)?.map ?? null;
   const copies = all.filter(
@@ -56,7 +56,7 @@ export function planDecision(all: readonly ReportedCopy[]): Plan {
 
 function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap | null): Choice {
   const newest = Math.max(...copies.map(({ stamp }) => stamp));
-  const all = heldOf(shard, copies, newest).toSorted((a, b) => compare(b, a));
+  const all = replicasOf(shard, copies, newest).toSorted((a, b) => compare(b, a));
   const current = all.filter(({ stamp }) => stamp === newest);
   const planned = { voters: map?.shards.find(({ id }) => id === shard)?.voters ?? [] };
   const candidates = all.filter((held) => !held.isQuarantined && isVoterOf(held, held.id));
@@ -70,7 +70,7 @@ function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap
     (map?.nodes.some((node) => node.id === id && !isBanned(node)) ?? true);
   const voters = [...planned.voters, ...(top?.voters ?? []), ...(top?.votersOutgoing ?? [])];
   // If all voters have answered, the copies belong to several histories. One with a majority wins.
-  const mayWin = (held: Held): boolean => {
+  const mayWin = (held: CopiedReplica): boolean => {
     const kept = keptWith(held, all);
     const isRival = top !== undefined && lacks(top.outline, held.committed);
     const isBacked = isRival && (held.stamp === newest || isQuorum(planned, kept));
@@ -82,7 +82,11 @@ function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap
 }
 
 /** A member that has stood still since the newest decision belongs to it without knowing that. */
-function heldOf(shard: ShardId, copies: readonly ReportedCopy[], newest: number): readonly Held[] {
+function replicasOf(
+  shard: ShardId,
+  copies: readonly ReportedCopy[],
+  newest: number,
+): readonly CopiedReplica[] {
   const decision = copies.map(({ report }) => report.decision).find((it) => it?.stamp === newest);
   return copies.flatMap(({ id, stamp, report: { replicas, stillSince } }) => {
     const isKept = decision?.members.some((it) => it.id === id && !it.emptied.includes(shard));
@@ -97,7 +101,7 @@ function heldOf(shard: ShardId, copies: readonly ReportedCopy[], newest: number)
  * Returns the replicas that can stay beside `best`. None may contradict it or win an election
  * against it. Those that are behind must be too few to elect a leader by themselves.
  */
-function keptWith(best: Held, all: readonly Held[]): readonly Held[] {
+function keptWith(best: CopiedReplica, all: readonly CopiedReplica[]): readonly CopiedReplica[] {
   let kept = all.filter((held) =>
     held.isQuarantined
       ? eraOf(held.term) <= eraOf(best.term)
@@ -106,7 +110,7 @@ function keptWith(best: Held, all: readonly Held[]): readonly Held[] {
         compareLogs(held, best) <= 0 &&
         !lacks(best.outline, held.committed),
   );
-  const isBehind = ({ isQuarantined, outline, term }: Held): boolean =>
+  const isBehind = ({ isQuarantined, outline, term }: CopiedReplica): boolean =>
     !isQuarantined &&
     (term < best.outline.last.term || kept.some(({ committed }) => lacks(outline, committed)));
   for (;;) {
@@ -126,16 +130,22 @@ function isVoterOf({ voters, votersOutgoing = [] }: Voters, id: NodeId): boolean
   return voters.includes(id) || votersOutgoing.includes(id);
 }
 
-function isQuorum({ voters, votersOutgoing = [] }: Voters, replicas: readonly Held[]): boolean {
+function isQuorum(
+  { voters, votersOutgoing = [] }: Voters,
+  replicas: readonly CopiedReplica[],
+): boolean {
   const isMajorityOf = (ids: readonly NodeId[]): boolean =>
     2 * replicas.filter((held) => !held.isQuarantined && ids.includes(held.id)).length > ids.length;
   return isMajorityOf(voters) && (votersOutgoing.length === 0 || isMajorityOf(votersOutgoing));
 }
 
-function compare(a: Held, b: Held): number {
+function compare(a: CopiedReplica, b: CopiedReplica): number {
   return a.stamp - b.stamp || compareLogs(a, b) || a.committed.index - b.committed.index;
 }
 
-function compareLogs({ outline: { last: a } }: Held, { outline: { last: b } }: Held): number {
+function compareLogs(
+  { outline: { last: a } }: CopiedReplica,
+  { outline: { last: b } }: CopiedReplica,
+): number {
   return a.term - b.term || a.index - b.index;
 }

@@ -27,14 +27,14 @@ export interface RejoinFacts {
  * - `needed`: there is no such majority.
  * - `unique`: the majority lacks some of its committed entries.
  */
-export type Fate = "kept" | "restorable" | "void" | "needed" | "unique";
+export type ReplicaOutcome = "kept" | "restorable" | "void" | "needed" | "unique";
 
 /** Returns the shards of some replicas by their fates. */
 export function sortReplicas(
   replicas: Iterable<Replica>,
   situation: RejoinFacts,
-): Record<Fate, ShardId[]> {
-  const result: Record<Fate, ShardId[]> = {
+): Record<ReplicaOutcome, ShardId[]> {
+  const result: Record<ReplicaOutcome, ShardId[]> = {
     kept: [],
     restorable: [],
     void: [],
@@ -43,12 +43,16 @@ export function sortReplicas(
   };
   const census = new Census(situation.answers);
   for (const replica of replicas) {
-    result[fateOf(replica, situation, census)].push(replica.shard);
+    result[outcomeOf(replica, situation, census)].push(replica.shard);
   }
   return result;
 }
 
-function fateOf({ shard, raft, terms }: Replica, situation: RejoinFacts, census: Census): Fate {
+function outcomeOf(
+  { shard, raft, terms }: Replica,
+  situation: RejoinFacts,
+  census: Census,
+): ReplicaOutcome {
   const { isOld, isLate, map, copies } = situation;
   const isVoid = situation.isVoid(shard);
   const record = map?.shards.find(({ id }) => id === shard);

@@ -1,12 +1,12 @@
-/** The states of a standby and of its follower, and the follower's next action. All is pure. */
+/** The states of a standby and of its replicator, and the replicator's next action. All is pure. */
 
-import type { PreparedStep } from "./standby-source.ts";
-import { isWhole, type Standby } from "./standby-steps.ts";
+import type { PreparedStep } from "./source.ts";
+import { isWhole, type Standby } from "./standby-client.ts";
 
-/** The beginnings of the names of runs. Any follower takes a standby that is `free`. */
-export const roles = { follower: "follow-", promotion: "promote-", free: "free-" } as const;
+/** The beginnings of the names of runs. Any replicator takes a standby that is `free`. */
+export const roles = { replicator: "follow-", promotion: "promote-", free: "free-" } as const;
 
-/** Time after which a follower takes a silent promotion or follower for dead. */
+/** Time after which a replicator takes a silent promotion or replicator for dead. */
 const silenceMs = 20_000;
 
 /**
@@ -25,7 +25,7 @@ export type StandbyContent = "whole" | "partial" | "unknown" | "opening";
  * - `self`: this command, and all shards take its records.
  * - `unconfirmed`: this command, but its last step may have missed some shards.
  * - `promotion`: another command that promotes it, and is alive.
- * - `follower`: another follower that is alive.
+ * - `replicator`: another replicator that is alive.
  * - `unknown`: another command. Below feature level 5, nothing tells which, or whether it is alive.
  * - `nobody`: its last holder has left it, or is silent.
  */
@@ -33,7 +33,7 @@ export type StandbyHolder =
   | "self"
   | "unconfirmed"
   | "promotion"
-  | "follower"
+  | "replicator"
   | "unknown"
   | "nobody";
 
@@ -50,22 +50,22 @@ export interface DecodedStandby {
  * - `following`: it has had the standby. It tries again after most failures.
  * - `failing`: the same, but its last round has failed.
  */
-export type Phase = "starting" | "following" | "failing";
+export type ReplicatorPhase = "starting" | "following" | "failing";
 
-/** The reason for which a follower leaves a standby alone. With `yield`, it keeps running. */
-export interface Retreat {
+/** The reason for which a replicator leaves a standby alone. With `yield`, it keeps running. */
+export interface StepAside {
   readonly type: "yield" | "end";
   readonly reason: string;
 }
 
-/** The action that a follower takes for a plan. */
-export type Action =
+/** The action that a replicator takes for a plan. */
+export type ReplicatorAction =
   /** It ends, because its target is probably the wrong one. */
   | { readonly type: "refuse"; readonly reason: string }
   | { readonly type: "wait"; readonly reason: string }
   /** It keeps the state of the standby, and tells the cluster that an operator must choose. */
   | { readonly type: "hold"; readonly reason: string }
-  | { readonly type: "claim" }
+  | { readonly type: "takeOver" }
   | { readonly type: "confirm"; readonly atMs: number | null }
   | { readonly type: "apply"; readonly plan: Extract<PreparedStep, { type: "segments" | "gap" }> };
 
@@ -99,8 +99,8 @@ function holderOf(standby: Standby, name: string, ownRun: string): StandbyHolder
   if (run === "none" || run.startsWith(roles.free)) {
     return "nobody";
   }
-  // A follower is also silent while it waits for the operator's choice.
-  return silentMs < silenceMs || standby.has_diverged ? "follower" : "nobody";
+  // A replicator is also silent while it waits for the operator's choice.
+  return silentMs < silenceMs || standby.has_diverged ? "replicator" : "nobody";
 }
 
 /** Returns whether the command has begun the present step of the standby. */
@@ -108,8 +108,11 @@ export function isOwn({ holder }: DecodedStandby): boolean {
   return holder === "self" || holder === "unconfirmed";
 }
 
-/** Returns null if a follower may work on the standby. This needs no look at the target. */
-export function retreatOf({ content, holder }: DecodedStandby, phase: Phase): Retreat | null {
+/** Returns null if a replicator may work on the standby. This needs no look at the target. */
+export function reasonToStepAside(
+  { content, holder }: DecodedStandby,
+  phase: ReplicatorPhase,
+): StepAside | null {
   if (holder === "self") {
     return null;
   }
@@ -120,8 +123,8 @@ export function retreatOf({ content, holder }: DecodedStandby, phase: Phase): Re
     const reason = "a promotion has begun: run `flotilla promote` again to complete it";
     return { type: "end", reason };
   }
-  // A follower that ended here would be restarted by its service, and displace the other one.
-  if (holder === "follower" && phase !== "starting") {
+  // A replicator that ended here would be restarted by its service, and displace the other one.
+  if (holder === "replicator" && phase !== "starting") {
     return { type: "yield", reason: "another follower has the standby" };
   }
   if (holder === "unknown" && phase !== "starting") {
@@ -131,13 +134,15 @@ export function retreatOf({ content, holder }: DecodedStandby, phase: Phase): Re
   return null;
 }
 
-/** Returns the next action of a follower that stays. `isMoved`: the standby had another target. */
+/**
+ * Returns the next action of a replicator that stays. `isMoved`: the standby had another target.
+ */
 export function nextAction(
   { holder }: DecodedStandby,
-  phase: Phase,
+  phase: ReplicatorPhase,
   plan: PreparedStep,
   isMoved = false,
-): Action {
+): ReplicatorAction {
   if (plan.type === "blocked") {
     const mayBeMistaken = phase === "starting" && !plan.isNewest;
     return { type: mayBeMistaken ? "refuse" : "wait", reason: plan.reason };
@@ -146,7 +151,7 @@ export function nextAction(
     return { type: "refuse", reason: plan.reason };
   }
   if (holder !== "self") {
-    return { type: "claim" };
+    return { type: "takeOver" };
   }
   if (plan.type === "diverged") {
     return { type: "hold", reason: plan.reason };

@@ -11,15 +11,15 @@ import type { Backup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import { takenAtMs } from "../../../storage/backup/archive/timeline.ts";
-import { Room } from "./room.ts";
-import { recordsOf } from "./sender.ts";
-import { isOutline, RestoreNeeds } from "./whole.ts";
+import { DiskEstimate } from "../restore/disk-estimate.ts";
+import { recordsOf } from "../restore/sender.ts";
+import { isOutline, RestoreNeeds } from "../restore/whole.ts";
 
 /** Records, some at a time. Those of a namespace follow its first record. */
-export type Batches = AsyncIterable<readonly BackupRecord[]>;
+export type RecordBatches = AsyncIterable<readonly BackupRecord[]>;
 
 /** The change that takes a standby to another state. All its files have been read and checked. */
-export interface Change {
+export interface StandbyChange {
   /** The outline of that state. */
   readonly outline: readonly BackupRecord[];
   /** The namespaces that the standby keeps. */
@@ -28,12 +28,12 @@ export interface Change {
   readonly needs: RestoreNeeds;
   readonly diskBytes: number;
   /** Yields what must be deleted, which includes all keys that are replaced. */
-  drops(part: "keys" | "groups" | "namespaces"): Batches;
-  records(part: "keys" | "namespaces"): Batches;
+  drops(part: "keys" | "groups" | "namespaces"): RecordBatches;
+  records(part: "keys" | "namespaces"): RecordBatches;
 }
 
 /** Lists the keys of the data shards or of a namespace, or the TTL groups, with their digests. */
-export type Listing = (what: {
+export type ListContents = (what: {
   readonly groups?: boolean;
   readonly namespace?: string;
 }) => AsyncGenerator<readonly { readonly name: Uint8Array; readonly digest: number }[]>;
@@ -45,7 +45,7 @@ export function outlineAfter({ head, state }: SegmentOutline): BackupRecord[] {
 }
 
 /** Reads segments, and returns their change: the last version of each key that they have. */
-export async function changeOfSegments(segments: Segments): Promise<Change> {
+export async function changeOfSegments(segments: Segments): Promise<StandbyChange> {
   const { manifest } = await segments.open(segments.last);
   const foldOptions = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
   const storedBytes = new Map<number, number>();
@@ -58,12 +58,12 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
   const whole = changes.whole as SegmentOutline;
   const { namespaces } = whole.state;
   const kept = namespaces.filter(({ shard }) => !changes.created.has(shard));
-  async function* dropsIn(shard: number): Batches {
+  async function* dropsIn(shard: number): RecordBatches {
     for await (const records of changes.lastOf(shard)) {
       yield records.flatMap((it) => (it.type === "change" ? dropOf(it.change.key) : []));
     }
   }
-  async function* drops(part: Parameters<Change["drops"]>[0]): Batches {
+  async function* drops(part: Parameters<StandbyChange["drops"]>[0]): RecordBatches {
     if (part === "keys") {
       yield* dropsIn(0);
     } else if (part === "groups") {
@@ -76,7 +76,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
       yield* dropsIn(each.shard);
     }
   }
-  async function* records(part: Parameters<Change["records"]>[0]): Batches {
+  async function* records(part: Parameters<StandbyChange["records"]>[0]): RecordBatches {
     if (part === "keys") {
       yield changes.groupRecords();
       yield* changes.recordsOf(0);
@@ -87,10 +87,10 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
       yield* changes.recordsOf(each.shard);
     }
   }
-  const [needs, room] = [new RestoreNeeds(), new Room()];
+  const [needs, disk] = [new RestoreNeeds(), new DiskEstimate()];
   for (const part of ["keys", "namespaces"] as const) {
     for await (const batch of records(part)) {
-      batch.forEach((record) => (needs.add(record), room.add(record)));
+      batch.forEach((record) => (needs.add(record), disk.add(record)));
     }
   }
   const names = kept.map(({ name }) => name);
@@ -98,7 +98,7 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
     outline: outlineAfter(whole),
     kept: names,
     needs,
-    diskBytes: room.bytes([...storedBytes.values()].reduce((sum, bytes) => sum + bytes, 0)),
+    diskBytes: disk.bytes([...storedBytes.values()].reduce((sum, bytes) => sum + bytes, 0)),
     drops,
     records,
   };
@@ -108,23 +108,23 @@ export async function changeOfSegments(segments: Segments): Promise<Change> {
 const same = -1;
 
 /** A standby's keys in the data shards or in one namespace, or its TTL groups. */
-class Present {
+class ExistingKeys {
   count = 0;
   sameCount = 0;
   readonly #marks = new KeyMarks();
-  readonly #list: () => ReturnType<Listing>;
+  readonly #list: () => ReturnType<ListContents>;
 
-  private constructor(list: () => ReturnType<Listing>) {
+  private constructor(list: () => ReturnType<ListContents>) {
     this.#list = list;
   }
 
-  static async read(list: Listing, what: Parameters<Listing>[0]): Promise<Present> {
-    const present = new Present(() => list(what));
+  static async read(list: ListContents, what: Parameters<ListContents>[0]): Promise<ExistingKeys> {
+    const existing = new ExistingKeys(() => list(what));
     for await (const items of list(what)) {
-      items.forEach(({ name, digest }) => present.#marks.raise(name, 0, digest));
-      present.count += items.length;
+      items.forEach(({ name, digest }) => existing.#marks.raise(name, 0, digest));
+      existing.count += items.length;
     }
-    return present;
+    return existing;
   }
 
   /** Notes a name of the backup. Without a digest, the standby's version cannot stay. */
@@ -142,7 +142,7 @@ class Present {
     return this.sameCount > 0 && this.#marks.get(name) === same;
   }
 
-  async *drops(isGroup = false): Batches {
+  async *drops(isGroup = false): RecordBatches {
     for await (const items of this.count > this.sameCount ? this.#list() : []) {
       yield items.flatMap(({ name }) => (this.stays(name) ? [] : dropOf(name, isGroup)));
     }
@@ -150,33 +150,33 @@ class Present {
 }
 
 /** The change from whatever a standby has, even a part of a state, to the state of a backup. */
-export class StandbyDifference implements Change {
+export class StandbyDifference implements StandbyChange {
   readonly outline: BackupRecord[] = [];
   readonly needs = new RestoreNeeds();
   readonly counts = { added: 0, replaced: 0, deleted: 0, untouched: 0 };
   readonly #backup: Backup;
-  readonly #room = new Room();
-  readonly #keys: Present;
-  readonly #groups: Present;
-  readonly #namespaces = new Map<string, Present>();
+  readonly #disk = new DiskEstimate();
+  readonly #keys: ExistingKeys;
+  readonly #groups: ExistingKeys;
+  readonly #namespaces = new Map<string, ExistingKeys>();
 
-  private constructor(backup: Backup, keys: Present, groups: Present) {
+  private constructor(backup: Backup, keys: ExistingKeys, groups: ExistingKeys) {
     [this.#backup, this.#keys, this.#groups] = [backup, keys, groups];
   }
 
   /** Checks every byte of a backup, and compares it with a standby that has these namespaces. */
   static async find(
     backup: Backup,
-    list: Listing,
+    list: ListContents,
     namespaces: readonly string[],
   ): Promise<StandbyDifference> {
     const [keys, groups] = [
-      await Present.read(list, {}),
-      await Present.read(list, { groups: true }),
+      await ExistingKeys.read(list, {}),
+      await ExistingKeys.read(list, { groups: true }),
     ];
     const found = new StandbyDifference(backup, keys, groups);
     for (const namespace of namespaces) {
-      found.#namespaces.set(namespace, await Present.read(list, { namespace }));
+      found.#namespaces.set(namespace, await ExistingKeys.read(list, { namespace }));
     }
     await found.#compare();
     return found;
@@ -187,12 +187,12 @@ export class StandbyDifference implements Change {
   }
 
   get diskBytes(): number {
-    return this.#room.bytes(storedBytesOf(this.#backup.manifest));
+    return this.#disk.bytes(storedBytesOf(this.#backup.manifest));
   }
 
   async #compare(): Promise<void> {
     const { counts } = this;
-    let present: Present | undefined = this.#keys;
+    let existing: ExistingKeys | undefined = this.#keys;
     for await (const records of recordsOf(this.#backup, "Compared")) {
       for (const record of records) {
         this.needs.add(record);
@@ -201,17 +201,17 @@ export class StandbyDifference implements Change {
           const isTimed =
             record.type === "key" && (record.ttlMs !== null || Boolean(record.job?.delayMs));
           const fate =
-            present?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
+            existing?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
             "added";
           counts[fate] += 1;
           if (fate !== "untouched") {
-            this.#room.add(record);
+            this.#disk.add(record);
           }
         } else if (record.type === "group") {
           this.#groups.compare(record.name, () => 0);
         } else if (isOutline(record)) {
           this.outline.push(record);
-          present = record.type === "namespace" ? this.#namespaces.get(record.name) : present;
+          existing = record.type === "namespace" ? this.#namespaces.get(record.name) : existing;
         }
       }
     }
@@ -219,30 +219,30 @@ export class StandbyDifference implements Change {
     counts.deleted = had - counts.replaced - counts.untouched;
   }
 
-  async *drops(part: Parameters<Change["drops"]>[0]): Batches {
+  async *drops(part: Parameters<StandbyChange["drops"]>[0]): RecordBatches {
     if (part !== "namespaces") {
       return yield* part === "keys" ? this.#keys.drops() : this.#groups.drops(true);
     }
     for (const head of this.outline) {
-      const present = head.type === "namespace" && this.#namespaces.get(head.name);
-      if (present && present.count > present.sameCount) {
+      const existing = head.type === "namespace" && this.#namespaces.get(head.name);
+      if (existing && existing.count > existing.sameCount) {
         yield [head];
-        yield* present.drops();
+        yield* existing.drops();
       }
     }
   }
 
-  async *records(part: Parameters<Change["records"]>[0]): Batches {
+  async *records(part: Parameters<StandbyChange["records"]>[0]): RecordBatches {
     if (part === "namespaces" && this.kept.length === 0) {
       return;
     }
-    let present: Present | undefined = this.#keys;
+    let existing: ExistingKeys | undefined = this.#keys;
     for await (const records of recordsOf(this.#backup, "Restored")) {
       yield records.filter((record) => {
-        present = record.type === "namespace" ? this.#namespaces.get(record.name) : present;
+        existing = record.type === "namespace" ? this.#namespaces.get(record.name) : existing;
         const isOfNamespace = record.type === "namespace" || isNamespaceItem(record);
         const isWanted = part === "keys" ? !isOfNamespace && !isOutline(record) : isOfNamespace;
-        return isWanted && !("key" in record && present?.stays(record.key));
+        return isWanted && !("key" in record && existing?.stays(record.key));
       });
     }
   }

@@ -1,7 +1,7 @@
 import { chainName } from "../../../storage/backup/archive/chains.ts";
 import { describeFailure, Exit, refusal } from "../base/failure.ts";
-import { roles } from "./follower-states.ts";
-import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-steps.ts";
+import { roles } from "./replicator-states.ts";
+import { type Closing, isWhole, type SegmentEnd, type Standby } from "./standby-client.ts";
 import { asExit } from "../backup/arguments.ts";
 
 /** The cluster that gives up its writes. Each read has all changes that were made before it. */
@@ -37,7 +37,7 @@ export interface SwitchoverOptions {
 }
 
 /** The looks at the source while its final segment is stored, which take about 30 seconds. */
-const looks = { count: 300, pauseMs: 100 };
+const polls = { count: 300, pauseMs: 100 };
 const releasesMax = 20;
 
 /** Moves the writes from a cluster to its standby; see server/control/restore/README.md. */
@@ -93,7 +93,8 @@ export class Switchover {
         throw new Exit(code, `${text}\n${outcome}`);
       }
     }
-    const complete = async () => source.change("complete", (await this.#closing()) ?? overtaken());
+    const complete = async () =>
+      source.change("complete", (await this.#closing()) ?? throwOvertaken());
     return complete().catch((error: unknown) => {
       const { code, text } = describeFailure(error);
       throw new Exit(
@@ -111,14 +112,15 @@ export class Switchover {
       return;
     }
     // From now on, no promotion passes `#confirm`. One that has passed it has the standby.
-    const closing = found.phase === "switched" ? tooLate() : await source.change("undo", found);
+    const closing =
+      found.phase === "switched" ? throwTooLate() : await source.change("undo", found);
     for (let tries = 0; closing.phase === "undoing"; tries++) {
       const { standby: now, promotedAt } = await standby.read();
       const openedAt = now?.needs_records === false ? endOf(now) : promotedAt;
       if (openedAt !== null) {
         // Another command may have closed the source again, and promoted the standby after that.
         if (reaches(openedAt, (await this.#closing()) ?? closing)) {
-          tooLate();
+          throwTooLate();
         }
         throw new PromotedEarly();
       } else if (now === null || !this.#follows(now)) {
@@ -160,15 +162,15 @@ export class Switchover {
   }
 
   async #final(): Promise<SegmentEnd> {
-    for (let left = looks.count; left > 0; left--) {
+    for (let left = polls.count; left > 0; left--) {
       const closing = await this.#closing();
       if (closing?.phase !== "closing" && closing?.phase !== "closed") {
-        overtaken();
+        throwOvertaken();
       }
       if (closing.phase === "closed" && closing.final !== undefined) {
         return closing.final;
       }
-      await this.#options.sleep(looks.pauseMs);
+      await this.#options.sleep(polls.pauseMs);
     }
     throw new Error("the source has not stored its last changes in time; see `flotilla status`");
   }
@@ -177,7 +179,7 @@ export class Switchover {
   async #confirm(standby: Standby): Promise<Closing> {
     const closing = await this.#closing();
     if (closing?.phase !== "closed") {
-      overtaken();
+      throwOvertaken();
     }
     if (!isWhole(standby) || !reaches(endOf(standby), closing)) {
       throw new Error(
@@ -214,11 +216,11 @@ function reaches({ chain, stamp }: SegmentEnd, { final }: Closing): boolean {
   return final?.chain === chain && stamp === final.stamp;
 }
 
-function overtaken(): never {
+function throwOvertaken(): never {
   throw new Error("another command has undone or completed this switchover");
 }
 
-function tooLate(): never {
+function throwTooLate(): never {
   throw new Error(
     "the standby has been promoted, and may have taken writes, so the source stays closed. Run the command without --undo to complete the switchover",
   );

@@ -5,8 +5,8 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { CopyDecision } from "../../../storage/directory/watermarks.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { MembershipRefusal } from "./refusal.ts";
-import { isCopyOf, whatMapForbids } from "./standing.ts";
-import { lackingText, neededText, uniqueText } from "./copies/complaints.ts";
+import { isCopyOf, reasonToStopInMap } from "./reasons-to-stop.ts";
+import { lackingText, neededText, uniqueText } from "./copies/messages.ts";
 import type { OldCopy } from "./old-copy.ts";
 import { planDecision } from "./copies/plan.ts";
 import { sortReplicas } from "./copies/rejoin.ts";
@@ -36,12 +36,12 @@ interface Round {
  * Ends the wait of a copy, in the first of three ways that is open: it follows a decision that it
  * has a part in, it rejoins nodes that can do without it, or it makes a decision.
  */
-export class Homecoming {
+export class OldCopyResolver {
   readonly #core: NodeCore;
   readonly #copy: OldCopy;
   readonly #ask: AskPromise;
   #isBusy = false;
-  #complaint = "";
+  #obstacle = "";
 
   constructor(core: NodeCore, copy: OldCopy, ask: AskPromise) {
     this.#core = core;
@@ -80,7 +80,7 @@ export class Homecoming {
     if (decision === null || member === undefined || decision.stamp !== this.#copy.promised?.last) {
       return null;
     }
-    this.#complaint = "";
+    this.#obstacle = "";
     const passes = watermarkOf(decision.stamp, instanceId);
     const givenUp = member.emptied;
     return this.#copy.takePart({ restorable: [], givenUp, passes, decision, map: null });
@@ -107,7 +107,7 @@ export class Homecoming {
       return;
     }
     if (isBlocked && !copy.mayDecide) {
-      this.#complain(needed.length > 0 ? neededText(needed) : uniqueText(unique));
+      this.#logObstacle(needed.length > 0 ? neededText(needed) : uniqueText(unique));
       return;
     }
     if (isBlocked) {
@@ -115,16 +115,16 @@ export class Homecoming {
       // Nodes of release 0.5.0 take no part in a decision. Beside them, needed replicas just stay.
       const hasOlder = round.answers.some((answer) => answer.copy === undefined);
       if (lacking.length === 0 || !hasOlder || isLate || copy.promised !== null) {
-        this.#complain(lacking.length === 0 ? "" : lackingText(lacking));
+        this.#logObstacle(lacking.length === 0 ? "" : lackingText(lacking));
         return;
       }
     }
     // The decided map may be from before this node has joined.
-    const refusal = isLate && !isEmpty && map !== null ? whatMapForbids(own, 0, map) : null;
+    const refusal = isLate && !isEmpty && map !== null ? reasonToStopInMap(own, 0, map) : null;
     if (refusal !== null) {
       throw refusal;
     }
-    this.#complaint = "";
+    this.#obstacle = "";
     await copy.takePart({ restorable, givenUp, passes: copy.missed, decision, map });
   }
 
@@ -185,11 +185,11 @@ export class Homecoming {
     return { id, instanceId, stamp, map: this.#core.meta.map, report: this.#copy.report(true) };
   }
 
-  #complain(complaint: string): void {
-    if (complaint !== this.#complaint && complaint !== "") {
-      this.#core.env.log.error({}, complaint);
+  #logObstacle(obstacle: string): void {
+    if (obstacle !== this.#obstacle && obstacle !== "") {
+      this.#core.env.log.error({}, obstacle);
     }
-    this.#complaint = complaint;
+    this.#obstacle = obstacle;
   }
 }
 

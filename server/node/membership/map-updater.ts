@@ -19,7 +19,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
 /** The dependencies of the announcer. */
-export interface AnnouncerOptions {
+export interface MapUpdaterOptions {
   readonly meta: Pick<MetaShard, "propose">;
   readonly log: Log;
   readonly clock: () => number;
@@ -46,8 +46,8 @@ export interface AnnouncerOptions {
  * On the leader of the meta shard, it also gives new nodes a replica of the meta shard, and raises
  * the feature level of the cluster when every node supports a higher one.
  */
-export class Announcer {
-  readonly #options: AnnouncerOptions;
+export class MapUpdater {
+  readonly #options: MapUpdaterOptions;
   readonly #refusals: LastingFailures;
   #isBusy = false;
   /**
@@ -56,7 +56,7 @@ export class Announcer {
    */
   #agreed: ClusterMap | null = null;
 
-  constructor(options: AnnouncerOptions) {
+  constructor(options: MapUpdaterOptions) {
     this.#options = options;
     this.#refusals = new LastingFailures(options);
   }

@@ -13,7 +13,7 @@ import { readerObjection } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 
 /** The way in which a node with a new data directory became part of a cluster. */
-export type WayIn =
+export type ClusterEntry =
   /** The node helped to found the cluster. Its first replicas start as voters without a log. */
   | { readonly type: "founder"; readonly map: ClusterMap }
   /** The cluster existed before and has admitted this instance, which now receives its data. */
@@ -27,7 +27,7 @@ export type WayIn =
     };
 
 /** The dependencies of a node with a new data directory. */
-export interface EntryOptions {
+export interface JoinerOptions {
   readonly founding: Founding;
   readonly own: () => Hello;
   /** Peer addresses of the other nodes in `--initial-cluster`. */
@@ -48,7 +48,7 @@ export interface EntryOptions {
  * Time after which an obstacle that remains ends the process. It must exceed the time for which a
  * peer still counts as connected after a power failure.
  */
-const patienceMs = 20_000;
+const giveUpMs = 20_000;
 /**
  * Time for which a node waits for the other founders without logging it. Nodes that start together
  * need a moment to find each other.
@@ -75,8 +75,8 @@ const noAdmission =
  * With `--join`, this node never founds a cluster. It asks the nodes at these addresses to add it
  * to their cluster.
  */
-export class Entrance {
-  readonly #options: EntryOptions;
+export class Joiner {
+  readonly #options: JoinerOptions;
   readonly #startedMs: number;
   /**
    * The recorded instance that this node asks to replace. Null until this node has learned of such
@@ -93,7 +93,7 @@ export class Entrance {
   #reported = "";
   #askingSinceMs: number | null = null;
 
-  constructor(options: EntryOptions) {
+  constructor(options: JoinerOptions) {
     this.#options = options;
     this.#startedMs = options.clock();
   }
@@ -107,7 +107,7 @@ export class Entrance {
    * Asks in rounds until this node belongs to a cluster. Resolves to null when the node was stopped
    * first. Rejects with a Refusal when an obstacle remains.
    */
-  async enter(): Promise<WayIn | null> {
+  async enter(): Promise<ClusterEntry | null> {
     const { isStopped, pause } = this.#options;
     while (!isStopped()) {
       const entry = await this.#round();
@@ -119,7 +119,7 @@ export class Entrance {
     return null;
   }
 
-  async #round(): Promise<WayIn | null> {
+  async #round(): Promise<ClusterEntry | null> {
     const { founding, others } = this.#options;
     const responses = await this.#askAll();
     const members = responses.filter(({ hello }) => hello.clusterId !== null);
@@ -185,7 +185,7 @@ export class Entrance {
    * Tries to start as a founder of the cluster that other nodes have begun. Returns null if this
    * directory did not help to found that cluster.
    */
-  async #asFounder(members: readonly HelloResponse[]): Promise<WayIn | null> {
+  async #asFounder(members: readonly HelloResponse[]): Promise<ClusterEntry | null> {
     const { founding, own } = this.#options;
     const present = founding.accepted;
     const map = present && mapOf(present);
@@ -216,14 +216,14 @@ export class Entrance {
    * Tries to join an existing cluster. Its map must record this instance, so this node first asks
    * to be added, or to replace the recorded instance.
    */
-  #asMember(members: readonly HelloResponse[]): WayIn | null {
+  #asMember(members: readonly HelloResponse[]): ClusterEntry | null {
     const { nodeId, instanceId } = this.#options.own();
     const informed = members.filter(({ record }) => record !== null);
     const [newest] = informed.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
     const clusterId = newest?.hello.clusterId ?? null;
     if (!newest?.record || clusterId === null) {
       const areOld = members.every((member) => member.hello.featureLevel === firstFeatureLevel);
-      return areOld ? this.#hold(olderRelease(nodeId)) : null;
+      return areOld ? this.#waitOrGiveUp(olderRelease(nodeId)) : null;
     }
     const { hello, record } = newest;
     if (record.instanceId === instanceId) {
@@ -233,7 +233,7 @@ export class Entrance {
     }
     const tooOld = readerObjection(this.#options.own(), record.featureLevel);
     if (tooOld !== null) {
-      return this.#hold(`cluster ${clusterId} does not add this node: ${tooOld}`);
+      return this.#waitOrGiveUp(`cluster ${clusterId} does not add this node: ${tooOld}`);
     }
     if (record.instanceId === null) {
       return this.#asNewcomer(informed, clusterId, hello.nodeId);
@@ -242,7 +242,7 @@ export class Entrance {
       (member) => member.record?.instanceId === record.instanceId && member.record.isConnected,
     );
     if (isAlive) {
-      return this.#hold(takenId(nodeId, clusterId));
+      return this.#waitOrGiveUp(takenId(nodeId, clusterId));
     }
     this.#obstacle = null;
     this.#replaces = record.instanceId;
@@ -277,13 +277,13 @@ export class Entrance {
     const { nodeId } = own();
     const [objection] = members.flatMap((each) => each.objection ?? []);
     if (joins.length === 0) {
-      return this.#hold(unknownNode(nodeId, member, clusterId));
+      return this.#waitOrGiveUp(unknownNode(nodeId, member, clusterId));
     }
     if (objection !== undefined) {
-      return this.#hold(`cluster ${clusterId} does not add this node: ${objection}`);
+      return this.#waitOrGiveUp(`cluster ${clusterId} does not add this node: ${objection}`);
     }
     if (members.every((each) => each.members.size === 0)) {
-      return this.#hold(olderRelease(nodeId));
+      return this.#waitOrGiveUp(olderRelease(nodeId));
     }
     this.#obstacle = null;
     this.#report({ clusterId }, "asking the cluster to add this node");
@@ -292,14 +292,14 @@ export class Entrance {
 
   /**
    * Logs an obstacle that an operator must remove, and returns null so that the next round tries
-   * again. Throws a Refusal when the obstacle has lasted longer than `patienceMs`.
+   * again. Throws a Refusal when the obstacle has lasted longer than `giveUpMs`.
    */
-  #hold(text: string): null {
+  #waitOrGiveUp(text: string): null {
     const nowMs = this.#options.clock();
     if (this.#obstacle?.text !== text) {
       this.#obstacle = { text, sinceMs: nowMs };
       this.#options.log.warn({}, text);
-    } else if (nowMs - this.#obstacle.sinceMs > patienceMs) {
+    } else if (nowMs - this.#obstacle.sinceMs > giveUpMs) {
       throw new MembershipRefusal(text);
     }
     return null;

@@ -10,38 +10,38 @@ import {
   contentOf,
   isOwn,
   nextAction,
-  type Phase,
-  retreatOf,
+  type ReplicatorPhase,
+  reasonToStepAside,
   roles,
   type DecodedStandby,
   stateOf,
-} from "./follower-states.ts";
-import { leaveRecord } from "./promotion-record.ts";
-import { type Change, StandbyDifference } from "./standby-changes.ts";
-import { lookMs, type PreparedStep, type StandbySource } from "./standby-source.ts";
+} from "./replicator-states.ts";
+import { storeRecord } from "./promotion-record.ts";
+import { type StandbyChange, StandbyDifference } from "./changes.ts";
+import { pollMs, type PreparedStep, type StandbySource } from "./source.ts";
 import {
   isWhole,
-  type Place,
+  type StandbyPosition,
   promotionBehindRefusal,
   type Standby,
   StandbyClient,
-  type StepsOptions,
-} from "./standby-steps.ts";
-import { noteUngrouped } from "./ungrouped.ts";
-import { bodyOf } from "./whole.ts";
+  type StandbyClientOptions,
+} from "./standby-client.ts";
+import { noteUngrouped } from "../restore/ungrouped.ts";
+import { bodyOf } from "../restore/whole.ts";
 import { asExit } from "../backup/arguments.ts";
 
 /** All that the commands of a standby need of the world, so that a simulator can run them. */
-export interface FollowerOptions extends StepsOptions {
+export interface ReplicatorOptions extends StandbyClientOptions {
   /** Calls `use` with a backup of the point. */
   readonly withPoint: <T>(point: Point, use: (backup: Backup) => Promise<T>) => Promise<T>;
   readonly sleep: (ms: number) => Promise<void>;
   readonly note: (text: string) => void;
   /** Receives the standby whenever this command has brought it to a whole state. */
   readonly onState: (standby: Standby) => void;
-  /** Receives what a follower waits for after each round, or null. */
+  /** Receives what a replicator waits for after each round, or null. */
   readonly onRound?: (obstacle: string | null) => void;
-  /** Whether a new follower waits for a target that has nothing to follow yet. */
+  /** Whether a new replicator waits for a target that has nothing to follow yet. */
   readonly awaitsBackup?: boolean;
 }
 
@@ -61,39 +61,39 @@ export interface Promotion<Result> {
 }
 
 /** Pauses after a round, after one that has failed, and after a difference that has failed. */
-const pausesMs = { look: lookMs, failure: 3000, difference: 30_000 };
-const beatMs = 5000;
+const pausesMs = { poll: pollMs, failure: 3000, difference: 30_000 };
+const heartbeatMs = 5000;
 /** Number of times that a promotion tries to catch a standby between two steps, and its pause. */
-const claims = { count: 50, pauseMs: 100 };
+const takeOvers = { count: 50, pauseMs: 100 };
 
-/** Ends a follower, which goes on after all other failures. */
-class Ending extends Error {}
+/** Ends a replicator, which goes on after all other failures. */
+class FatalError extends Error {}
 
-/** Ends a follower whose work is done. */
-export class Promoted extends Ending {}
+/** Ends a replicator whose work is done. */
+export class Promoted extends FatalError {}
 
 /** Decides how a standby reaches the newest point of its target, and when it may open. */
-export class StandbyFollower {
-  readonly #options: FollowerOptions;
-  readonly #steps: StandbyClient;
-  #phase: Phase = "starting";
+export class Replicator {
+  readonly #options: ReplicatorOptions;
+  readonly #client: StandbyClient;
+  #phase: ReplicatorPhase = "starting";
   /** The pause if this round fails for a lasting reason. A difference is costly to repeat. */
   #retryMs = pausesMs.failure;
   /** The last reason for which a promotion would ask for a choice, or "". */
-  #rivalry = "";
+  #ambiguity = "";
   /** The moment of the first state without keys that a successor has offered. */
   #emptyAtMs: number | null = null;
 
-  constructor(options: FollowerOptions) {
+  constructor(options: ReplicatorOptions) {
     this.#options = options;
-    this.#steps = new StandbyClient(options);
+    this.#client = new StandbyClient(options);
   }
 
   /** Makes an empty cluster a standby, or continues one. Never resolves. */
   async follow(source: StandbySource): Promise<never> {
     const { sleep, note, caller } = this.#options;
-    for (let complaint = ""; ;) {
-      let pauseMs = pausesMs.look;
+    for (let reported = ""; ;) {
+      let pauseMs = pausesMs.poll;
       const obstacle = await this.#round(source).catch(async (error: unknown) => {
         const { code, text } = describeFailure(asExit(error));
         const isEarly = code === exitCodes.notFound && !(error instanceof FlotillaError);
@@ -101,7 +101,7 @@ export class StandbyFollower {
         if (
           isEarly &&
           isStarting &&
-          (this.#options.awaitsBackup || this.#steps.switched !== null)
+          (this.#options.awaitsBackup || this.#client.switched !== null)
         ) {
           pauseMs = pausesMs.failure;
           return `Waiting: ${text}`;
@@ -112,7 +112,7 @@ export class StandbyFollower {
           );
         }
         if (isStarting || isFinal(error) || caller.closing.aborted) {
-          throw error instanceof Ending || isStarting ? error : await this.#explained(error);
+          throw error instanceof FatalError || isStarting ? error : await this.#explained(error);
         }
         // The next round finds out who has taken the standby.
         if (hasCode(error, "cluster_refuses") && (await this.#isTaken())) {
@@ -122,38 +122,38 @@ export class StandbyFollower {
         pauseMs = mayPass ? pausesMs.failure : this.#retryMs;
         return `Trying again: ${(await this.#explained(error)).message}`;
       });
-      if (obstacle !== null && obstacle !== complaint) {
+      if (obstacle !== null && obstacle !== reported) {
         note(obstacle);
       }
       this.#options.onRound?.(obstacle);
-      complaint = obstacle ?? "";
+      reported = obstacle ?? "";
       this.#retryMs = pausesMs.failure;
       if (this.#phase !== "starting") {
-        this.#phase = pauseMs > pausesMs.look ? "failing" : "following";
+        this.#phase = pauseMs > pausesMs.poll ? "failing" : "following";
       }
       await sleep(pauseMs);
     }
   }
 
   #stateOf(standby: Standby): DecodedStandby {
-    return stateOf(standby, this.#options.name, this.#steps.run);
+    return stateOf(standby, this.#options.name, this.#client.run);
   }
 
   #isTaken(): Promise<boolean> {
     const isOthers = (standby: Standby | null) =>
       standby === null || !isOwn(this.#stateOf(standby));
-    return this.#steps.read().then(isOthers, () => false);
+    return this.#client.read().then(isOthers, () => false);
   }
 
   /** Brings the standby up to date. Resolves to what it waits for, or to null. */
   async #round(source: StandbySource): Promise<string | null> {
-    let standby = (await this.#steps.read()) ?? (await this.#begin(source));
+    let standby = (await this.#client.read()) ?? (await this.#begin(source));
     for (;;) {
       const reason = this.#reasonToYield(standby);
       if (reason !== null) {
         return `Waiting while ${reason}.`;
       }
-      // A command with a wrong target or key fails here, and so leaves another follower alone.
+      // A command with a wrong target or key fails here, and so leaves another replicator alone.
       const plan = await source.plan(standby);
       const isMoved = standby.target !== source.name;
       const action = nextAction(this.#stateOf(standby), this.#phase, plan, isMoved);
@@ -163,20 +163,20 @@ export class StandbyFollower {
         case "wait":
           return `Waiting: ${action.reason}.\n${stateText(standby)}`;
         case "hold":
-          await this.#steps.reportDivergence(standby);
+          await this.#client.reportDivergence(standby);
           return `Waiting: ${action.reason}.\n${stateText(standby)}`;
         case "confirm":
           await this.#confirm(source, standby, action.atMs);
-          await this.#warnOfRival(source, standby);
+          await this.#warnOfAmbiguity(source, standby);
           return null;
         case "apply":
           standby = await this.#carryOut(source, standby, action.plan);
           break;
-        case "claim":
+        case "takeOver":
           if (plan.type === "current") {
             await source.outlineAt(standby);
           }
-          standby = await this.#claim((now) => this.#reasonToYield(now) === null);
+          standby = await this.#takeOver((now) => this.#reasonToYield(now) === null);
           if (this.#stateOf(standby).holder === "self" && isWhole(standby)) {
             this.#options.onState(standby);
           }
@@ -184,29 +184,29 @@ export class StandbyFollower {
     }
   }
 
-  async #warnOfRival(source: StandbySource, standby: Standby): Promise<void> {
-    const reason = await source.rivalry(standby);
-    if (reason && this.#rivalry === "") {
+  async #warnOfAmbiguity(source: StandbySource, standby: Standby): Promise<void> {
+    const reason = await source.ambiguity(standby);
+    if (reason && this.#ambiguity === "") {
       this.#options.note(
         `Warning: the standby stays in ${standby.chain}, but \`flotilla promote\` would refuse: ${reason}`,
       );
     }
-    this.#rivalry = reason ?? this.#rivalry;
+    this.#ambiguity = reason ?? this.#ambiguity;
   }
 
-  /** Returns null unless another command has the standby. Throws if this follower must end. */
+  /** Returns null unless another command has the standby. Throws if this replicator must end. */
   #reasonToYield(standby: Standby): string | null {
-    const retreat = retreatOf(this.#stateOf(standby), this.#phase);
-    if (retreat?.type === "end") {
-      throw new Ending(retreat.reason);
+    const stepAside = reasonToStepAside(this.#stateOf(standby), this.#phase);
+    if (stepAside?.type === "end") {
+      throw new FatalError(stepAside.reason);
     }
-    return retreat?.reason ?? null;
+    return stepAside?.reason ?? null;
   }
 
   /** Takes the standby over as soon as it fits. Resolves to it, also if it never does. */
-  async #claim(fits: (standby: Standby) => boolean, tries = 1): Promise<Standby> {
-    for (let left = claims.count; ; await this.#options.sleep(claims.pauseMs)) {
-      const standby = (await this.#steps.read()) ?? gone(this.#steps);
+  async #takeOver(fits: (standby: Standby) => boolean, tries = 1): Promise<Standby> {
+    for (let left = takeOvers.count; ; await this.#options.sleep(takeOvers.pauseMs)) {
+      const standby = (await this.#client.read()) ?? throwNoStandby(this.#client);
       if (!fits(standby)) {
         if (--tries <= 0) {
           return standby;
@@ -214,7 +214,7 @@ export class StandbyFollower {
         continue;
       }
       try {
-        const own = await this.#steps.claim(standby);
+        const own = await this.#client.takeOver(standby);
         this.#phase = this.#phase === "starting" ? "following" : this.#phase;
         return own;
       } catch (error) {
@@ -227,25 +227,25 @@ export class StandbyFollower {
 
   /** Loads the newest point into an empty cluster, or into the former source of a switchover. */
   async #begin(source: StandbySource): Promise<Standby> {
-    const steps = this.#steps;
-    const { switched } = steps;
+    const client = this.#client;
+    const { switched } = client;
     if (this.#phase !== "starting") {
-      gone(steps);
+      throwNoStandby(client);
     }
-    const point = await (switched ? source.newestAfter(switched) : source.newest(steps.clusterId));
+    const point = await (switched ? source.newestAfter(switched) : source.newest(client.clusterId));
     return this.#options.withPoint(point, async (backup) => {
       if (switched && allKeysOf(backup.manifest.counts) === 0) {
-        this.#requireLife(point);
+        this.#requireNewSignOfLife(point);
       }
       const whole = await StandbyDifference.find(backup, async function* () {}, []);
-      await steps.begin(whole);
+      await client.begin(whole);
       // The namespaces of a former source are not being loaded, so the first step deletes them.
-      const change = switched ? await StandbyDifference.find(backup, steps.list, []) : whole;
-      const after = await source.placeOf(point);
+      const change = switched ? await StandbyDifference.find(backup, client.list, []) : whole;
+      const after = await source.positionOf(point);
       const load = () =>
         this.#apply(source, change, { ...after, applied: 0 }, after, switched !== null);
-      return this.#beating(load).finally(
-        () => (this.#phase = steps.hasChanged ? "following" : "starting"),
+      return this.#withHeartbeats(load).finally(
+        () => (this.#phase = client.hasChanged ? "following" : "starting"),
       );
     });
   }
@@ -254,7 +254,7 @@ export class StandbyFollower {
    * The successor was empty before it became a standby, and may have had higher revisions then.
    * That history has ended, so an empty state counts only if it gives a new sign of life.
    */
-  #requireLife({ atMs }: Point): void {
+  #requireNewSignOfLife({ atMs }: Point): void {
     if ((this.#emptyAtMs ??= atMs) === atMs) {
       const text =
         "the newest state of the successor has no keys, and may be from before its promotion.";
@@ -268,11 +268,11 @@ export class StandbyFollower {
     plan: Extract<PreparedStep, { type: "segments" | "gap" }>,
   ): Promise<Standby> {
     const { note, withPoint, caller } = this.#options;
-    const steps = this.#steps;
+    const client = this.#client;
     if (plan.type === "segments") {
       const { last, revision, stamp, change } = plan;
       const during = { ...standby, applying: last, stamp };
-      return this.#beating(() =>
+      return this.#withHeartbeats(() =>
         this.#apply(
           source,
           change,
@@ -283,8 +283,8 @@ export class StandbyFollower {
       );
     }
     const { point, reason } = plan;
-    const after = await source.placeOf(point, standby.chain);
-    if (!steps.hasSteps) {
+    const after = await source.positionOf(point, standby.chain);
+    if (!client.hasSteps) {
       throw new Error(
         "the standby needs feature level 5 to apply a difference: upgrade all its nodes, or empty it with `flotilla restore --abandon`",
       );
@@ -294,10 +294,10 @@ export class StandbyFollower {
     let change: StandbyDifference | undefined;
     const apply = async (backup: Backup): Promise<Standby> => {
       const namespaces = (await new NamespaceAdmin(caller).list()).map(({ name }) => name);
-      change = await StandbyDifference.find(backup, steps.list, namespaces);
+      change = await StandbyDifference.find(backup, client.list, namespaces);
       return this.#apply(source, change, { ...after, applied: 0 }, after, isWhole(standby));
     };
-    const done = await this.#beating(() =>
+    const done = await this.#withHeartbeats(() =>
       withPoint(point, apply).catch(async (error: unknown) => {
         const isOfFiles = change === undefined && !(error instanceof FlotillaError);
         // The next plan passes over the damage.
@@ -319,12 +319,12 @@ export class StandbyFollower {
 
   async #apply(
     source: StandbySource,
-    change: Change,
-    during: Place,
-    after: Place,
+    change: StandbyChange,
+    during: StandbyPosition,
+    after: StandbyPosition,
     wasWhole: boolean,
   ): Promise<Standby> {
-    const { standby, ungrouped } = await this.#steps.apply(
+    const { standby, ungrouped } = await this.#client.apply(
       change,
       source.name,
       during,
@@ -341,69 +341,75 @@ export class StandbyFollower {
   async #confirm(source: StandbySource, standby: Standby, atMs: number | null): Promise<Standby> {
     const outline = await source.outlineAt(standby);
     if (outline === null) {
-      await this.#steps.beat();
+      await this.#client.heartbeat();
       return standby;
     }
     const dated = outline.map((it) =>
       it.type === "begin" ? { ...it, takenAtMs: atMs ?? it.takenAtMs } : it,
     );
-    return this.#steps.confirm(standby, source.name, dated);
+    return this.#client.confirm(standby, source.name, dated);
   }
 
   /** Shows the cluster that long work is under way, unless it keeps failing and needs an alert. */
-  async #beating<T>(work: () => Promise<T>): Promise<T> {
+  async #withHeartbeats<T>(work: () => Promise<T>): Promise<T> {
     const state = { isOver: this.#phase === "failing" };
-    const beat = async (): Promise<void> => {
-      for (await this.#options.sleep(beatMs); !state.isOver; await this.#options.sleep(beatMs)) {
-        await this.#steps.beat().catch(() => {});
+    const heartbeat = async (): Promise<void> => {
+      for (
+        await this.#options.sleep(heartbeatMs);
+        !state.isOver;
+        await this.#options.sleep(heartbeatMs)
+      ) {
+        await this.#client.heartbeat().catch(() => {});
       }
     };
-    beat().catch(() => {});
+    heartbeat().catch(() => {});
     return work().finally(() => (state.isOver = true));
   }
 
-  /** Brings a standby to the newest point, and opens it. After a failure, its follower goes on. */
+  /**
+   * Brings a standby to the newest point, and opens it. After a failure, its replicator goes on.
+   */
   async promote<Result>(
     promotion: Promotion<Result>,
   ): Promise<{ standby: Standby; result: Result }> {
-    const steps = this.#steps;
-    const found = await steps.read();
+    const client = this.#client;
+    const found = await client.read();
     if (found === null) {
       throw refusal("this cluster is no standby; see `flotilla restore TARGET --follow`");
     }
     const record: { withdraw?: () => Promise<void> } = {};
     try {
-      if (steps.hasSteps) {
+      if (client.hasSteps) {
         await promotion.check();
       }
       const source =
         found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
       await (source && promotion.onSource?.(source, found));
-      let standby = await this.#claim((it) => source !== null || isWhole(it), claims.count);
+      let standby = await this.#takeOver((it) => source !== null || isWhole(it), takeOvers.count);
       if (this.#stateOf(standby).holder !== "self") {
         throw new Error(
           "without its target, a standby that is in the middle of a change cannot be completed",
         );
       }
-      return await this.#beating(async () => {
+      return await this.#withHeartbeats(async () => {
         if (source !== null && standby.needs_records) {
           standby = await this.#reachNewest(source, standby, promotion.allowsOlder);
         }
         const outline =
           source === null || standby.has_users ? null : await source.outlineAt(standby);
-        const { run, clusterId } = steps;
+        const { run, clusterId } = client;
         const closing = await promotion.confirm?.(run);
         // The run that has begun to open the standby has left the record before.
         if (standby.needs_records) {
           const opening = { run, clusterId, standby: { ...standby, target: found.target }, source };
-          record.withdraw = await leaveRecord(opening, this.#options.note, closing);
+          record.withdraw = await storeRecord(opening, this.#options.note, closing);
         }
         const result = await promotion.finish(run, bodyOf(outline ?? []));
         return { standby, result };
       });
     } catch (error) {
       await this.#release(record.withdraw).catch(() => {});
-      const isOver = this.#phase !== "starting" && !steps.hasSteps;
+      const isOver = this.#phase !== "starting" && !client.hasSteps;
       throw await this.#explained(
         error,
         isOver ? "Nothing follows the standby now: run `promote` or `--follow` again." : "",
@@ -414,7 +420,7 @@ export class StandbyFollower {
   /** Opens the target of a promotion, if it has one. Throws if the promotion could not use it. */
   async #sourceOf(standby: Standby, promotion: Promotion<unknown>): Promise<StandbySource | null> {
     if (promotion.source === null) {
-      if (!this.#steps.hasSteps) {
+      if (!this.#client.hasSteps) {
         throw new Error("--without-target needs feature level 5: upgrade all nodes of the standby");
       }
       if (!standby.has_users && !promotion.recoversAdministrator && isWhole(standby)) {
@@ -459,12 +465,12 @@ export class StandbyFollower {
     }
   }
 
-  /** Hands a standby that this command has taken back to its follower. It cannot open then. */
+  /** Hands a standby that this command has taken back to its replicator. It cannot open then. */
   async #release(onReleased?: () => Promise<void>): Promise<void> {
-    const standby = this.#steps.hasSteps ? await this.#steps.read() : null;
+    const standby = this.#client.hasSteps ? await this.#client.read() : null;
     if (standby?.needs_records && isOwn(this.#stateOf(standby))) {
       const name = this.#options.name.replace(roles.promotion, roles.free);
-      const { needs_records: isClosed } = await this.#steps.claim(standby, name);
+      const { needs_records: isClosed } = await this.#client.takeOver(standby, name);
       await (isClosed && onReleased?.());
     }
   }
@@ -473,12 +479,12 @@ export class StandbyFollower {
   async #explained(error: unknown, advice = ""): Promise<Exit> {
     const failure = asExit(error);
     const { code, text } = describeFailure(failure);
-    const state = await this.#steps
+    const state = await this.#client
       .read()
       .then(stateText, () => "`flotilla status` shows the state of the standby.");
     const lines = [text, state, advice].filter((line) => line !== "");
     return new Exit(code, lines.join("\n"), {
-      isUnchanged: isUnchanged(failure) && !this.#steps.hasChanged,
+      isUnchanged: isUnchanged(failure) && !this.#client.hasChanged,
     });
   }
 }
@@ -497,21 +503,21 @@ function stateText(standby: Standby | null): string {
   }[contentOf(standby)];
 }
 
-/** Returns whether a failure needs the operator, so that a follower must not hide it. */
+/** Returns whether a failure needs the operator, so that a replicator must not hide it. */
 function isFinal(error: unknown): boolean {
-  const isAstray = hasCode(error, "wrong_cluster");
-  return error instanceof Ending || isAstray || isDenied(error) || hasFault(error, "key");
+  const isWrongCluster = hasCode(error, "wrong_cluster");
+  return error instanceof FatalError || isWrongCluster || isDenied(error) || hasFault(error, "key");
 }
 
 function isDenied(error: unknown): boolean {
   return error instanceof FlotillaError && (error.status === 401 || error.status === 403);
 }
 
-function gone({ isPromoted }: StandbyClient): never {
+function throwNoStandby({ isPromoted }: StandbyClient): never {
   if (isPromoted) {
     throw new Promoted("The cluster is no standby any more: `flotilla promote` has opened it.");
   }
-  throw new Ending(
+  throw new FatalError(
     "the cluster is no standby any more: `flotilla promote` or `flotilla restore --abandon` has opened it",
   );
 }

@@ -8,7 +8,7 @@ import type { Work } from "../schedule/store.ts";
 import type { ChainEnd, StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** The place of a cluster among the chains that have its id. */
-export interface Descent {
+export interface Ancestry {
   /** The last segment that the cluster's state descends from. Null if it knows none. */
   readonly ancestor: SegmentReservation | null;
   /** The end of a chain, if that is the ancestor. */
@@ -29,12 +29,12 @@ export function reservationOf({
 }
 
 /** Compares the segments that a cluster has reserved with those in its target. */
-export async function findDescent(
+export async function findAncestry(
   store: TargetArchive,
   { stored, pending }: SegmentReservations,
   work: Work,
-): Promise<Descent> {
-  // A segment of the previous holder can arrive at any time. The ends are read last, so that they
+): Promise<Ancestry> {
+  // A segment of the previous writer can arrive at any time. The ends are read last, so that they
   // include each segment that has been found.
   const found = new Set<SegmentReservation>();
   for (const reservation of pending) {

@@ -22,7 +22,7 @@ export function explainingInterruption<T>(
 }
 
 /** Like `explainingInterruption`, for the commands that load no backup. */
-export function explainingEnd<T>(advice: string, steps: () => Promise<T>): Promise<T> {
+export function explainingSignal<T>(advice: string, steps: () => Promise<T>): Promise<T> {
   const text = (): string => `flotilla: the command was interrupted. ${advice}`;
   return explainingSignals(restoreSignals, text, steps);
 }

@@ -19,7 +19,7 @@ import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";
 import type { StoredSegment } from "./target-archive.ts";
 
 /** The cluster at the end of the next segment. */
-export interface ClusterSurvey {
+export interface ObservedCluster {
   /** The time of day, and the monotonic time, before the shards were asked. */
   readonly takenAtMs: number;
   readonly clockMs: number;
@@ -45,11 +45,11 @@ export function eachShard<Shard, T>(
 }
 
 /** Asks all shards. The data shards come last; see storage/backup/continuous/README.md. */
-export async function surveyCluster(
+export async function observeCluster(
   { env, meta }: NodeCore,
   feeds: FeedSource,
   signal: AbortSignal,
-): Promise<ClusterSurvey> {
+): Promise<ObservedCluster> {
   const { map, access } = meta;
   if (map === null || access === null) {
     throw new Error("this node is starting");
@@ -71,7 +71,7 @@ export async function surveyCluster(
 
 /** Returns the part of a segment's state that describes the cluster. */
 export function stateOf(
-  { map, access, era, namespaces }: ClusterSurvey,
+  { map, access, era, namespaces }: ObservedCluster,
   last: StoredSegment | null,
 ) {
   return {
@@ -99,7 +99,7 @@ export function revisionIn({ state }: StoredSegment, shard: number): number {
 }
 
 /** Returns the gap of a cluster that lacks changes which its chain has. */
-export function copied(): Gap {
+export function forkGap(): Gap {
   return new Gap(
     "the target has changes that this cluster has never had, so it runs from an older copy of its data, or a clone writes to the same target. A new branch begins, and both stay restorable",
     { isFork: true },
@@ -107,53 +107,53 @@ export function copied(): Gap {
 }
 
 /** Returns why no segment can follow `last`, or null. */
-export function gapAfter(last: StoredSegment, survey: ClusterSurvey): Gap | null {
+export function gapAfter(last: StoredSegment, observed: ObservedCluster): Gap | null {
   const before = last.state;
-  const now = stateOf(survey, last);
+  const now = stateOf(observed, last);
   if (now.era !== before.era) {
     return new Gap("the cluster has been recovered from a lost majority", { isFork: true });
   }
   // Each shard has closed the revision of the segment, unless it has got its first keys since.
   const { revision } = last.manifest;
-  const behind = survey.shards.filter(({ state }) => state.revision < revision).length;
-  if (behind > 0 && (behind === survey.shards.length || now.lastMove === before.lastMove)) {
-    return copied();
+  const behind = observed.shards.filter(({ state }) => state.revision < revision).length;
+  if (behind > 0 && (behind === observed.shards.length || now.lastMove === before.lastMove)) {
+    return forkGap();
   }
-  const born = Array.from(
+  const created = Array.from(
     { length: now.nextShard - before.nextShard },
     (_, at) => before.nextShard + at,
   );
-  const ids = new Set<number>(survey.map.shards.map(({ id }) => id));
-  const deleted = [...before.shards, ...born].find((id) => !ids.has(id));
+  const ids = new Set<number>(observed.map.shards.map(({ id }) => id));
+  const deleted = [...before.shards, ...created].find((id) => !ids.has(id));
   if (deleted !== undefined && now.lastMove !== before.lastMove) {
     return new Gap(`shard ${deleted} has been deleted before its last changes were stored`);
   }
   const shard =
-    survey.shards.find(({ state }) => state.gone > revision)?.id ??
-    survey.namespaces.find((each) => each.gone > revisionIn(last, each.shard))?.shard;
+    observed.shards.find(({ state }) => state.gone > revision)?.id ??
+    observed.namespaces.find((each) => each.gone > revisionIn(last, each.shard))?.shard;
   return shard === undefined ? null : gapIn(shard);
 }
 
 /** Returns whether `last` still shows the present state, so that no segment is needed. */
-export function isUnchanged(last: StoredSegment, survey: ClusterSurvey): boolean {
+export function isUnchanged(last: StoredSegment, observed: ObservedCluster): boolean {
   const { state } = last;
-  const now = stateOf(survey, last);
+  const now = stateOf(observed, last);
   const isQuiet = ({ newest, closed, revision }: FeedState): boolean =>
     newest <= last.manifest.revision && closed === revision;
-  const textOf = ({ accessEpoch, lastMove, shards, namespaces }: typeof state | typeof now) =>
+  const summaryOf = ({ accessEpoch, lastMove, shards, namespaces }: typeof state | typeof now) =>
     JSON.stringify([
       accessEpoch,
       lastMove,
       shards,
       namespaces.map((it) => [it.shard, it.revision, it.quotaBytes, it.historyMs]),
     ]);
-  const deleted = deletedNamespaces(survey.map);
+  const deleted = deletedNamespaces(observed.map);
   // `promote` learns from the last segment whether the source will close itself.
   const closes = (level: number) => hasFeature(level, "promotion_records");
   return (
-    closes(last.manifest.feature_level) === closes(survey.map.featureLevel) &&
-    survey.shards.every((shard) => isQuiet(shard.state)) &&
-    textOf(state) === textOf(now) &&
+    closes(last.manifest.feature_level) === closes(observed.map.featureLevel) &&
+    observed.shards.every((shard) => isQuiet(shard.state)) &&
+    summaryOf(state) === summaryOf(now) &&
     (last.manifest.lineage?.deleted_namespaces ?? deleted) === deleted
   );
 }

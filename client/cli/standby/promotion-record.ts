@@ -6,8 +6,8 @@ import {
   sourceIn,
   writePromotion,
 } from "../../../storage/backup/archive/promotion-record.ts";
-import type { StandbySource } from "./standby-source.ts";
-import type { Standby } from "./standby-steps.ts";
+import type { StandbySource } from "./source.ts";
+import type { Standby } from "./standby-client.ts";
 
 /** A standby that has reached its last state, and is about to open. */
 export interface OpeningStandby {
@@ -30,7 +30,7 @@ const later =
  *
  * @param closing the number of the closure, if a switchover has closed the source
  */
-export async function leaveRecord(
+export async function storeRecord(
   { run, clusterId, standby, source }: OpeningStandby,
   note: (text: string) => void,
   closing = 0,

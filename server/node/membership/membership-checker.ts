@@ -10,13 +10,13 @@ import type { Split } from "../../control/recovery/split.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
-import type { Homecoming } from "./homecoming.ts";
+import type { OldCopyResolver } from "./old-copy-resolver.ts";
 import type { OldCopy } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
-import { copyText, furtherIds, isCopyOf, whatForbids } from "./standing.ts";
+import { copyText, furtherIds, isCopyOf, reasonToStop } from "./reasons-to-stop.ts";
 
 /** The dependencies of the lookout. */
-export interface LookoutOptions {
+export interface MembershipCheckerOptions {
   readonly hello: (to?: NodeId) => Hello;
   readonly map: () => ClusterMap | null;
   /** Peer addresses of the other nodes in `--initial-cluster`. */
@@ -26,7 +26,7 @@ export interface LookoutOptions {
   readonly addresses: AddressBook;
   readonly split: Split;
   readonly oldCopy: OldCopy;
-  readonly homecoming: Homecoming;
+  readonly resolver: OldCopyResolver;
   readonly isConnected: (id: NodeId) => boolean;
   readonly metaLeader: () => NodeId | null;
   readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
@@ -42,14 +42,14 @@ export interface LookoutOptions {
 const startMs = 500;
 const intervalMs = 2000;
 /** Interval between two checks while this node waits as an old copy. */
-const hurriedMs = 400;
+const oldCopyIntervalMs = 400;
 /** Interval between two checks while a starting node waits for another process to end. */
 const waitMs = 100;
 /**
  * Time after which a node stops because another process runs with a copy of its data directory. It
  * must exceed the time that a process needs to end.
  */
-const patienceMs = 20_000;
+const giveUpMs = 20_000;
 
 /**
  * Checks whether this node still belongs to its cluster. Peers refuse connections of a node that
@@ -58,8 +58,8 @@ const patienceMs = 20_000;
  * also contain the current addresses of all nodes, and show whether another process runs with a
  * copy of this node's data directory.
  */
-export class Lookout {
-  readonly #options: LookoutOptions;
+export class MembershipChecker {
+  readonly #options: MembershipCheckerOptions;
   #lastMs: number;
   #isBusy = false;
   #rotation = 0;
@@ -71,7 +71,7 @@ export class Lookout {
    */
   #copySinceMs: number | null = null;
 
-  constructor(options: LookoutOptions) {
+  constructor(options: MembershipCheckerOptions) {
     this.#options = options;
     this.#lastMs = options.clock();
   }
@@ -80,32 +80,32 @@ export class Lookout {
    * Checks the peers before the node joins its cluster. Waits while another process runs with a
    * copy of the data directory. Rejects with a Refusal if the node must stop.
    */
-  async lookAtStart(): Promise<void> {
+  async checkAtStart(): Promise<void> {
     const { timers, isStopped, log, hello } = this.#options;
-    await this.#lookBriefly();
+    await this.#checkBriefly();
     if (this.#copySinceMs !== null) {
       log.warn({}, `waiting until no other process runs as ${hello().nodeId}`);
     }
     while (this.#copySinceMs !== null && !isStopped()) {
       await pause(timers, waitMs);
-      await this.#lookBriefly();
+      await this.#checkBriefly();
     }
   }
 
-  async #lookBriefly(): Promise<void> {
+  async #checkBriefly(): Promise<void> {
     const tooLate = Promise.withResolvers<void>();
     const timer = this.#options.timers.after(startMs, tooLate.resolve);
-    const look = this.#look();
+    const asking = this.#askPeers();
     // Prevents an unhandled rejection when the check fails only after `startMs`. `check` repeats it
     // later.
-    look.catch(() => {});
-    await Promise.race([look, tooLate.promise]).finally(() => timer.cancel());
+    asking.catch(() => {});
+    await Promise.race([asking, tooLate.promise]).finally(() => timer.cancel());
     this.#refuseCopy();
   }
 
   #refuseCopy(): void {
     const { clock, hello } = this.#options;
-    if (this.#copySinceMs !== null && clock() - this.#copySinceMs > patienceMs) {
+    if (this.#copySinceMs !== null && clock() - this.#copySinceMs > giveUpMs) {
       throw new MembershipRefusal(copyText(hello()), "wrong_directory");
     }
   }
@@ -113,11 +113,14 @@ export class Lookout {
   /** Checks again if the last check is older than `intervalMs`. Call this periodically. */
   check(): void {
     const { clock, onRefusal, oldCopy } = this.#options;
-    if (this.#isBusy || clock() - this.#lastMs < (oldCopy.isWaiting ? hurriedMs : intervalMs)) {
+    if (
+      this.#isBusy ||
+      clock() - this.#lastMs < (oldCopy.isWaiting ? oldCopyIntervalMs : intervalMs)
+    ) {
       return;
     }
     this.#isBusy = true;
-    this.#look()
+    this.#askPeers()
       .catch((error: unknown) => {
         if (error instanceof MembershipRefusal || error instanceof StoreFailure) {
           onRefusal(error);
@@ -134,27 +137,29 @@ export class Lookout {
     return this.#answered.get(id);
   }
 
-  async #look(): Promise<void> {
+  async #askPeers(): Promise<void> {
     const { hello, map, others, joins, addresses, split, isConnected, ask, clock } = this.#options;
-    const { oldCopy, homecoming } = this.#options;
+    const { oldCopy, resolver } = this.#options;
     const own = hello();
-    const places = [
+    const peerAddresses = [
       ...others,
-      ...oldCopy.places,
+      ...oldCopy.peerAddresses,
       ...(map()?.nodes ?? []).map(({ id, peerAddress }) => [id, peerAddress] as const),
     ].filter(([id]) => id !== own.nodeId);
-    const missing = places.filter(([id]) => !isConnected(id));
+    const missing = peerAddresses.filter(([id]) => !isConnected(id));
     const further = furtherIds(own, map());
-    const isAlone = places.every(([id]) => further.includes(id) || !isConnected(id));
-    const isAdrift = missing.length > 0 && !this.#reachesMetaLeader(own);
-    const seeds = isAlone || isAdrift ? joins : [];
-    const hints = isAdrift ? this.#askOne(places.filter(([id]) => isConnected(id))) : [];
+    const isAlone = peerAddresses.every(([id]) => further.includes(id) || !isConnected(id));
+    const lacksMetaLeader = missing.length > 0 && !this.#reachesMetaLeader(own);
+    const seeds = isAlone || lacksMetaLeader ? joins : [];
+    const hints = lacksMetaLeader
+      ? this.#askOne(peerAddresses.filter(([id]) => isConnected(id)))
+      : [];
     const targets = new Set([...missing.map(([, address]) => address), ...seeds]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
     let isCopied = false;
     const responses = await Promise.all(
       [...targets].map(async (address) => {
-        const [id] = missing.find((place) => place[1] === address) ?? [];
+        const [id] = missing.find((peer) => peer[1] === address) ?? [];
         const response = await ask(address, { ...request, hello: hello(id) }).catch(() => null);
         if (response?.hello.clusterId === own.clusterId) {
           this.#answered.set(response.hello.nodeId, address);
@@ -172,7 +177,7 @@ export class Lookout {
     if (responses.some((response) => response !== null && split.bansThisNode(response))) {
       // A connected peer may know that this side has gone on working.
       const rest = new Set(
-        places.map(([, address]) => address).filter((each) => !targets.has(each)),
+        peerAddresses.map(([, address]) => address).filter((each) => !targets.has(each)),
       );
       const answers = [...rest].map((address) => ask(address, request).catch(() => null));
       responses.push(...(await Promise.all(answers)));
@@ -188,18 +193,20 @@ export class Lookout {
     members.sort((a, b) => (b.record?.epoch ?? 0) - (a.record?.epoch ?? 0));
     addresses.learn(addressesIn([...members, ...(await hints)], map()));
     const founderCount = joins.length > 0 ? joins.length : others.size + 1;
-    const standing = { own: hello(), map: map(), founderCount, isAlone };
-    const refusal = whatForbids(standing, heard);
+    const view = { own: hello(), map: map(), founderCount, isAlone };
+    const refusal = reasonToStop(view, heard);
     if (refusal !== null) {
       throw refusal;
     }
-    await homecoming.consider([...members, ...late], own);
+    await resolver.consider([...members, ...late], own);
   }
 
   /** Asks the next of the connected peers, which may know where the missing ones have moved. */
-  async #askOne(places: readonly (readonly [NodeId, string])[]): Promise<readonly HelloResponse[]> {
+  async #askOne(
+    peerAddresses: readonly (readonly [NodeId, string])[],
+  ): Promise<readonly HelloResponse[]> {
     const { hello, ask } = this.#options;
-    const [id, address] = places[this.#rotation++ % places.length] ?? [];
+    const [id, address] = peerAddresses[this.#rotation++ % peerAddresses.length] ?? [];
     if (address === undefined) {
       return [];
     }

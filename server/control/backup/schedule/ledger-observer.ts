@@ -1,7 +1,7 @@
 import type { BackupLedger } from "../../../../storage/commands/backup-ledger.ts";
 
-/** The dependencies of `LedgerWatch`. */
-export interface LedgerWatchOptions {
+/** The dependencies of `LedgerObserver`. */
+export interface LedgerObserverOptions {
   readonly ledger: () => BackupLedger;
   /**
    * Returns whether this node keeps up with a leader of the meta shard. One that is still catching
@@ -15,7 +15,7 @@ export interface LedgerWatchOptions {
 }
 
 /** An event in the ledger. Its node and its time identify it. */
-interface Stamp {
+interface LedgerEvent {
   readonly node: string;
   readonly atMs: number;
 }
@@ -30,8 +30,8 @@ const pausedMs = 5000;
  * clock, so the clocks of the nodes need not agree. Only for an event that it has missed, for
  * example before its start, it compares the time of day.
  */
-export class LedgerWatch {
-  readonly #options: LedgerWatchOptions;
+export class LedgerObserver {
+  readonly #options: LedgerObserverOptions;
   #ledger: BackupLedger | null = null;
   /** The monotonic time of each event. */
   #times = new Map<string, number>();
@@ -39,7 +39,7 @@ export class LedgerWatch {
   #contactMs = 0;
   #stepMs = 0;
 
-  constructor(options: LedgerWatchOptions) {
+  constructor(options: LedgerObserverOptions) {
     this.#options = options;
   }
 
@@ -71,7 +71,7 @@ export class LedgerWatch {
   }
 
   /** Returns the age of an attempt, a scheduled backup or a failure in the current ledger. */
-  ageMs(event: Stamp): number {
+  ageMs(event: LedgerEvent): number {
     const timeMs = this.#times.get(idOf(event));
     if (timeMs !== undefined) {
       return this.#options.clock() - timeMs;
@@ -80,11 +80,11 @@ export class LedgerWatch {
   }
 
   /** A time far in the future counts as old. Otherwise one wrong clock could stop all backups. */
-  ageByTimeOfDay({ atMs }: Stamp): number {
+  ageByTimeOfDay({ atMs }: LedgerEvent): number {
     return Math.abs(this.#options.wallClock() - atMs);
   }
 }
 
-function idOf({ node, atMs }: Stamp): string {
+function idOf({ node, atMs }: LedgerEvent): string {
   return `${node}/${atMs}`;
 }

@@ -8,7 +8,7 @@ const payloadBytesMin = 2 * 1024;
 const logBytes = 64 * 1024 * 1024;
 
 /** Estimates the disk space that one copy of some records needs while they are loaded. */
-export class Room {
+export class DiskEstimate {
   /** The bytes that keep their size, and those that LevelDB compresses. */
   #fixedBytes = 0;
   #smallBytes = 0;

@@ -6,23 +6,23 @@ import { randomName } from "../../base/encoding.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { now, sleep } from "../../base/time.ts";
 import { type Document, paths, pathWith } from "../../connection/http/wire.ts";
-import { targetOf, asExit } from "../backup/arguments.ts";
+import { keysOf, targetOf, asExit } from "../backup/arguments.ts";
 import { describeFailure, Exit, refusal } from "../base/failure.ts";
 import { Input, UsageError } from "../base/input.ts";
 import { note, timeText } from "../base/output.ts";
 import { callerFor, type Connection } from "../connect/settings.ts";
-import { conclude, type FinalReport, readState } from "./conclusion.ts";
-import { StandbyFollower } from "./follower.ts";
-import { roles } from "./follower-states.ts";
-import { pin } from "./pin.ts";
-import { post } from "./requests.ts";
-import { keysOf, optionsOf, sourceOf } from "./standby.ts";
+import { conclude, type FinalReport, readState } from "../restore/conclusion.ts";
+import { Replicator } from "./replicator.ts";
+import { roles } from "./replicator-states.ts";
+import { pin } from "../restore/pin.ts";
+import { post } from "../restore/requests.ts";
+import { optionsOf, sourceOf } from "./follow-and-promote.ts";
 import {
   type Closing,
   promotionBehindRefusal,
   type Standby,
   StandbyClient,
-} from "./standby-steps.ts";
+} from "./standby-client.ts";
 import {
   type SourceSide,
   type StandbySide,
@@ -30,7 +30,7 @@ import {
   type SwitchoverOptions,
   unfinished,
 } from "./switchover.ts";
-import { explainingEnd } from "./unfinished.ts";
+import { explainingSignal } from "../restore/interruptions.ts";
 
 const path = `${paths.restores}/switchover`;
 const nothing = new Uint8Array(0);
@@ -52,7 +52,7 @@ export async function switchover(input: Input, connection: Connection): Promise<
   if (input.has("withoutStandby") || input.has("overrule")) {
     const action = input.has("overrule") ? "overrule" : "force_open";
     await pin(connection.caller);
-    await explainingEnd("The source may still be closed. Run the command again.", () =>
+    await explainingSignal("The source may still be closed. Run the command again.", () =>
       post(connection.caller, pathWith(path, { action }), nothing),
     );
     return conclude(input, opened(connection.caller));
@@ -100,12 +100,12 @@ async function run(sides: SwitchoverOptions, callers: Callers): Promise<FinalRep
     return source.change(action, closing);
   };
   const steps = new Switchover({ ...sides, source: { ...source, change } });
-  const closing = await explainingEnd(unfinished, () => steps.run());
+  const closing = await explainingSignal(unfinished, () => steps.run());
   const time = closedMs === null ? "" : `, after ${timeText(now() - closedMs)}`;
   return {
     document: closing,
     sentence: `The cluster ${standby.id} has every change and takes writes${time}.`,
-    claims: [{ caller: callers.standby, states: ["open"] }],
+    facts: [{ caller: callers.standby, states: ["open"] }],
   };
 }
 
@@ -114,12 +114,12 @@ async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<Fin
   const document = { standby_id: id };
   if (await new Switchover(sides).check(true)) {
     const sentence = `The cluster ${id} has taken over already. Nothing was changed.`;
-    return { document, sentence, claims: [{ caller: callers.standby, states: ["open"] }] };
+    return { document, sentence, facts: [{ caller: callers.standby, states: ["open"] }] };
   }
   return {
     document,
     sentence: `The cluster ${id} can take over. Nothing was changed.`,
-    claims: [
+    facts: [
       { caller: callers.source, states: ["open", "closed", "switched"] },
       { caller: callers.standby, states: ["standby"] },
     ],
@@ -128,7 +128,7 @@ async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<Fin
 
 async function undo(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
   const { source, standby } = sides;
-  await explainingEnd(unfinished, () => new Switchover(sides).undo());
+  await explainingSignal(unfinished, () => new Switchover(sides).undo());
   const { state } = await readState(callers.standby);
   if (state === "closed" || state === "switched") {
     const closing = await readClosing(callers.standby);
@@ -147,7 +147,7 @@ function opened(caller: Caller): FinalReport {
   return {
     document: { phase: "open" },
     sentence: "The source takes writes.",
-    claims: [{ caller, states: ["open"] }],
+    facts: [{ caller, states: ["open"] }],
   };
 }
 
@@ -269,7 +269,7 @@ async function standbySideOf(
       }
     },
     promote: async (confirm) => {
-      await new StandbyFollower(optionsOf(input, caller, keys, roles.promotion)).promote({
+      await new Replicator(optionsOf(input, caller, keys, roles.promotion)).promote({
         ...{ source: open, allowsOlder: false, recoversAdministrator: false, check },
         confirm: async (run) => {
           const standby = await steps.read();
@@ -282,7 +282,7 @@ async function standbySideOf(
       });
     },
     release: async (standby) => {
-      await steps.claim(standby).catch((error: unknown) => {
+      await steps.takeOver(standby).catch((error: unknown) => {
         if (!hasCode(error, "cluster_refuses")) {
           throw error;
         }

@@ -38,8 +38,8 @@ import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/ba
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
 import { Exit, exitCodes, refusal } from "../base/failure.ts";
-import { type Change, changeOfSegments, outlineAfter } from "./standby-changes.ts";
-import { type Closing, isWhole, type Place, type Standby } from "./standby-steps.ts";
+import { type StandbyChange, changeOfSegments, outlineAfter } from "./changes.ts";
+import { type Closing, isWhole, type StandbyPosition, type Standby } from "./standby-client.ts";
 
 /** A step whose segments have been read. */
 export type PreparedStep =
@@ -49,24 +49,24 @@ export type PreparedStep =
       readonly last: number;
       readonly revision: number;
       readonly stamp: string | undefined;
-      readonly change: Change;
+      readonly change: StandbyChange;
     };
 
 /** Size of the records that stay in memory, so that a change needs no target once it has begun. */
 const heldBytesMax = 16 * 1024 * 1024;
 /** Precedes the chain of a standby that a promotion has brought to a backup without segments. */
 const backupChain = "backup-";
-/** Pause of a follower between two looks at its target. */
-export const lookMs = 1000;
+/** Pause of a replicator between two looks at its target. */
+export const pollMs = 1000;
 /** The most looks between two searches for a gap, and the looks between two searches for rivals. */
-const searchLooks = { gap: 30, rival: 300 };
+const searchPolls = { gap: 30, rival: 300 };
 
 /** A standby for which the last search has found nothing to do. */
 interface Idle {
-  readonly place: string;
+  readonly position: string;
   plan: Extract<PreparedStep, { type: "current" | "blocked" | "diverged" }>;
   /** The looks since the source was last heard of, and the one that searches again. */
-  looks: number;
+  polls: number;
   due: number;
 }
 
@@ -82,9 +82,9 @@ export class StandbySource {
   /** The chain that is known to be in the history that the command means. */
   #settled = "";
   /** The outline of the state at a place. */
-  #known: { readonly place: string; readonly outline: readonly BackupRecord[] } | null = null;
+  #known: { readonly position: string; readonly outline: readonly BackupRecord[] } | null = null;
   #idle: Idle | null = null;
-  #looksUntilRivals = 0;
+  #pollsUntilAmbiguityCheck = 0;
   /** The highest revision of a backup, if a survey has found only the standby's history. */
   #backupRevision = Infinity;
 
@@ -135,7 +135,7 @@ export class StandbySource {
       isKnown &&
       newestPoint(chooseHistory(archive, { given, isWhole: true }), { needsChain: true });
     // Until its new chain has a base, the newest point is one from before the promotion.
-    if (!point || ((await this.placeOf(point)).revision ?? 0) <= Number(final?.revision)) {
+    if (!point || ((await this.positionOf(point)).revision ?? 0) <= Number(final?.revision)) {
       const what = `continuous backup of the cluster ${id} since its promotion`;
       throw new Exit(exitCodes.notFound, `${this.#target.name} has no ${what} yet.`);
     }
@@ -147,7 +147,7 @@ export class StandbySource {
     const chain = this.#chainOf(standby);
     const sign = chain && (await readSign(chain, this.#options));
     const ageMs = Math.max(0, nowMs - (sign?.untilMs ?? 0));
-    return sign && ageMs <= quietLooks(sign.manifest) * lookMs ? ageMs : null;
+    return sign && ageMs <= quietPolls(sign.manifest) * pollMs ? ageMs : null;
   }
 
   #survey(): Promise<Archive> {
@@ -165,29 +165,29 @@ export class StandbySource {
   }
 
   /**
-   * Finds the next step of a follower. Lists cost money in a bucket, so it searches only if a
+   * Finds the next step of a replicator. Lists cost money in a bucket, so it searches only if a
    * segment has come, or at growing intervals while the source is silent.
    */
   async plan(standby: Standby): Promise<PreparedStep> {
-    const place = `${nameOf(standby)}-${standby.applying}@${standby.revision}`;
-    const idle = this.#idle?.place === place ? this.#idle : null;
-    if (idle !== null && !(await this.#look(standby, idle)) && ++idle.looks < idle.due) {
+    const position = `${nameOf(standby)}-${standby.applying}@${standby.revision}`;
+    const idle = this.#idle?.position === position ? this.#idle : null;
+    if (idle !== null && !(await this.#poll(standby, idle)) && ++idle.polls < idle.due) {
       return idle.plan;
     }
     this.#idle = null;
     const plan = await this.#search(standby);
     if (plan.type !== "segments" && plan.type !== "gap") {
-      const looks = idle?.looks ?? 0;
+      const polls = idle?.polls ?? 0;
       const chain = idle === null && plan.type === "current" ? this.#chainOf(standby) : null;
       const end = chain && (await segmentManifest(chain, standby.applied));
-      const pause = Math.max(Math.min(looks, searchLooks.gap), quietLooks(end));
-      this.#idle = { place, plan, looks, due: looks + pause };
+      const pause = Math.max(Math.min(polls, searchPolls.gap), quietPolls(end));
+      this.#idle = { position, plan, polls, due: polls + pause };
     }
     return plan;
   }
 
   /** Notes a new sign of life. Resolves to whether the next segment is there. Lists nothing. */
-  async #look(standby: Standby, idle: Idle): Promise<boolean> {
+  async #poll(standby: Standby, idle: Idle): Promise<boolean> {
     const chain = this.#chainOf(standby);
     if (chain === null || idle.plan.type !== "current") {
       return false;
@@ -199,8 +199,8 @@ export class StandbySource {
       [undefined, sign.manifest.lineage?.stamp].includes(standby.stamp);
     if (isOwn && sign.untilMs !== idle.plan.atMs) {
       idle.plan = { type: "current", atMs: sign.untilMs };
-      idle.looks = 0;
-      idle.due = quietLooks(sign.manifest);
+      idle.polls = 0;
+      idle.due = quietPolls(sign.manifest);
     }
     return !((await segmentManifest(chain, standby.applied + 1)) instanceof BackupError);
   }
@@ -209,11 +209,11 @@ export class StandbySource {
    * Resolves to the reason for which a promotion would ask for a choice, to "" if there is none,
    * or to null if this look has not found out.
    */
-  async rivalry(standby: Standby): Promise<string | null> {
-    if (this.#looksUntilRivals-- > 0) {
+  async ambiguity(standby: Standby): Promise<string | null> {
+    if (this.#pollsUntilAmbiguityCheck-- > 0) {
       return null;
     }
-    this.#looksUntilRivals = searchLooks.rival;
+    this.#pollsUntilAmbiguityCheck = searchPolls.rival;
     try {
       await new StandbySource(this.#target, this.name, this.#options.keys, this.#given).#choose(
         standby,
@@ -248,24 +248,28 @@ export class StandbySource {
     const archive = await this.#survey();
     const chain = this.#chainOf(standby);
     // If the chain has expired, the standby may be of any branch of its cluster.
-    const isKin = (it: ClusterHistory) => chain !== null && it.clusterId.startsWith(chain.cluster);
-    const kin = archive.histories.filter(isKin);
+    const isSameCluster = (it: ClusterHistory) =>
+      chain !== null && it.clusterId.startsWith(chain.cluster);
+    const branches = archive.histories.filter(isSameCluster);
     // A cluster that only shares the target is no rival.
     const histories = archive.histories.filter(
-      (it) => given !== undefined || isKin(it) || kin.some((each) => succeeds(it, each)),
+      (it) =>
+        given !== undefined || isSameCluster(it) || branches.some((each) => succeeds(it, each)),
     );
-    if (kin.length === 1) {
-      const revisions = kin.flatMap((it) => it.backups.map(({ manifest }) => manifest.revision));
+    if (branches.length === 1) {
+      const revisions = branches.flatMap((it) =>
+        it.backups.map(({ manifest }) => manifest.revision),
+      );
       this.#backupRevision = Math.max(0, ...revisions);
     }
     const own = histories.find((it) => it.chains.some((each) => each.chain.name === chain?.name));
     // Only the name of a branch chooses it, because a service may always name its cluster.
     const mayBeOwn = (it: ClusterHistory) =>
       it.branch <= (chain?.number ?? 0) || it.clusterId.startsWith(given ?? "");
-    const isOther = !(own ? [own] : kin.filter(mayBeOwn)).some((it) => isNamed(it, given));
+    const isOther = !(own ? [own] : branches.filter(mayBeOwn)).some((it) => isNamed(it, given));
     if (histories.length > 0 && (isOther || wantsLatest)) {
       const history = chooseHistory({ ...archive, histories }, { given, isWhole: true });
-      if (!isOther && !isKin(history)) {
+      if (!isOther && !isSameCluster(history)) {
         const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
         throw refuseSeveral(why, histories);
       }
@@ -327,16 +331,16 @@ export class StandbySource {
       return isWhole(standby) && !standby.chain.startsWith(backupChain);
     }
     // A past that the source has left may have higher revisions.
-    const { revision: reached = 0 } = await this.placeOf(point);
+    const { revision: reached = 0 } = await this.positionOf(point);
     return reached >= revision && point.atMs >= Date.parse(at) - slackMs;
   }
 
-  #chainOf({ chain }: Place): Chain | null {
+  #chainOf({ chain }: StandbyPosition): Chain | null {
     return chainIn(this.#target, chain.replace(backupChain, ""));
   }
 
   /** Resolves to the place of a point. `from` is the chain from which a standby comes. */
-  async placeOf({ chain, last, bases: [base] }: Point, from = ""): Promise<Place> {
+  async positionOf({ chain, last, bases: [base] }: Point, from = ""): Promise<StandbyPosition> {
     if (chain === null) {
       const name = backupChain + from.replace(backupChain, "");
       return { chain: name, applied: 1, applying: 1, revision: base?.manifest.revision ?? 0 };
@@ -494,14 +498,14 @@ export class StandbySource {
   }
 
   /** Notes the outline of a state that the standby has reached. */
-  remember(place: Place, outline: readonly BackupRecord[]): void {
-    this.#known = { place: nameOf(place), outline };
+  remember(position: StandbyPosition, outline: readonly BackupRecord[]): void {
+    this.#known = { position: nameOf(position), outline };
   }
 
   /** Resolves to the outline of a whole standby, or to null if its segment is lost. */
   async outlineAt(standby: Standby): Promise<readonly BackupRecord[] | null> {
     const chain = chainIn(this.#target, standby.chain);
-    if (this.#known?.place !== nameOf(standby) && chain !== null) {
+    if (this.#known?.position !== nameOf(standby) && chain !== null) {
       try {
         const segment = await openSegment(chain, standby.applied, this.#options);
         const outline = outlineAfter(await outlineOf(segment.manifest, batchesOf(segment)));
@@ -512,14 +516,14 @@ export class StandbySource {
         }
       }
     }
-    return this.#known?.place === nameOf(standby) ? this.#known.outline : null;
+    return this.#known?.position === nameOf(standby) ? this.#known.outline : null;
   }
 }
 
 /** Returns the number of looks within which a living source stores a segment or a sign of life. */
-function quietLooks(end: Manifest | BackupError | null): number {
+function quietPolls(end: Manifest | BackupError | null): number {
   const intervalMs = end instanceof BackupError ? 0 : (end?.lineage?.interval_ms ?? 0);
-  return Math.max(1, (2 * intervalMs) / lookMs);
+  return Math.max(1, (2 * intervalMs) / pollMs);
 }
 
 /** Returns the things by which a standby recognises a segment. */
@@ -542,7 +546,7 @@ function isDamage(error: unknown): boolean {
   return hasCode(error, "missing") || hasCode(error, "damaged");
 }
 
-function nameOf({ chain, applied }: Place): string {
+function nameOf({ chain, applied }: StandbyPosition): string {
   return `${chain}/${applied}`;
 }
 

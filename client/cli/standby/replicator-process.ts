@@ -14,11 +14,11 @@ import { FlotillaError } from "../../base/errors.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
 import { describeFailure, Exit, exitCodes, isUnchanged } from "../base/failure.ts";
 
-/** The signals that end a follower. It needs no orderly stop: the standby stores its position. */
-export const followerSignals = ["SIGINT", "SIGTERM"] as const;
+/** The signals that end a replicator. It needs no orderly stop: the standby stores its position. */
+export const replicatorSignals = ["SIGINT", "SIGTERM"] as const;
 
-/** Connects a follower to the signals, the outputs and the service manager of its process. */
-export class FollowerProcess {
+/** Connects a replicator to the signals, the outputs and the service manager of its process. */
+export class ReplicatorProcess {
   /** Writes a line to the standard output. Like `note`, it drops the line if it must. */
   readonly print: (line: string) => void = this.#writerTo("stdout", "standard output");
   readonly note: (line: string) => void = this.#writerTo("stderr", "standard error");
@@ -40,7 +40,7 @@ export class FollowerProcess {
       () => note("SIGHUP: going on. A new key, certificate or option needs a restart."),
       (signal) => note(`Ignoring ${signal}.`),
     );
-    for (const signal of followerSignals) {
+    for (const signal of replicatorSignals) {
       const end = async (): Promise<void> => {
         await this.stopping();
         process.removeAllListeners(signal).kill(process.pid, signal);
@@ -80,7 +80,7 @@ export class FollowerProcess {
   }
 }
 
-/** Returns the failure of a follower, with the exit code that a service manager needs. */
+/** Returns the failure of a replicator, with the exit code that a service manager needs. */
 export function forServiceManager(error: unknown): unknown {
   return isManaged() && isLasting(error)
     ? new Exit(finalExitCode, describeFailure(error).text, { isUnchanged: isUnchanged(error) })

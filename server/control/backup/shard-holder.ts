@@ -9,12 +9,12 @@ import {
   type BackupRequest,
   confirmMs,
   leaseMs,
-  miss,
+  refused,
   travelMs,
 } from "./protocol.ts";
 
-/** The dependencies of `Holder`. */
-export interface HolderOptions {
+/** The dependencies of `ShardHolder`. */
+export interface ShardHolderOptions {
   readonly multiRaft: MultiRaft;
   /** Returns whether the disk is so full that frozen states could make a write fail. */
   readonly isDiskExhausted: () => boolean;
@@ -46,8 +46,8 @@ const holdingsMax = 4;
 const ok: BackupAnswer = { type: "ok" };
 
 /** Answers the coordinators of backups for the shards that this node leads. */
-export class Holder {
-  readonly #options: HolderOptions;
+export class ShardHolder {
+  readonly #options: ShardHolderOptions;
   /** By coordinator. Each takes one backup at a time, so a new attempt replaces the old one. */
   readonly #holdings = new Map<NodeId, Holding>();
   /** The id of the last attempt of each coordinator that was given up for lack of space. */
@@ -57,7 +57,7 @@ export class Holder {
   #closed: Promise<unknown> = Promise.resolve();
   #isStopped = false;
 
-  constructor(options: HolderOptions) {
+  constructor(options: ShardHolderOptions) {
     this.#options = options;
   }
 
@@ -83,7 +83,7 @@ export class Holder {
       return this.#hold(from, request);
     }
     if (holding?.id !== request.id) {
-      return miss(this.#evicted.get(from) === request.id ? "disk_full" : "forgotten");
+      return refused(this.#evicted.get(from) === request.id ? "disk_full" : "forgotten");
     }
     if (request.type === "close") {
       this.#close(from);
@@ -96,7 +96,7 @@ export class Holder {
     }
     if (request.type === "decisions") {
       const decisions = holding.shards.get(request.shard)?.decisions;
-      return decisions === undefined ? miss("forgotten") : { type: "decided", decisions };
+      return decisions === undefined ? refused("forgotten") : { type: "decided", decisions };
     }
     return request.type === "confirm" ? this.#confirm(holding) : ok;
   }
@@ -114,10 +114,10 @@ export class Holder {
   ): Promise<BackupAnswer> {
     const { multiRaft, isDiskExhausted } = this.#options;
     if (isDiskExhausted()) {
-      return miss("disk_full");
+      return refused("disk_full");
     }
     if (this.#isStopped || this.#pause !== null || this.#holdings.size >= holdingsMax) {
-      return miss("busy");
+      return refused("busy");
     }
     const lease = this.#lease(from, holdMs + 2 * travelMs);
     const holding: Holding = { id, shards: new Map(), lease };
@@ -127,11 +127,11 @@ export class Holder {
       const replica = multiRaft.replica(shard);
       if (replica?.raft.isLeader !== true) {
         this.#close(from);
-        return miss("not_leader", shard);
+        return refused("not_leader", shard);
       }
       holding.shards.set(shard, new HeldShard(multiRaft, replica));
     }
-    const late = (shard: ShardId) => ended.then(() => miss("late", shard));
+    const late = (shard: ShardId) => ended.then(() => refused("late", shard));
     const results = await Promise.all(
       [...holding.shards.values()].map((held) =>
         Promise.race([held.freeze(namespaces), late(held.shard)]),
@@ -169,12 +169,12 @@ export class Holder {
     const { promise: overdue, resolve } = Promise.withResolvers<void>();
     const timer = this.#options.timers.after(confirmMs, resolve);
     const confirmations = [...holding.shards.values()].map((held) =>
-      Promise.race([held.confirm(), overdue.then(() => miss("not_leader", held.shard))]),
+      Promise.race([held.confirm(), overdue.then(() => refused("not_leader", held.shard))]),
     );
     this.#endPause(holding);
-    const misses = await Promise.all(confirmations);
+    const refusals = await Promise.all(confirmations);
     timer.cancel();
-    return misses.find((each) => each !== null) ?? ok;
+    return refusals.find((each) => each !== null) ?? ok;
   }
 
   async #read(
@@ -184,7 +184,7 @@ export class Holder {
     const { shard } = request;
     const held = holding.shards.get(shard);
     if (held === undefined) {
-      return miss("forgotten");
+      return refused("forgotten");
     }
     try {
       return request.type === "pull"
@@ -192,7 +192,7 @@ export class Holder {
         : { type: "chunk", bytes: await held.chunk(request.chunkKey) };
     } catch (error) {
       this.#options.log.error({ shard, error }, "a backup could not read a shard");
-      return miss("unreadable", shard);
+      return refused("unreadable", shard);
     }
   }
 
@@ -202,7 +202,7 @@ export class Holder {
   ): Promise<BackupAnswer> {
     const pulled = held.pull(request.block, request.decisions);
     if (pulled === null) {
-      return miss("forgotten");
+      return refused("forgotten");
     }
     const block = await pulled;
     const { hasChunks } = held;

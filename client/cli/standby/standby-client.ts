@@ -13,11 +13,11 @@ import {
   paths,
   pathWith,
 } from "../../connection/http/wire.ts";
-import { NamespaceSender } from "./namespace-sender.ts";
-import { checkRequestSize, post } from "./requests.ts";
-import { sendRecords } from "./sender.ts";
-import type { Batches, Change, Listing } from "./standby-changes.ts";
-import { bodyOf, noteKept } from "./whole.ts";
+import { NamespaceSender } from "../restore/namespace-sender.ts";
+import { checkRequestSize, post } from "../restore/requests.ts";
+import { sendRecords } from "../restore/sender.ts";
+import type { RecordBatches, StandbyChange, ListContents } from "./changes.ts";
+import { bodyOf, noteKept } from "../restore/whole.ts";
 
 /** A standby as its nodes describe it. Below feature level 5, its run is unknown. */
 export type Standby = StandbyBody &
@@ -41,15 +41,18 @@ export type Closing = Readonly<{
 }>;
 
 /** The segments that a standby has; see `StandbyPlace`. The revision 0 is unknown. */
-export type Place = Pick<Standby, "chain" | "applied" | "applying" | "revision" | "stamp">;
+export type StandbyPosition = Pick<
+  Standby,
+  "chain" | "applied" | "applying" | "revision" | "stamp"
+>;
 
 /** Returns whether a standby has exactly one state of its source. */
-export function isWhole({ applied, applying }: Place): boolean {
+export function isWhole({ applied, applying }: StandbyPosition): boolean {
   return applied > 0 && applying === applied;
 }
 
 /** The cluster, and how the command names itself and its target there. */
-export interface StepsOptions {
+export interface StandbyClientOptions {
   readonly caller: Caller;
   /** The beginning of the names of this command's runs. */
   readonly name: string;
@@ -90,14 +93,14 @@ export class StandbyClient {
   promotedAt: SegmentEnd | null = null;
   /** The switchover that the last `read` has found, if another cluster has taken over in it. */
   switched: Closing | null = null;
-  readonly #options: StepsOptions;
+  readonly #options: StandbyClientOptions;
   #count = 0;
   /** The run of the last step, if that has reached all shards. */
   #run = "";
   /** Below feature level 5, only the command that has the standby knows its present place. */
   #own: Standby | null = null;
 
-  constructor(options: StepsOptions) {
+  constructor(options: StandbyClientOptions) {
     this.#options = options;
   }
 
@@ -129,7 +132,7 @@ export class StandbyClient {
   }
 
   /** Takes a standby over, unless it has made a step since it was read. Changes no key. */
-  async claim(standby: Standby, name = this.#options.name): Promise<Standby> {
+  async takeOver(standby: Standby, name = this.#options.name): Promise<Standby> {
     const run = this.#nextRun(name);
     const answer = await this.#post({ run, previous_run: this.hasSteps && standby.run }, nothing);
     this.#run = run;
@@ -137,7 +140,7 @@ export class StandbyClient {
   }
 
   /** Shows that this command is alive. */
-  async beat(): Promise<void> {
+  async heartbeat(): Promise<void> {
     if (this.hasSteps && this.#run !== "") {
       await this.#post({ run: this.#run, previous_run: this.#run }, nothing);
     }
@@ -160,13 +163,13 @@ export class StandbyClient {
       return this.#step(target, standby, outline);
     }
     const [{ chain, applied, applying, revision = 0 }, run] = [standby, this.#run];
-    const place = { target, chain, applied, applying, revision, stamp: standby.stamp };
-    const query = { run, previous_run: run, ...place };
-    return { ...standby, ...(await this.#post(query, bodyOf(bare(outline, [])))) };
+    const position = { target, chain, applied, applying, revision, stamp: standby.stamp };
+    const query = { run, previous_run: run, ...position };
+    return { ...standby, ...(await this.#post(query, bodyOf(withoutUsers(outline, [])))) };
   }
 
   /** Closes an empty cluster for the change that makes it a standby. */
-  async begin(change: Change): Promise<void> {
+  async begin(change: StandbyChange): Promise<void> {
     const { caller, name } = this.#options;
     await checkRequestSize(caller, change.needs.request.bytes);
     const run = this.#nextRun(name);
@@ -189,12 +192,18 @@ export class StandbyClient {
    * Applies a change, unless the cluster refuses its sizes. `during` is the place until it is
    * complete. Resolves to the standby, and to the number of keys that have lost their TTL group.
    */
-  async apply(change: Change, target: string, during: Place, after: Place, wasWhole: boolean) {
+  async apply(
+    change: StandbyChange,
+    target: string,
+    during: StandbyPosition,
+    after: StandbyPosition,
+    wasWhole: boolean,
+  ) {
     const { caller } = this.#options;
     const { outline, kept } = change;
     await checkRequestSize(caller, change.needs.request.bytes);
     // A change that has begun has filled a part of the room itself.
-    await this.#step(target, during, bare(outline, kept), this.#sizesOf(change, wasWhole));
+    await this.#step(target, during, withoutUsers(outline, kept), this.#sizesOf(change, wasWhole));
     this.hasChanged = true;
     const admin = new NamespaceAdmin(caller);
     for (const { name } of this.hasSteps ? [] : await admin.list()) {
@@ -207,7 +216,7 @@ export class StandbyClient {
     await this.#send(change.drops("groups"));
     await this.#sendNamespaces(change.drops("namespaces"));
     if (this.hasSteps) {
-      await this.claim({ ...(this.#own as Standby), run: this.#run });
+      await this.takeOver({ ...(this.#own as Standby), run: this.#run });
     }
     const ungrouped = await this.#send(change.records("keys"));
     await this.#sendNamespaces(change.records("namespaces"));
@@ -215,9 +224,9 @@ export class StandbyClient {
   }
 
   /** Lists the keys or TTL groups that the standby has. */
-  readonly list: Listing = (what) => this.#list(what);
+  readonly list: ListContents = (what) => this.#list(what);
 
-  async *#list(what: Parameters<Listing>[0]): ReturnType<Listing> {
+  async *#list(what: Parameters<ListContents>[0]): ReturnType<ListContents> {
     const route = pathWith(`${paths.restores}/contents`, { run: this.#run, ...what });
     for (let cursor: unknown = ""; typeof cursor === "string";) {
       const page = await post(this.#options.caller, route, Buffer.from(cursor));
@@ -233,29 +242,29 @@ export class StandbyClient {
     return `${name}.${++this.#count}`;
   }
 
-  #sizesOf({ needs, diskBytes }: Change, checksRoom: boolean) {
-    const room = { ...needs.times, disk_bytes: diskBytes };
-    return { ...needs.largest, ...(checksRoom && !this.#options.skipsSizeCheck && room) };
+  #sizesOf({ needs, diskBytes }: StandbyChange, checksCapacity: boolean) {
+    const capacity = { ...needs.times, disk_bytes: diskBytes };
+    return { ...needs.largest, ...(checksCapacity && !this.#options.skipsSizeCheck && capacity) };
   }
 
   async #step(
     target: string,
-    { chain, applied, applying, revision = 0, stamp }: Place,
+    { chain, applied, applying, revision = 0, stamp }: StandbyPosition,
     outline: readonly BackupRecord[],
     sizes = {},
   ): Promise<Standby> {
-    const place = { target, chain, applied, applying };
+    const position = { target, chain, applied, applying };
     const run = this.hasSteps ? this.#nextRun(this.#options.name) : this.#run;
     const [begin] = outline;
     const pointAt =
-      begin?.type === "begin" && isWhole(place)
+      begin?.type === "begin" && isWhole(position)
         ? new Date(begin.takenAtMs).toJSON()
         : this.#own?.point_at;
     const known = { lag_ms: 0, follower_silent_ms: 0, needs_records: true, has_users: false };
-    this.#own = { ...known, ...place, revision, point_at: pointAt ?? "", run };
+    this.#own = { ...known, ...position, revision, point_at: pointAt ?? "", run };
     const step = this.hasSteps && { previous_run: this.#run, revision, ...sizes };
     const answer = await this.#post(
-      { run, ...place, ...step, stamp: this.#keepsDescent && stamp },
+      { run, ...position, ...step, stamp: this.#keepsDescent && stamp },
       bodyOf(outline),
     );
     this.#run = run;
@@ -272,7 +281,7 @@ export class StandbyClient {
     );
   }
 
-  async #send(batches: Batches): Promise<number> {
+  async #send(batches: RecordBatches): Promise<number> {
     const route = pathWith(`${paths.restores}/records`, { run: this.#run });
     // Below feature level 6, an acknowledged answer stays until it expires.
     const isWanted = (it: BackupRecord): boolean =>
@@ -281,7 +290,7 @@ export class StandbyClient {
     return (await sendRecords(this.#options.caller, batches, pass)).ungrouped_keys;
   }
 
-  async #sendNamespaces(batches: Batches): Promise<void> {
+  async #sendNamespaces(batches: RecordBatches): Promise<void> {
     let sender: NamespaceSender | null = null;
     for await (const records of batches) {
       for (const record of records) {
@@ -299,7 +308,10 @@ export class StandbyClient {
 }
 
 /** Returns an outline without users and roles, and with only these namespaces. */
-function bare(outline: readonly BackupRecord[], namespaces: readonly string[]): BackupRecord[] {
+function withoutUsers(
+  outline: readonly BackupRecord[],
+  namespaces: readonly string[],
+): BackupRecord[] {
   return outline.filter((it) =>
     it.type === "namespace"
       ? namespaces.includes(it.name)

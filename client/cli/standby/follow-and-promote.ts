@@ -7,49 +7,67 @@ import type { Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { sleep } from "../../base/time.ts";
 import { paths, pathWith } from "../../connection/http/wire.ts";
-import { keyOf, targetOf, asExit } from "../backup/arguments.ts";
+import { keysOf, targetOf, asExit } from "../backup/arguments.ts";
 import { momentText } from "../backup/moment.ts";
 import { type Input, UsageError } from "../base/input.ts";
 import { formatOf, note, timeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import { conclude, confirm } from "./conclusion.ts";
-import { StandbyFollower, type FollowerOptions, Promoted, type Promotion } from "./follower.ts";
-import { FollowerProcess, followerSignals } from "./follower-process.ts";
-import { roles } from "./follower-states.ts";
-import { pin } from "./pin.ts";
-import { withPoint } from "./point.ts";
-import { post } from "./requests.ts";
-import { StandbySource } from "./standby-source.ts";
-import type { Standby } from "./standby-steps.ts";
-import { explainingEnd } from "./unfinished.ts";
-import { finishWhole, restoreQueryOf } from "./whole.ts";
+import { conclude, confirm } from "../restore/conclusion.ts";
+import { Replicator, type ReplicatorOptions, Promoted, type Promotion } from "./replicator.ts";
+import { ReplicatorProcess, replicatorSignals } from "./replicator-process.ts";
+import { roles } from "./replicator-states.ts";
+import { pin } from "../restore/pin.ts";
+import { withPoint } from "../restore/point.ts";
+import { post } from "../restore/requests.ts";
+import { restore, singleOptions } from "../restore/restore.ts";
+import { StandbySource } from "./source.ts";
+import type { Standby } from "./standby-client.ts";
+import { explainingSignal } from "../restore/interruptions.ts";
+import { finishWhole, restoreQueryOf } from "../restore/whole.ts";
+
+/** Runs `flotilla restore`. With a target and `--follow`, it is the replicator of a standby. */
+export async function restoreOrFollow(input: Input, connection: Connection): Promise<void> {
+  if (!input.has("follow") || input.has("abandon") || input.args[0] === undefined) {
+    return restore(input, connection);
+  }
+  input.refuse(
+    ["keepTokens", "recoverAdministrator", "minRevision"],
+    "belongs to `flotilla promote`",
+  );
+  input.refuse(
+    singleOptions.filter((name) => name !== "skipSizeCheck"),
+    "does not apply to --follow",
+  );
+  return follow(input, connection.caller);
+}
 
 /** Makes an empty cluster a standby, or continues one. Keeps it up to date until it is promoted. */
-export async function follow(input: Input, caller: Caller): Promise<void> {
-  const own = new FollowerProcess();
+async function follow(input: Input, caller: Caller): Promise<void> {
+  const service = new ReplicatorProcess();
   const keys = await keysOf(input);
   const source = sourceOf(input, await targetOf(input, "read"), keys);
-  const follower = new StandbyFollower({
-    ...optionsOf(input, caller, keys, roles.follower),
-    note: own.note,
+  const replicator = new Replicator({
+    ...optionsOf(input, caller, keys, roles.replicator),
+    note: service.note,
     awaitsBackup: isManaged(),
-    withPoint: (point, use) => own.loading(() => withPoint(point, keys, use, followerSignals)),
+    withPoint: (point, use) =>
+      service.loading(() => withPoint(point, keys, use, replicatorSignals)),
     onState: (standby) => {
-      own.print(stateLine(input, standby));
-      own.report(source.name, null);
+      service.print(stateLine(input, standby));
+      service.report(source.name, null);
     },
-    onRound: (obstacle) => own.report(source.name, obstacle),
+    onRound: (obstacle) => service.report(source.name, obstacle),
   });
   try {
     await pin(caller);
-    await follower.follow(source);
+    await replicator.follow(source);
   } catch (error) {
-    await own.stopping();
+    await service.stopping();
     if (!(error instanceof Promoted)) {
       throw asExit(error);
     }
     await confirm({ caller, states: ["open", "closed", "switched"] });
-    own.note(error.message);
+    service.note(error.message);
   }
 }
 
@@ -68,7 +86,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
     ...restoreQueryOf(input, randomName(), recoversAdministrator ? "" : null),
     dry_run: true,
   };
-  const follower = new StandbyFollower(optionsOf(input, caller, keys, roles.promotion));
+  const replicator = new Replicator(optionsOf(input, caller, keys, roles.promotion));
   const promotion: Promotion<{ token?: string }> = {
     source: input.has("withoutTarget") ? null : open,
     allowsOlder: input.has("allowOlder"),
@@ -86,27 +104,21 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   };
   await pin(caller);
   const advice = "The standby may have begun to open. Run the command again.";
-  const { standby, result } = await explainingEnd(advice, () => follower.promote(promotion));
+  const { standby, result } = await explainingSignal(advice, () => replicator.promote(promotion));
   await conclude(input, {
     document: { taken_at: standby.point_at, ...result },
     sentence: `The cluster serves clients, with the state of ${momentText(Date.parse(standby.point_at))}.`,
-    claims: [{ caller, states: ["open", "protected"] }],
+    facts: [{ caller, states: ["open", "protected"] }],
   });
 }
 
-/** Resolves to the keys with which a command reads a target. */
-export async function keysOf(input: Input): Promise<readonly BackupKey[]> {
-  const key = await keyOf(input);
-  return key === null ? [] : [key];
-}
-
-/** Returns the surroundings of a `StandbyFollower` in a real process. */
+/** Returns the surroundings of a `Replicator` in a real process. */
 export function optionsOf(
   input: Input,
   caller: Caller,
   keys: readonly BackupKey[],
   role: string,
-): FollowerOptions {
+): ReplicatorOptions {
   return {
     ...{ caller, note, onState: () => {} },
     name: role + randomName(),

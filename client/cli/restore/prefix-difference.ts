@@ -40,7 +40,7 @@ const present = -1;
 const unproven = -2;
 
 /** Compares the keys with a prefix in a backup with those in the cluster. */
-export class Difference {
+export class PrefixDifference {
   readonly #marks = new KeyMarks();
   readonly #client: FlotillaClient;
   readonly #backup: Backup;

@@ -1,8 +1,8 @@
 import { comparePlaces } from "../../../../storage/backup/files/lineage.ts";
 import type {
-  BranchSighting,
+  BranchSignOfLife,
   PromotionRecord,
-  Sighting,
+  SignOfLife,
 } from "../../../../storage/backup/archive/promotion-record.ts";
 import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
 import type { Absence, KnownPromotion } from "../../../../storage/commands/promotion-notes.ts";
@@ -14,9 +14,9 @@ export interface Return {
   readonly earlier: readonly Absence[];
   /** The branch that the cluster writes, and the last sign of life in each chain of its id. */
   readonly branch: number | null;
-  readonly signs: readonly BranchSighting[];
+  readonly signs: readonly BranchSignOfLife[];
   /** The last sign that this node has given. */
-  readonly own: Sighting | null;
+  readonly own: SignOfLife | null;
   readonly closure: Closure | null;
   readonly nowMs: number;
   readonly intervalMs: number;
@@ -39,7 +39,7 @@ export function verdictOn(
 function wasAway(record: PromotionRecord, known: Return): boolean {
   const { absence, own, nowMs, intervalMs } = known;
   const { state, late_ms: lateMs } = record;
-  const lastAfter = ({ branch }: BranchSighting) =>
+  const lastAfter = ({ branch }: BranchSignOfLife) =>
     known.signs.findLast((it) => it.branch === branch) ?? null;
   // Signs are compared only within a branch, because any copy can begin or leave another one.
   const seen = record.others.find(({ branch }) => branch === known.branch) ?? record.seen;
@@ -49,7 +49,7 @@ function wasAway(record: PromotionRecord, known: Return): boolean {
   if (!isFollowed && followed !== null && goesOn(followed, record.seen, intervalMs)) {
     return false;
   }
-  const isSilent = (sign: Sighting | null) => sign === null || !goesOn(sign, seen, intervalMs);
+  const isSilent = (sign: SignOfLife | null) => sign === null || !goesOn(sign, seen, intervalMs);
   // A node that has lost the mount of its target stores a new chain in the empty folder.
   const isElsewhere = own !== null && own.chain > (stored?.chain ?? 0);
   const hasMissedRecord =
@@ -81,7 +81,7 @@ function wasAway(record: PromotionRecord, known: Return): boolean {
 }
 
 /** Returns whether a sign follows another by more than the round that may have been on its way. */
-function goesOn(sign: Sighting, before: Sighting, intervalMs: number): boolean {
+function goesOn(sign: SignOfLife, before: SignOfLife, intervalMs: number): boolean {
   if (comparePlaces(sign, before) < 0) {
     return false;
   }

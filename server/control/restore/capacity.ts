@@ -11,7 +11,7 @@ const otherwise = "Nothing was changed. If this estimate is too high, add --skip
  * Throws if a node lacks the disk space, or the memory for deadlines, for its part of a backup.
  * Assumes that the keys spread evenly over the ring. Skips the disk of a node that does not answer.
  */
-export function checkRoom(
+export function checkCapacity(
   size: RestoreSize,
   table: RoutingTable,
   loads: LoadByNode,

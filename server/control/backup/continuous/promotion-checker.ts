@@ -1,7 +1,7 @@
 import { messageOf } from "../../../../cluster/errors.ts";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { BackupError } from "../../../../storage/backup/targets/backup-error.ts";
-import type { Sighting } from "../../../../storage/backup/archive/promotion-record.ts";
+import type { SignOfLife } from "../../../../storage/backup/archive/promotion-record.ts";
 import { branchIn } from "../../../../storage/commands/backup-ledger.ts";
 import { isShut } from "../../../../storage/commands/closure.ts";
 import {
@@ -17,29 +17,29 @@ import {
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import { Task } from "../schedule/task.ts";
-import type { ChainHolder } from "./chain-holder.ts";
-import { holdMs, type Presence } from "./presence.ts";
+import type { ChainWriter } from "./chain-writer.ts";
+import { holdMs, type TargetContact } from "./target-contact.ts";
 import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
-import { verdictOn } from "./verdict.ts";
+import { verdictOn } from "./promotion-verdict.ts";
 
-/** The surroundings of a `PromotionWatch`. */
-export interface PromotionWatchOptions {
+/** The surroundings of a `PromotionChecker`. */
+export interface PromotionCheckerOptions {
   readonly store: TargetPromotions;
-  readonly presence: Presence;
-  readonly holder: Pick<ChainHolder, "isResting" | "spendRead" | "last">;
-  /** Lets `presence` learn what the other nodes know. */
+  readonly contact: TargetContact;
+  readonly writer: Pick<ChainWriter, "isIdle" | "spendRead" | "last">;
+  /** Lets `contact` learn what the other nodes know. */
   readonly askOthers: () => Promise<void>;
   /** Closes the cluster, unless its closure has got another number. */
   readonly close: (promotion: KnownPromotion) => Promise<unknown>;
 }
 
 /** The intervals between two looks of a cluster that rests. Its rounds show that it is present. */
-const restingIntervals = 30;
+const idleIntervals = 30;
 /** The time by which such a round may be late, and the pause after a failed look. */
 const lateMs = 1500;
 const retryMs = 500;
 /** The time for which a promoted cluster tries to leave its record, and its longest pause. */
-const owedMs = { max: 30 * 86_400_000, pauseMax: 3_600_000 };
+const ownRecordMs = { max: 30 * 86_400_000, pauseMax: 3_600_000 };
 
 /** Returns the promotions of this cluster's standbys, without those before its own last restore. */
 export function promotionsOf({ meta }: Pick<NodeCore, "meta">): readonly KnownPromotion[] {
@@ -48,43 +48,43 @@ export function promotionsOf({ meta }: Pick<NodeCore, "meta">): readonly KnownPr
 }
 
 /** Looks for the record of a promotion, while this node holds the chain; see README.md. */
-export class PromotionWatch {
+export class PromotionChecker {
   readonly #core: NodeCore;
-  readonly #options: PromotionWatchOptions;
+  readonly #options: PromotionCheckerOptions;
   #task: Task<void> | null = null;
   /** No look begins while one hangs, because a dead mount would use up the database's threads. */
-  #look: Promise<void> | null = null;
-  #lookedMs = -Infinity;
+  #check: Promise<void> | null = null;
+  #checkedMs = -Infinity;
   /** The start of the first look, and whether one has ended. */
   #first = { sinceMs: Infinity, isOver: false };
   #retry = { atMs: -Infinity, failures: 0 };
   #hasAsked = false;
   /** The last sign of life that this node has given while the cluster was present. */
-  #own: Sighting | null = null;
+  #ownSign: SignOfLife | null = null;
   #warned = "";
-  #owed = { run: "", dueMs: -Infinity, pauseMs: 0 };
+  #ownRecord = { run: "", dueMs: -Infinity, pauseMs: 0 };
 
-  constructor(core: NodeCore, options: PromotionWatchOptions) {
+  constructor(core: NodeCore, options: PromotionCheckerOptions) {
     this.#core = core;
     this.#options = options;
   }
 
   /** Whether the cluster is back, and a look that has just begun may still close it. */
-  get isLooking(): boolean {
+  get isChecking(): boolean {
     const { sinceMs, isOver } = this.#first;
     const isSlow = this.#core.env.clock() - sinceMs >= holdMs;
-    return (this.#options.presence.isAway || this.#isClosingDue) && !isOver && !isSlow;
+    return (this.#options.contact.isAway || this.#isClosingDue) && !isOver && !isSlow;
   }
 
   /** Must be called with each tick. */
   tick(): void {
     const { clock, config } = this.#core.env;
-    const { holder, presence } = this.#options;
+    const { writer, contact } = this.#options;
     const intervalMs = config.backupSegmentInterval;
     this.#task?.poll(config.backupTimeout);
     const isDue =
-      clock() - this.#lookedMs >= intervalMs * (holder.isResting ? restingIntervals : 1) ||
-      (presence.contactAgeMs >= intervalMs + lateMs && presence.isServing) ||
+      clock() - this.#checkedMs >= intervalMs * (writer.isIdle ? idleIntervals : 1) ||
+      (contact.contactAgeMs >= intervalMs + lateMs && contact.isServing) ||
       this.#isClosingDue;
     if (isDue && clock() >= this.#retry.atMs) {
       this.#begin().catch(() => {});
@@ -92,8 +92,8 @@ export class PromotionWatch {
   }
 
   /** Makes the next look due, so that a cluster which stops knows of a drill. */
-  hurry(): void {
-    this.#lookedMs = -Infinity;
+  expedite(): void {
+    this.#checkedMs = -Infinity;
   }
 
   stop(): void {
@@ -102,16 +102,16 @@ export class PromotionWatch {
 
   /** Must precede each round, because a new sign of life would hide an absence. */
   async beforeRound(): Promise<void> {
-    await (this.#options.presence.isAway || this.#isClosingDue ? this.#begin() : null);
+    await (this.#options.contact.isAway || this.#isClosingDue ? this.#begin() : null);
   }
 
   /** Notes a round that has begun at this time, and has succeeded. */
   afterRound(startedMs: number): void {
-    const { presence, holder } = this.#options;
-    const atMs = holder.last?.manifest.lineage?.spans.at(-1)?.until_ms;
-    if (!presence.isAway && holder.last !== null && atMs !== undefined) {
-      presence.touch(startedMs);
-      this.#own = { chain: holder.last.chain, number: holder.last.number, at_ms: atMs };
+    const { contact, writer } = this.#options;
+    const atMs = writer.last?.manifest.lineage?.spans.at(-1)?.until_ms;
+    if (!contact.isAway && writer.last !== null && atMs !== undefined) {
+      contact.markReached(startedMs);
+      this.#ownSign = { chain: writer.last.chain, number: writer.last.number, at_ms: atMs };
     }
   }
 
@@ -128,64 +128,64 @@ export class PromotionWatch {
 
   #begin(): Promise<void> {
     const { clock, config } = this.#core.env;
-    if (this.#look !== null) {
-      return this.#look;
+    if (this.#check !== null) {
+      return this.#check;
     }
-    this.#lookedMs = clock();
+    this.#checkedMs = clock();
     this.#first.sinceMs = Math.min(this.#first.sinceMs, clock());
     const { promise, resolve, reject } = Promise.withResolvers<void>();
-    this.#task = new Task(clock, (work) => this.#lookOnce(work).then(resolve, reject));
-    this.#look = promise
+    this.#task = new Task(clock, (work) => this.#checkOnce(work).then(resolve, reject));
+    this.#check = promise
       .then(
         () => void (this.#retry = { atMs: -Infinity, failures: 0 }),
         (error: unknown) => {
           const { failures } = this.#retry;
           const pauseMs = Math.min(config.backupSegmentInterval, retryMs * 2 ** failures);
           this.#retry = { atMs: clock() + pauseMs, failures: failures + 1 };
-          this.#lookedMs = -Infinity;
+          this.#checkedMs = -Infinity;
           if (error instanceof BackupError) {
-            this.#options.presence.lose();
+            this.#options.contact.markUnreachable();
           }
           throw error;
         },
       )
       .finally(() => {
-        this.#look = null;
+        this.#check = null;
         // The next absence, such as a pause of this process, lets clients wait again.
-        this.#first = { sinceMs: Infinity, isOver: this.#options.presence.isAway };
+        this.#first = { sinceMs: Infinity, isOver: this.#options.contact.isAway };
       });
-    return this.#look;
+    return this.#check;
   }
 
-  async #lookOnce(work: Work): Promise<void> {
+  async #checkOnce(work: Work): Promise<void> {
     const { env, meta } = this.#core;
-    const { store, presence, holder, askOthers, close } = this.#options;
-    if (presence.isAway && !this.#hasAsked) {
+    const { store, contact, writer, askOthers, close } = this.#options;
+    if (contact.isAway && !this.#hasAsked) {
       await askOthers();
     }
     this.#hasAsked = true;
     const startedMs = env.clock();
-    holder.spendRead();
+    writer.spendRead();
     const record = await store.read(work, (problem) =>
       this.#warn(`the record of a promotion is unusable, and closes nothing: ${problem.message}`),
     );
     if (record !== null) {
       // The look has also asked for a further file.
-      holder.spendRead();
+      writer.spendRead();
     }
-    const { isAway, isServing } = presence;
+    const { isAway, isServing } = contact;
     if (isAway || this.#isNew(record)) {
       if (!(await meta.confirm())) {
         throw new Error("shard 0 has no majority");
       }
-      await this.#note(record, { isAway, isBack: isServing }, work);
+      await this.#record(record, { isAway, isBack: isServing }, work);
     }
     const due = this.#closingDue();
     await (due && close(due));
     if (isServing) {
-      presence.touch(startedMs);
+      contact.markReached(startedMs);
     }
-    await this.#leaveOwn(work).catch((error: unknown) =>
+    await this.#storeOwnRecord(work).catch((error: unknown) =>
       env.log.debug({ reason: messageOf(error) }, "the record of this promotion is not stored yet"),
     );
   }
@@ -200,7 +200,7 @@ export class PromotionWatch {
   }
 
   /** Stores the verdict on a new record, and the absence that has ended. */
-  async #note(
+  async #record(
     record: FoundPromotion | null,
     { isAway, isBack }: Readonly<Record<"isAway" | "isBack", boolean>>,
     work: Work,
@@ -219,13 +219,22 @@ export class PromotionWatch {
     const branch = branchIn(meta.backups);
     const stored = signs.findLast((it) => it.branch === branch) ?? signs.at(-1);
     const nowMs = Math.floor(env.wallClock());
-    const { chain = 0, number = 0, at_ms: fromMs = 0 } = this.#own ?? stored ?? {};
+    const { chain = 0, number = 0, at_ms: fromMs = 0 } = this.#ownSign ?? stored ?? {};
     const absence = isAway ? { chain, number, fromMs, untilMs: nowMs } : null;
     if (this.#isNew(record)) {
       const { closure, backups } = meta;
       const { absences: earlier } = backups.promotions ?? noPromotions;
       const intervalMs = env.config.backupSegmentInterval;
-      const known = { absence, earlier, branch, signs, own: this.#own, closure, nowMs, intervalMs };
+      const known = {
+        absence,
+        earlier,
+        branch,
+        signs,
+        own: this.#ownSign,
+        closure,
+        nowMs,
+        intervalMs,
+      };
       const verdict = verdictOn(record, known);
       const { id, successor_id: successorId, revision } = record;
       const promotion = { id, successorId, revision, verdict, closing: closure?.number ?? 0 };
@@ -249,7 +258,7 @@ export class PromotionWatch {
   }
 
   /** Stores the record of this cluster's own promotion, if its command could not. */
-  async #leaveOwn(work: Work): Promise<void> {
+  async #storeOwnRecord(work: Work): Promise<void> {
     const { env, meta } = this.#core;
     const { restore: mark, map } = meta;
     if (!isPromoted(mark) || !mark?.standby || mark.run === "" || map === null) {
@@ -257,16 +266,22 @@ export class PromotionWatch {
     }
     const { chain, applied, revision = 0, pointMs, seenMs } = mark.standby;
     const ageMs = Math.max(1, Math.floor(env.wallClock()) - seenMs);
-    const owed = this.#owed.run === mark.run ? this.#owed : { dueMs: -Infinity, pauseMs: 0 };
-    if (ageMs > owedMs.max || env.clock() < owed.dueMs) {
+    const retry =
+      this.#ownRecord.run === mark.run ? this.#ownRecord : { dueMs: -Infinity, pauseMs: 0 };
+    if (ageMs > ownRecordMs.max || env.clock() < retry.dueMs) {
       return;
     }
-    const pauseMs = Math.min(owedMs.pauseMax, Math.max(retryMs, 1.1 * owed.pauseMs));
-    this.#owed = { run: mark.run, dueMs: env.clock() + pauseMs, pauseMs };
+    const pauseMs = Math.min(ownRecordMs.pauseMax, Math.max(retryMs, 1.1 * retry.pauseMs));
+    this.#ownRecord = { run: mark.run, dueMs: env.clock() + pauseMs, pauseMs };
     const names = { id: mark.run, successor_id: map.clusterId, closing: 0 };
     const facts = { ...names, late_ms: ageMs };
-    if (await this.#options.store.supply({ ...facts, chain, applied, revision, pointMs }, work)) {
-      this.#owed.dueMs = Infinity;
+    if (
+      await this.#options.store.storeUnlessKnown(
+        { ...facts, chain, applied, revision, pointMs },
+        work,
+      )
+    ) {
+      this.#ownRecord.dueMs = Infinity;
     }
   }
 

@@ -20,19 +20,19 @@ import {
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
-import { reservationOf, type Descent, findDescent } from "./descent.ts";
+import { reservationOf, type Ancestry, findAncestry } from "./ancestry.ts";
 import { type FeedSource, Gap } from "./feed-reader.ts";
 import { holdsLocks } from "./held-locks.ts";
 import { type SegmentPlan, SegmentWriter } from "./segment-writer.ts";
-import { Signer } from "./signer.ts";
+import { SignOfLifeWriter } from "./sign-of-life-writer.ts";
 import {
-  type ClusterSurvey,
-  copied,
+  type ObservedCluster,
+  forkGap,
   deletedNamespaces,
   gapAfter,
   isUnchanged,
-  surveyCluster,
-} from "./survey.ts";
+  observeCluster,
+} from "./observed-cluster.ts";
 import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 import {
   awaitsFinal,
@@ -64,23 +64,23 @@ interface OwnBackups {
 /** Returns whether a sign of life would seem older than the last one. It then needs a segment. */
 function isSetBack(
   { manifest: { lineage } }: StoredSegment,
-  { takenAtMs }: ClusterSurvey,
+  { takenAtMs }: ObservedCluster,
 ): boolean {
   return takenAtMs < (lineage?.spans.at(-1)?.until_ms ?? 0) - slackMs;
 }
 
 /** Continues the chain of a cluster, while this node leads the meta shard or is a deputy. */
-export class ChainHolder {
+export class ChainWriter {
   /** Why the end of the chain cannot be restored from its base. Only a new base ends that. */
   damage: string | null = null;
   readonly #core: NodeCore;
   readonly #feeds: FeedSource;
   readonly #store: TargetArchive;
-  readonly #signer: Signer;
-  readonly #isHolder: () => boolean;
+  readonly #signs: SignOfLifeWriter;
+  readonly #isWriter: () => boolean;
   /** The highest number of a chain in the target. Null if the target must be read again. */
   #newestChain: number | null = null;
-  #descent: Descent | null = null;
+  #ancestry: Ancestry | null = null;
   #last: StoredSegment | null = null;
   /** The gap that has ended the chain, until the next one has begun. */
   #gap: Gap | null = null;
@@ -91,16 +91,16 @@ export class ChainHolder {
   /** The rounds since the last inspection, and those of them that have checked the target. */
   #rounds = { all: 0, checked: 0 };
   /** The part of `idleReads` that is unused since the last change. */
-  #credit = idleReads.first;
-  /** The monotonic time at which the last span ends. Null if another holder has ended it. */
-  #lookedMs: number | null = null;
+  #readBudget = idleReads.first;
+  /** The monotonic time at which the last span ends. Null if another writer has ended it. */
+  #spanEndMs: number | null = null;
 
-  constructor(core: NodeCore, feeds: FeedSource, store: TargetArchive, isHolder: () => boolean) {
-    this.#isHolder = isHolder;
+  constructor(core: NodeCore, feeds: FeedSource, store: TargetArchive, isWriter: () => boolean) {
+    this.#isWriter = isWriter;
     this.#core = core;
     this.#feeds = feeds;
     this.#store = store;
-    this.#signer = new Signer(core.env, store);
+    this.#signs = new SignOfLifeWriter(core.env, store);
   }
 
   /** The last segment of the chain, or null if a new chain must begin. */
@@ -114,13 +114,13 @@ export class ChainHolder {
   }
 
   /** Whether the cluster has been idle for so long that it saves requests. */
-  get isResting(): boolean {
-    return this.#credit <= 0;
+  get isIdle(): boolean {
+    return this.#readBudget <= 0;
   }
 
   /** Counts a request outside the rounds against `idleReads`. */
   spendRead(): void {
-    this.#credit = Math.max(-idleReads.first, this.#credit - 1);
+    this.#readBudget = Math.max(-idleReads.first, this.#readBudget - 1);
   }
 
   get needsBase(): boolean {
@@ -158,7 +158,7 @@ export class ChainHolder {
    */
   async advance(work: Work): Promise<void> {
     const { meta } = this.#core;
-    if (!(await meta.confirm()) || !this.#isHolder()) {
+    if (!(await meta.confirm()) || !this.#isWriter()) {
       throw new Error("shard 0 has no majority");
     }
     if (isRestoring(meta.restore)) {
@@ -166,17 +166,17 @@ export class ChainHolder {
     }
     const closure = awaitsFinal(meta.closure) ? meta.closure : null;
     this.#rounds.all += 1;
-    this.#credit += idleReads.perRound;
+    this.#readBudget += idleReads.perRound;
     try {
-      if (closure !== null || this.#credit > 0 || !(await this.#rest(work))) {
+      if (closure !== null || this.#readBudget > 0 || !(await this.#tryIdleRound(work))) {
         const { reads } = this.#store;
         await this.#findEnd(work);
         await this.#findBackups(work);
         const isIdle = await this.#extend(work, closure !== null);
         await (closure && isIdle && this.#noteFinal(closure));
         await this.#inspect(work);
-        const left = Math.max(-idleReads.first, this.#credit - (this.#store.reads - reads - 1));
-        this.#credit = isIdle ? left : idleReads.first;
+        const left = Math.max(-idleReads.first, this.#readBudget - (this.#store.reads - reads - 1));
+        this.#readBudget = isIdle ? left : idleReads.first;
       }
     } catch (error) {
       if (error instanceof Gap) {
@@ -192,7 +192,7 @@ export class ChainHolder {
   }
 
   /** Makes a round of two requests, if nothing has happened. Resolves to whether it has. */
-  async #rest(work: Work): Promise<boolean> {
+  async #tryIdleRound(work: Work): Promise<boolean> {
     const last = this.#last;
     const isCurrent = this.#confirmed !== null && this.#backups?.subject === this.#subject;
     if (last === null || !isCurrent || !this.#maySign(last)) {
@@ -202,11 +202,15 @@ export class ChainHolder {
     if (!(await this.#store.isLast(last, work))) {
       return false;
     }
-    const survey = await surveyCluster(this.#core, this.#feeds, work.signal);
-    if (gapAfter(last, survey) !== null || !isUnchanged(last, survey) || isSetBack(last, survey)) {
+    const observed = await observeCluster(this.#core, this.#feeds, work.signal);
+    if (
+      gapAfter(last, observed) !== null ||
+      !isUnchanged(last, observed) ||
+      isSetBack(last, observed)
+    ) {
       return false;
     }
-    await this.#prolong(last, survey, work);
+    await this.#storeSignOfLife(last, observed, work);
     return true;
   }
 
@@ -217,16 +221,20 @@ export class ChainHolder {
     if (lineage?.locks !== undefined && (!isClosedForWrites(closure) || awaitsFinal(closure))) {
       return false;
     }
-    return this.#signer.works && (!this.#hasLineages || lineage !== undefined);
+    return this.#signs.works && (!this.#hasLineages || lineage !== undefined);
   }
 
   /** Notes in the target that the cluster still has the state of its last segment. */
-  async #prolong(last: StoredSegment, survey: ClusterSurvey, work: Work): Promise<void> {
+  async #storeSignOfLife(
+    last: StoredSegment,
+    observed: ObservedCluster,
+    work: Work,
+  ): Promise<void> {
     const before = this.#hasLineages ? last.manifest.lineage : undefined;
-    const lineage = before && this.#afterLook(before, last.number, survey);
+    const lineage = before && this.#afterRound(before, last.number, observed);
     this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
-    this.#lookedMs = survey.clockMs;
-    await (lineage && this.#signer.sign(this.#last, work));
+    this.#spanEndMs = observed.clockMs;
+    await (lineage && this.#signs.sign(this.#last, work));
   }
 
   /** Finds the segment that the next one must follow. Throws a `Gap` if none can. */
@@ -240,19 +248,19 @@ export class ChainHolder {
     const reservations = this.#core.meta.backups.segments ?? noReservations;
     const own =
       known === null ? reservations : withReservations(reservations, reservationOf(known), []);
-    const descent = await findDescent(store, own, work);
-    const { ancestor, end, isOvertaken } = descent;
+    const ancestry = await findAncestry(store, own, work);
+    const { ancestor, end, isOvertaken } = ancestry;
     const last = end && !isOvertaken && this.#gap === null ? await store.open(end, work) : null;
-    this.#descent = descent;
+    this.#ancestry = ancestry;
     this.#newestChain = newest;
     if (isOvertaken && !this.#gap?.isFork) {
-      throw copied();
+      throw forkGap();
     } else if (this.#gap === null && ancestor !== null && last === null) {
       throw new Gap("the last segment in the target is missing or cannot be read");
     }
     if (last === null || known === null || !isSameSegment(last.manifest, known.manifest)) {
       this.#last = last;
-      this.#lookedMs = null;
+      this.#spanEndMs = null;
       this.#confirmed = null;
       this.#lost = null;
     }
@@ -284,15 +292,15 @@ export class ChainHolder {
    */
   async #extend(work: Work, isEnding: boolean): Promise<boolean> {
     const last = this.#last;
-    const survey = await surveyCluster(this.#core, this.#feeds, work.signal);
-    const gap = last && gapAfter(last, survey);
+    const observed = await observeCluster(this.#core, this.#feeds, work.signal);
+    const gap = last && gapAfter(last, observed);
     if (gap !== null) {
       throw gap;
     }
     const { closure } = this.#core.meta;
     // A standby opens only at the final segment, because a later one may be that of a clone.
     if (last !== null && closure?.phase === "closed" && closure.final !== null) {
-      await (this.#maySign(last) && this.#prolong(last, survey, work));
+      await (this.#maySign(last) && this.#storeSignOfLife(last, observed, work));
       return true;
     }
     const { scheduled = null, manual = null } = this.#backups ?? {};
@@ -301,31 +309,31 @@ export class ChainHolder {
     const isNew = ({ manifest }: Base): boolean =>
       manifest.revision >= (last?.manifest.revision ?? 0) ||
       (before !== null && !before.bases.some(({ id }) => id === manifest.backup_id));
-    const isIdle = last !== null && isUnchanged(last, survey);
+    const isIdle = last !== null && isUnchanged(last, observed);
     // Without a prepared part, nothing can change a lock of a closed cluster.
-    const hasLocks = isIdle && isEnding && (await holdsLocks(this.#core, survey, work.signal));
+    const hasLocks = isIdle && isEnding && (await holdsLocks(this.#core, observed, work.signal));
     // A segment follows each base, so that the target shows that the chain continues it.
-    const needsSegment = !isIdle || hasLocks || isSetBack(last, survey) || bases.some(isNew);
+    const needsSegment = !isIdle || hasLocks || isSetBack(last, observed) || bases.some(isNew);
     if (!needsSegment && this.#maySign(last)) {
-      await this.#prolong(last, survey, work);
+      await this.#storeSignOfLife(last, observed, work);
       return true;
     }
     const place = this.#nextPlace();
-    const lineage = before && this.#afterLook(before, place.number, survey);
+    const lineage = before && this.#afterRound(before, place.number, observed);
     const next = before && lineage && (await this.#forSegment(before, lineage, bases, work));
-    const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? survey.takenAtMs;
-    const content = { place, survey: { ...survey, takenAtMs }, lineage: next, hasLocks };
+    const takenAtMs = lineage?.spans.at(-1)?.until_ms ?? observed.takenAtMs;
+    const content = { place, observed: { ...observed, takenAtMs }, lineage: next, hasLocks };
     await this.#write(content, bases, work);
-    this.#lookedMs = survey.clockMs;
+    this.#spanEndMs = observed.clockMs;
     // A new segment says all that the sign would say.
-    await (lineage && this.#last && this.#signer.sign(this.#last, work).catch(() => {}));
+    await (lineage && this.#last && this.#signs.sign(this.#last, work).catch(() => {}));
     return isIdle;
   }
 
   /** A new chain never gets the name of one that has vanished. */
   #nextPlace(): SegmentPlace {
     const last = this.#last;
-    const newest = Math.max(this.#newestChain ?? 0, this.#descent?.ancestor?.chain ?? 0);
+    const newest = Math.max(this.#newestChain ?? 0, this.#ancestry?.ancestor?.chain ?? 0);
     return last ? { chain: last.chain, number: last.number + 1 } : { chain: newest + 1, number: 1 };
   }
 
@@ -341,7 +349,7 @@ export class ChainHolder {
         last.manifest.lineage ?? { ...empty, changes: null, ...(await store.adopt(last, work)) }
       );
     }
-    const { ancestor = null, end = null } = this.#descent ?? {};
+    const { ancestor = null, end = null } = this.#ancestry ?? {};
     const marks = async () => (await store.marks(work)).slice(-marksMax);
     if (this.#gap?.isFork) {
       const fork = ancestor && { chain: ancestor.chain, number: ancestor.number };
@@ -364,16 +372,16 @@ export class ChainHolder {
     };
   }
 
-  #afterLook(
+  #afterRound(
     before: Lineage,
     segment: number,
-    { takenAtMs, clockMs, map }: ClusterSurvey,
+    { takenAtMs, clockMs, map }: ObservedCluster,
   ): Lineage {
     const intervalMs = Math.ceil(this.#core.env.config.backupSegmentInterval);
-    const elapsedMs = this.#lookedMs === null ? null : clockMs - this.#lookedMs;
+    const elapsedMs = this.#spanEndMs === null ? null : clockMs - this.#spanEndMs;
     const keepMs = this.#core.env.config.backupContinuousDays * 86_400_000;
-    const look = { segment, atMs: takenAtMs, elapsedMs, intervalMs, keepMs };
-    const spans = spansAfter(before.spans, look);
+    const round = { segment, atMs: takenAtMs, elapsedMs, intervalMs, keepMs };
+    const spans = spansAfter(before.spans, round);
     const lost = this.#lost ?? before.lost;
     return {
       ...before,
@@ -412,7 +420,7 @@ export class ChainHolder {
   }
 
   async #write(
-    content: Pick<SegmentPlan, "place" | "survey" | "lineage" | "hasLocks">,
+    content: Pick<SegmentPlan, "place" | "observed" | "lineage" | "hasLocks">,
     bases: readonly Base[],
     work: Work,
   ): Promise<void> {
@@ -420,7 +428,7 @@ export class ChainHolder {
     const last = this.#last;
     // A new chain lies above all others and all backups, so revisions put even branches in order.
     const known = [
-      ...(last ? [] : [this.#descent?.revision ?? 0, await this.#store.highestBackup(work)]),
+      ...(last ? [] : [this.#ancestry?.revision ?? 0, await this.#store.highestBackup(work)]),
       ...bases.map((it) => it.manifest.revision),
     ];
     const baseRevision = this.#base?.manifest.revision ?? 0;
@@ -451,7 +459,7 @@ export class ChainHolder {
   }
 
   async #reserve(next: SegmentReservation): Promise<void> {
-    const stored = this.#last ? reservationOf(this.#last) : (this.#descent?.ancestor ?? null);
+    const stored = this.#last ? reservationOf(this.#last) : (this.#ancestry?.ancestor ?? null);
     const change = { type: "segment", stored, next } as const;
     const outcome = await this.#core.meta.propose({ type: "backup", ifStep: 0, change });
     if (outcome.type !== "changed") {

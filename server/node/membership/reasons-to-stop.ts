@@ -7,7 +7,7 @@ import { levelObjection } from "./level-check.ts";
 import { MembershipRefusal, rejoinText } from "./refusal.ts";
 
 /** The data from which a node decides whether it must stop. */
-export interface Standing {
+export interface OwnView {
   readonly own: Hello;
   readonly map: ClusterMap | null;
   /** Number of nodes in `--initial-cluster`. */
@@ -20,22 +20,22 @@ export interface Standing {
  * Returns why this node must stop and what to do, or null. `responses` are the answers of the peers
  * to which this node is not connected.
  */
-export function whatForbids(
-  standing: Standing,
+export function reasonToStop(
+  view: OwnView,
   responses: readonly HelloResponse[],
 ): MembershipRefusal | null {
-  const { clusterId } = standing.own;
+  const { clusterId } = view.own;
   const members = responses.filter(({ hello }) => hello.clusterId === clusterId);
-  const strangers = responses.filter(
+  const foreigners = responses.filter(
     ({ hello }) => hello.clusterId !== null && hello.clusterId !== clusterId,
   );
   if (members.length > 0) {
-    return lostPlace(standing.own, members);
+    return lostMembership(view.own, members);
   }
-  return standing.isAlone
+  return view.isAlone
     ? otherCluster(
-        standing,
-        strangers.map(({ hello }) => hello),
+        view,
+        foreigners.map(({ hello }) => hello),
       )
     : null;
 }
@@ -47,7 +47,7 @@ export function furtherIds({ nodeId }: Hello, map: ClusterMap | null): readonly 
 }
 
 /** Returns why the cluster map on this node forbids it to run, or null. */
-export function whatMapForbids(
+export function reasonToStopInMap(
   own: Hello,
   admittedEpoch: number,
   map: ClusterMap,
@@ -60,7 +60,7 @@ export function whatMapForbids(
   // A new instance may first receive maps from before its admission, which do not record it yet.
   return map.epoch < admittedEpoch || record?.instanceId === own.instanceId
     ? null
-    : lostPlaceRefusal(own, record?.instanceId ?? null);
+    : notMemberRefusal(own, record?.instanceId ?? null);
 }
 
 /**
@@ -87,7 +87,7 @@ export function copyText({ nodeId, clusterId }: Hello): string {
  * Returns why this node has lost its place in the cluster, or null. Its program may be too old,
  * another instance may have replaced it, or the node was removed.
  */
-function lostPlace(own: Hello, members: readonly HelloResponse[]): MembershipRefusal | null {
+function lostMembership(own: Hello, members: readonly HelloResponse[]): MembershipRefusal | null {
   const records = members.flatMap(({ record }) => record ?? []);
   // A ban counts whatever the epochs are: the lost nodes may have continued on their own.
   if (records.some(({ instanceId }) => instanceId === bannedId(own.instanceId))) {
@@ -98,9 +98,9 @@ function lostPlace(own: Hello, members: readonly HelloResponse[]): MembershipRef
   if (levelReason !== null) {
     return new MembershipRefusal(levelReason);
   }
-  const isNews = newest !== undefined && newest.epoch > own.recordedEpoch;
-  return isNews && newest.instanceId !== own.instanceId
-    ? lostPlaceRefusal(own, newest.instanceId)
+  const isNewer = newest !== undefined && newest.epoch > own.recordedEpoch;
+  return isNewer && newest.instanceId !== own.instanceId
+    ? notMemberRefusal(own, newest.instanceId)
     : null;
 }
 
@@ -116,7 +116,7 @@ function bannedText({ nodeId, clusterId }: Hello): string {
 const keepText =
   "Keep its files until `flotilla status --wait healthy` succeeds: they may be the last copy";
 
-function lostPlaceRefusal(
+function notMemberRefusal(
   { nodeId, clusterId, instanceId }: Hello,
   present: string | null,
 ): MembershipRefusal {
@@ -131,23 +131,23 @@ function lostPlaceRefusal(
 
 /**
  * Returns the reason to stop if this directory belongs to another cluster than its peers, otherwise
- * null. `strangers` are the peers that belong to another cluster. One stranger that this node's map
- * does not list is enough to stop. Otherwise the strangers must be more than half of the founders,
- * because a single misconfigured peer must not stop a correct node.
+ * null. `foreigners` are the peers that belong to another cluster. One stranger that this node's
+ * map does not list is enough to stop. Otherwise the strangers must be more than half of the
+ * founders, because a single misconfigured peer must not stop a correct node.
  */
 function otherCluster(
-  { own, map, founderCount }: Standing,
-  strangers: readonly Hello[],
+  { own, map, founderCount }: OwnView,
+  foreigners: readonly Hello[],
 ): MembershipRefusal | null {
-  const [first] = strangers;
+  const [first] = foreigners;
   const known = new Set(map?.nodes.map(({ id }) => id) ?? own.founders.keys());
-  const isMajority = strangers.length * 2 > founderCount;
-  if (first === undefined || !(isMajority || strangers.some(({ nodeId }) => !known.has(nodeId)))) {
+  const isMajority = foreigners.length * 2 > founderCount;
+  if (first === undefined || !(isMajority || foreigners.some(({ nodeId }) => !known.has(nodeId)))) {
     return null;
   }
   const what =
     `the data directory of ${own.nodeId} belongs to cluster ${own.clusterId}, but ` +
-    `${strangers.map(({ nodeId }) => nodeId).join(", ")} of --initial-cluster to cluster ${first.clusterId}`;
+    `${foreigners.map(({ nodeId }) => nodeId).join(", ")} of --initial-cluster to cluster ${first.clusterId}`;
   const { length } = furtherIds(own, map);
   const move = length > 0 ? "Stop all its processes, and move the whole" : "Move the";
   const text =

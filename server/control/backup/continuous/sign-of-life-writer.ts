@@ -7,7 +7,7 @@ const waitMs = 3000;
 const pauseMsMax = 10 * 60_000;
 
 /** Stores the signs of life of a chain, so that one that fails or hangs delays no segment. */
-export class Signer {
+export class SignOfLifeWriter {
   readonly #env: NodeCore["env"];
   readonly #store: TargetArchive;
   #failures = 0;

@@ -2,30 +2,30 @@ import { isDataShard } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard } from "../../../../cluster/types.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 
-/** The part of `Presence` that the holder of the chain tells the other nodes. */
-export interface PresenceReport {
+/** The part of `TargetContact` that the writer of the chain tells the other nodes. */
+export interface ContactReport {
   /** Time since the cluster last reached its target. Null if it has been away since. */
   readonly contactAgeMs: number | null;
   /** Whether it is back, and its first look at the target may still close it. */
-  readonly isLooking: boolean;
+  readonly isChecking: boolean;
 }
 
 /** Time by which a look may be late. It covers an election, and the appointment of a deputy. */
 const lateMs = 6000;
 /** The longest time for which clients wait for the first look. */
 export const holdMs = 3000;
-/** Time without news of the holder after which a node counts as one that has just started. */
-const newsMs = 5000;
+/** Time without news of the writer after which a node counts as one that has just started. */
+const staleMs = 5000;
 
 /**
  * Knows whether the cluster has run and reached its target without a break. Each node keeps this in
  * its memory, so it outlasts a rolling restart, but no restart of all nodes.
  */
-export class Presence {
+export class TargetContact {
   readonly #core: NodeCore;
   #contactMs = -Infinity;
   /** The last time at which no first look was known to be under way. */
-  #clearedMs = -Infinity;
+  #admittedMs = -Infinity;
   #tickMs = -Infinity;
   #suspendedMs = Infinity;
   /** Each change of the state of the meta shard begins a new time for which clients may wait. */
@@ -43,8 +43,8 @@ export class Presence {
   }
 
   /** Whether clients are let in without recent news, so that the last tick may be out of date. */
-  get isUnsure(): boolean {
-    return this.#hold === null && this.#core.env.clock() - this.#clearedMs > newsMs;
+  get isStale(): boolean {
+    return this.#hold === null && this.#core.env.clock() - this.#admittedMs > staleMs;
   }
 
   get contactAgeMs(): number {
@@ -63,27 +63,27 @@ export class Presence {
   }
 
   /** Notes that the cluster has reached its target at a time. */
-  touch(atMs: number): void {
+  markReached(atMs: number): void {
     this.#contactMs = Math.max(this.#contactMs, atMs);
   }
 
   /** Notes a break. Only a look at the target ends it. */
-  lose(): void {
+  markUnreachable(): void {
     this.#contactMs = -Infinity;
   }
 
-  /** Takes over what the holder knows. A holder of release 0.5.0 tells nothing. */
-  learn(report: PresenceReport | undefined, askedMs: number): void {
-    // A new holder may be about to ask what this node knows.
-    if (report?.isLooking !== true) {
+  /** Takes over what the writer knows. A writer of release 0.5.0 tells nothing. */
+  adopt(report: ContactReport | undefined, askedMs: number): void {
+    // A new writer may be about to ask what this node knows.
+    if (report?.isChecking !== true) {
       this.#contactMs = askedMs - (report?.contactAgeMs ?? Infinity);
-      this.clear();
+      this.admitClients();
     }
   }
 
   /** Lets clients in. */
-  clear(): void {
-    this.#clearedMs = this.#core.env.clock();
+  admitClients(): void {
+    this.#admittedMs = this.#core.env.clock();
     this.#release();
   }
 
@@ -95,17 +95,17 @@ export class Presence {
     const isLost = majorities.isLost(metaShard);
     const name = isLost ? "lost" : leaderOf(metaShard) === null ? "electing" : "led";
     // Without a majority in contact, a request would wait in the router, and then precede the look.
-    const isGathering = !majorities.isInContact(metaShard);
-    if (isGathering || name !== this.#stage.name || nowMs - this.#tickMs > newsMs) {
+    const lacksContact = !majorities.isInContact(metaShard);
+    if (lacksContact || name !== this.#stage.name || nowMs - this.#tickMs > staleMs) {
       this.#stage = { name, sinceMs: nowMs };
     }
     this.#tickMs = nowMs;
     if (!this.isServing) {
-      this.lose();
+      this.markUnreachable();
     }
-    this.#clearedMs = isLost ? -Infinity : this.#clearedMs;
+    this.#admittedMs = isLost ? -Infinity : this.#admittedMs;
     // Without the meta shard nothing can close the cluster, and its other shards must work.
-    if (!isLost && nowMs - this.#clearedMs > newsMs && nowMs - this.#stage.sinceMs < holdMs) {
+    if (!isLost && nowMs - this.#admittedMs > staleMs && nowMs - this.#stage.sinceMs < holdMs) {
       this.#hold ??= Promise.withResolvers();
     } else {
       this.#release();
@@ -117,9 +117,9 @@ export class Presence {
     const suspendedMs = this.#core.env.suspendedMs();
     const missedMs = suspendedMs - this.#suspendedMs;
     this.#suspendedMs = suspendedMs;
-    if (missedMs > newsMs) {
+    if (missedMs > staleMs) {
       this.#contactMs -= missedMs;
-      this.#clearedMs -= missedMs;
+      this.#admittedMs -= missedMs;
       this.#tickMs -= missedMs;
     }
   }
