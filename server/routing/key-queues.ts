@@ -142,7 +142,7 @@ export class KeyQueues {
     ) {
       return null;
     }
-    const rival = machine.ledger.rivalOf(locks, command.type === "txn_prepare");
+    const rival = machine.ledger.conflictWith(locks, command.type === "txn_prepare");
     if (rival !== null) {
       return { type: "locked", home: rival.attempt.home };
     }

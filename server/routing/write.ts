@@ -4,7 +4,7 @@ import { batchReadBytesMax } from "../../storage/commands/batch-command.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { shareOf } from "../../storage/commands/command-table.ts";
 import type { Command, CommandEnvelope, RequestId } from "../../storage/commands/commands.ts";
-import type { Estimate } from "../../storage/machine/stored-bytes.ts";
+import type { ReadEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { RequestWindow } from "./request-window.ts";
 
 /**
@@ -38,7 +38,7 @@ export function bytesHeldFor(weight: number): number {
  * A batch counts as light, like the small writes that it replaces. Returns null if its writes are
  * not small, because they change large values. The leader then refuses it, and gets each alone.
  */
-export function weightOf(command: Command, bytes: number, estimate: Estimate): number | null {
+export function weightOf(command: Command, bytes: number, estimate: ReadEstimate): number | null {
   const weight = bytes + estimate.storedBytes + estimate.sharedBytes;
   const share = shareOf(command);
   if (share !== null) {

@@ -25,7 +25,7 @@ import { pastMovesMax } from "./ownership.ts";
 export type Holdings = ReadonlyMap<ShardId, ArcHolding | null>;
 
 /** Arcs whose rows a shard holds, or may hold. */
-export interface Source {
+export interface ArcSource {
   readonly shard: ShardId;
   readonly arcs: Arcs;
 }
@@ -34,7 +34,7 @@ export interface Source {
  * Arcs that the map gives to `shard`, and that lose more than that shard's last writes. `keys`: no
  * shard holds their rows. `writes`: they go back to the time of a move.
  */
-export interface LostArcs extends Source {
+export interface LostArcs extends ArcSource {
   readonly kind: "keys" | "writes";
 }
 
@@ -49,7 +49,11 @@ export function isRefill(transfer: ArcTransfer | null): boolean {
 }
 
 /** Returns whether the arcs of a shard may differ from those in the map. */
-export function isAstray(map: Pick<ClusterMap, "shards">, id: ShardId, status: ArcStatus): boolean {
+export function mayDifferFromMap(
+  map: Pick<ClusterMap, "shards">,
+  id: ShardId,
+  status: ArcStatus,
+): boolean {
   return status.lastMove !== lastMoveOf(map, id) || isRefill(status.transfer);
 }
 
@@ -78,8 +82,8 @@ export function rankOf(holding: ArcHolding): number {
 export function sourcesOf(
   arcs: Arcs,
   holdings: ReadonlyMap<ShardId, ArcHolding>,
-): readonly Source[] {
-  const sources: Source[] = [];
+): readonly ArcSource[] {
+  const sources: ArcSource[] = [];
   let open = arcs;
   for (const [shard, holding] of [...holdings].sort(([, a], [, b]) => rankOf(b) - rankOf(a))) {
     sources.push({
@@ -98,7 +102,7 @@ export function lostArcs(
   wasAligned: boolean,
 ): readonly LostArcs[] {
   const living = [...holdings].flatMap(([id, holding]) => (holding ? [{ id, holding }] : []));
-  const astray = living.filter(({ id, holding }) => isAstray(map, id, holding.status));
+  const astray = living.filter(({ id, holding }) => mayDifferFromMap(map, id, holding.status));
   const held = joined(living.map(({ holding }) => heldArcs(holding)));
   const unheld = difference(joined(astray.map(({ id }) => arcsOf(map.shards, id))), held);
   // An earlier alignment has made the shards forget their moves.

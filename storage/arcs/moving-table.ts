@@ -23,9 +23,9 @@ export interface MovingTable {
    * Returns the bytes of a row that are equal in donor and taker, or null if the row is left out of
    * the comparison. Throws CodecError if the row is malformed.
    */
-  readonly essence?: (row: StateRow) => Uint8Array | null;
+  readonly comparedBytes?: (row: StateRow) => Uint8Array | null;
   /** Returns a packed row whose ids cannot equal those in the rows of another shard. */
-  readonly distinct?: (body: Uint8Array) => Uint8Array;
+  readonly withUniqueIds?: (body: Uint8Array) => Uint8Array;
   /** Stores a packed row, or deletes a row if `body` is null. Makes no event. */
   readonly store?: (key: Uint8Array, body: Uint8Array | null) => void;
   readonly shared?: SharedRows;
@@ -75,8 +75,8 @@ export function packed(table: MovingTable, row: StateRow, isLive: boolean): Uint
 }
 
 /** Returns the sum of one row. */
-export function sumOf({ table, essence }: MovingTable, row: StateRow): RowSum {
-  const bytes = essence === undefined ? row.body : essence(row);
+export function sumOf({ table, comparedBytes }: MovingTable, row: StateRow): RowSum {
+  const bytes = comparedBytes === undefined ? row.body : comparedBytes(row);
   return bytes === null ? noRows : { count: 1, sum: crc32c(bytes, crc32c(row.key, table)) };
 }
 

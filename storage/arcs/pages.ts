@@ -77,8 +77,8 @@ export async function copyPage(
 export async function heldPage(source: Rows, from: RowCursor): Promise<RowPage> {
   const page = await copyPage(source, from, 0);
   const rows = page.rows.map(({ table, key, body }) => {
-    const distinct = source.tables.get(table)?.distinct;
-    return { table, key, body: body && (distinct?.(body) ?? body) };
+    const withUniqueIds = source.tables.get(table)?.withUniqueIds;
+    return { table, key, body: body && (withUniqueIds?.(body) ?? body) };
   });
   return { ...page, rows };
 }

@@ -26,7 +26,7 @@ import type { Command, CommandOf } from "../commands/commands.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { Ledger } from "../transactions/ledger.ts";
+import type { TransactionLedger } from "../transactions/ledger.ts";
 import { isPrepared } from "../transactions/steps.ts";
 import { DonorChanges } from "./changes.ts";
 import { type MovingTable, noRows, rowMoves } from "./moving-table.ts";
@@ -98,7 +98,7 @@ export class ShardArcs {
   }
 
   /** Returns whether the result of a command must be `moved`. */
-  refuses(command: Command, ledger: Pick<Ledger, "parts">): boolean {
+  refuses(command: Command, ledger: Pick<TransactionLedger, "parts">): boolean {
     const wouldLock = command.type === "txn_prepare";
     return (
       this.#ownership.row.arcs !== null &&
@@ -136,7 +136,10 @@ export class ShardArcs {
     return { status, past, page: await this.#page(query) };
   }
 
-  async holding({ arcs, from }: HoldingQuery, ledger: Pick<Ledger, "parts">): Promise<ArcHolding> {
+  async holding(
+    { arcs, from }: HoldingQuery,
+    ledger: Pick<TransactionLedger, "parts">,
+  ): Promise<ArcHolding> {
     const store = this.#store;
     const tables = this.#tables;
     const ownership = this.#ownership;

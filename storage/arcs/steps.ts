@@ -13,7 +13,7 @@ import {
 import type { CommandOf, Result } from "../commands/commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import type { Ledger } from "../transactions/ledger.ts";
+import type { TransactionLedger } from "../transactions/ledger.ts";
 import { added, type MovingTable, rowMoves, storeRow, sumOf } from "./moving-table.ts";
 import { changesPage, hasForeignRows, type MovingRows, scratchTables } from "./pages.ts";
 import type { ShardArcs } from "./shard-arcs.ts";
@@ -22,7 +22,7 @@ import type { ShardArcs } from "./shard-arcs.ts";
 export interface ArcStepsOptions {
   readonly store: StateStore;
   readonly arcs: ShardArcs;
-  readonly ledger: Pick<Ledger, "parts">;
+  readonly ledger: Pick<TransactionLedger, "parts">;
   readonly nextRevision: () => Revision;
   /** Returns whether the shard has idempotency keys of feature level 1, which name no key. */
   readonly hasOldAnswers: () => boolean;
@@ -219,7 +219,7 @@ function isValid({ tables, moves }: MovingRows, { table, key, body }: MovedRow):
     return moving !== undefined;
   }
   try {
-    moving.essence?.({ key, body });
+    moving.comparedBytes?.({ key, body });
     return rowMoves(moving, { key, body }, moves);
   } catch (error) {
     if (error instanceof CodecError) {

@@ -3,7 +3,7 @@ import type { RoutingRule } from "../../cluster/sharding/routing.ts";
 import { LogIndex, type Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import { keyDeadlinesTable, userKeysTable } from "../disk/keys.ts";
-import { type Descriptions, ofNodes } from "./description.ts";
+import { type CommandDescriptions, ofNodes } from "./description.ts";
 import { arcMoveField, arcsField, routingField } from "./reconfiguration-codec.ts";
 
 /*
@@ -264,7 +264,7 @@ const status = struct<ArcStatus>({
 const ofMoves = { ...ofNodes, feature: () => "arc_moves" as const, share: () => "light" as const };
 
 /** The rows of the commands. */
-export const arcDescriptions: Descriptions<ArcCommand> = {
+export const arcDescriptions: CommandDescriptions<ArcCommand> = {
   arcs_open: {
     ...ofMoves,
     code: 40,

@@ -1,6 +1,6 @@
 import * as field from "../codec/fields.ts";
 import type { BatchCommand, BatchedWrite, Command, IdempotencyKey } from "./commands.ts";
-import type { Description } from "./description.ts";
+import type { CommandDescription } from "./description.ts";
 import { rowOf, singleDescriptions } from "./key-descriptions.ts";
 
 /** Returns whether a command can be part of a `BatchCommand`. */
@@ -12,7 +12,9 @@ export function isBatched(command: Command): command is BatchedWrite["command"] 
 export const batchReadBytesMax = 256 * 1024;
 
 /** Returns the row of a batch. `commands` returns the form of any command, even this one. */
-export function describeBatch(commands: () => field.Field<Command>): Description<BatchCommand> {
+export function describeBatch(
+  commands: () => field.Field<Command>,
+): CommandDescription<BatchCommand> {
   const { text } = field;
   const idempotency = field.optional(
     field.struct<IdempotencyKey>({ key: text, fingerprint: text, client: text }),

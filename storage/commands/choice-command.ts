@@ -1,5 +1,5 @@
 import * as field from "../codec/fields.ts";
-import { type Descriptions, never, none, nothing, plain } from "./description.ts";
+import { type CommandDescriptions, never, none, nothing, plain } from "./description.ts";
 
 /**
  * Binds an Idempotency-Key to the keys that a node has chosen for a request on a prefix. The result
@@ -21,7 +21,7 @@ export interface ChoiceResult {
 const choice = field.optional(field.list(field.bytes));
 
 /** The row of this command. */
-export const choiceDescriptions: Descriptions<ChoiceCommand> = {
+export const choiceDescriptions: CommandDescriptions<ChoiceCommand> = {
   keep_choice: {
     ...plain,
     code: 90,

@@ -1,6 +1,6 @@
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { type Descriptions, ofNodes } from "./description.ts";
+import { type CommandDescriptions, ofNodes } from "./description.ts";
 
 /**
  * Raises the revision of a shard to `revision`. From then on, only the parts that it has prepared
@@ -12,7 +12,7 @@ export interface CloseCommand {
 }
 
 /** The row of this command. */
-export const closeDescriptions: Descriptions<CloseCommand> = {
+export const closeDescriptions: CommandDescriptions<CloseCommand> = {
   revision_close: {
     ...ofNodes,
     code: 58,

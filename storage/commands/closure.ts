@@ -1,5 +1,5 @@
 import * as field from "../codec/fields.ts";
-import { type Descriptions, ofNodes } from "./description.ts";
+import { type CommandDescriptions, ofNodes } from "./description.ts";
 import { isRestoring, type RestoreMark } from "./restore-commands.ts";
 
 /**
@@ -137,6 +137,6 @@ export const gateFields: field.Fields<GateState> = {
 };
 
 /** The row of `GateCommand` for data shards. */
-export const gateDescriptions: Descriptions<GateCommand> = {
+export const gateDescriptions: CommandDescriptions<GateCommand> = {
   write_gate: { ...ofNodes, code: 60, fields: gateFields, feature: () => "switchover" },
 };

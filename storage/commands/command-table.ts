@@ -8,14 +8,14 @@ import { gateDescriptions } from "./closure.ts";
 import type { Command, CommandOf, Fence } from "./commands.ts";
 import {
   type DeadlineKind,
-  type Description,
-  type Descriptions,
+  type CommandDescription,
+  type CommandDescriptions,
   type LeaderView,
-  type Need,
+  type RequiredPermission,
   noName,
   type RowCollector,
   type RowSizes,
-  type Use,
+  type NameUse,
 } from "./description.ts";
 import { keyDescriptions } from "./key-descriptions.ts";
 import { largeDescriptions } from "./large-commands.ts";
@@ -25,7 +25,7 @@ import { restoreDescriptions } from "./restore-commands.ts";
 import { stepDescriptions } from "./step-commands.ts";
 import { timeDescriptions } from "./time-commands.ts";
 
-const table: Descriptions<Command> = {
+const table: CommandDescriptions<Command> = {
   ...keyDescriptions,
   batch: describeBatch(() => commandField),
   ...lockDescriptions,
@@ -46,7 +46,7 @@ export const commandTypes = Object.keys(table) as readonly Command["type"][];
 /** The binary form of a command, in the log and between nodes. */
 export const commandField: field.Field<Command> = field.union<Command>("command", table);
 
-function describe<Type extends Command["type"]>(type: Type): Description<CommandOf<Type>> {
+function describe<Type extends Command["type"]>(type: Type): CommandDescription<CommandOf<Type>> {
   return table[type];
 }
 
@@ -112,7 +112,7 @@ export function mayGrow(command: Command, shard: LeaderView | null = null): bool
  * Returns false for the small commands with which nodes end transactions and keep a shard in order.
  */
 export function changesData(command: Command): boolean {
-  const isChange = ({ permission }: Need): boolean =>
+  const isChange = ({ permission }: RequiredPermission): boolean =>
     permission === "write" || permission === "lock";
   return mayGrow(command) || needsOf(command).some(isChange);
 }
@@ -123,7 +123,7 @@ export function deadlineOf(command: Command, shard: LeaderView): DeadlineKind | 
 }
 
 /** Returns the names that a command changes or depends on. A name can occur twice. */
-export function usesOf(command: Command, shard: LeaderView): readonly Use[] {
+export function usesOf(command: Command, shard: LeaderView): readonly NameUse[] {
   return describe(command.type).uses(command, shard);
 }
 
@@ -153,6 +153,6 @@ export function collectRows(command: Command, rows: RowCollector): void {
  * reveals the state of a key: conditions, comparisons and previous values. A transaction needs the
  * permissions for both of its branches.
  */
-export function needsOf(command: Command): readonly Need[] {
+export function needsOf(command: Command): readonly RequiredPermission[] {
   return describe(command.type).needs(command);
 }

@@ -7,14 +7,14 @@ import type { Feature } from "../../cluster/feature-level.ts";
 export type DeadlineKind = "key" | "lock_holder" | "lock_waiter" | "group" | "delay";
 
 /** A permission that a client needs. */
-export interface Need {
+export interface RequiredPermission {
   readonly permission: Permission;
   /** The key, lock or prefix for which the client needs the permission. */
   readonly on: Uint8Array;
 }
 
 /** A key, a lock or a TTL group that a command changes, or only depends on. */
-export interface Use {
+export interface NameUse {
   readonly name: Uint8Array;
   readonly changes: boolean;
 }
@@ -54,7 +54,7 @@ export interface RowCollector extends RowSizes {
 }
 
 /** Everything about one type of command, except how to apply it. It includes the binary form. */
-export interface Description<C> extends Form<C> {
+export interface CommandDescription<C> extends Form<C> {
   /** Returns the keys, locks and TTL groups that the command is about, the primary one first. */
   readonly targets: (command: C) => readonly Uint8Array[];
   /** Returns the fences that must hold. */
@@ -70,7 +70,7 @@ export interface Description<C> extends Form<C> {
   /** Returns the kind of deadline that the command could add. A renewal adds none. */
   readonly deadline: (command: C, shard: LeaderView) => DeadlineKind | null;
   /** Returns the names for which the command has to wait if a transaction has locked them. */
-  readonly uses: (command: C, shard: LeaderView) => readonly Use[];
+  readonly uses: (command: C, shard: LeaderView) => readonly NameUse[];
   /** Returns whether the command waits for those names, which is the default, or is refused. */
   readonly waits?: (command: C) => boolean;
   /** Returns the size of the stored rows that the command reads, and usually writes again. */
@@ -78,7 +78,7 @@ export interface Description<C> extends Form<C> {
   /** Names the rows to read ahead, if they are not those of `reads`. */
   readonly ahead?: (command: C, rows: RowCollector) => void;
   /** Returns the permissions that a client needs; see `needsOf`. */
-  readonly needs: (command: C) => readonly Need[];
+  readonly needs: (command: C) => readonly RequiredPermission[];
   /**
    * Returns the share of a turn in which the command runs, if that does not depend on its size.
    * Heavy commands pause for light ones.
@@ -87,8 +87,8 @@ export interface Description<C> extends Form<C> {
 }
 
 /** A description for each command of a family. */
-export type Descriptions<C extends { readonly type: string }> = {
-  readonly [Type in C["type"]]: Description<Extract<C, { type: Type }>>;
+export type CommandDescriptions<C extends { readonly type: string }> = {
+  readonly [Type in C["type"]]: CommandDescription<Extract<C, { type: Type }>>;
 };
 
 /** The name of nothing. As a prefix, it stands for all keys. */
@@ -119,16 +119,16 @@ export const ofNodes = {
 } as const;
 
 /** Returns the use of a name that a command changes. */
-export function changed(name: Uint8Array): Use {
+export function changed(name: Uint8Array): NameUse {
   return { name, changes: true };
 }
 
 /** Returns the use of a name on which a command only depends. */
-export function observed(name: Uint8Array): Use {
+export function observed(name: Uint8Array): NameUse {
   return { name, changes: false };
 }
 
 /** Returns the need for a permission. */
-export function need(permission: Permission, on: Uint8Array): Need {
+export function need(permission: Permission, on: Uint8Array): RequiredPermission {
   return { permission, on };
 }

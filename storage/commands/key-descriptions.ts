@@ -6,11 +6,11 @@ import type { ByteReader, ByteWriter } from "../codec/wire-codec.ts";
 import {
   always,
   changed,
-  type Description,
-  type Descriptions,
+  type CommandDescription,
+  type CommandDescriptions,
   empty,
   type LeaderView,
-  type Need,
+  type RequiredPermission,
   need,
   never,
   none,
@@ -18,7 +18,7 @@ import {
   observed,
   plain,
   type RowSizes,
-  type Use,
+  type NameUse,
 } from "./description.ts";
 import {
   type Compare,
@@ -284,7 +284,7 @@ const onKey = {
   feature: ({ ttlMs = null }: KeyWrite) => featureOfTtl(ttlMs),
   deadline: ({ key, ttlMs = null }: KeyWrite, shard: LeaderView) =>
     isOwnTtl(ttlMs) && !shard.hasDeadline("key", key) ? "key" : null,
-  uses: ({ key, fence, ttlMs = null }: KeyWrite): readonly Use[] => [
+  uses: ({ key, fence, ttlMs = null }: KeyWrite): readonly NameUse[] => [
     ...(key.length === 0 ? empty : [changed(key)]),
     ...(fence === null ? empty : [observed(fence.lock)]),
     ...(isGroup(ttlMs) ? [observed(ttlMs.group)] : empty),
@@ -294,7 +294,7 @@ const onKey = {
 } as const;
 
 /** The rows of the commands on one key. */
-export const singleDescriptions: Descriptions<SingleCommand> = {
+export const singleDescriptions: CommandDescriptions<SingleCommand> = {
   put: {
     ...onKey,
     ...operationForms.put,
@@ -362,11 +362,11 @@ export const singleDescriptions: Descriptions<SingleCommand> = {
 /** Returns the row of a command on one key. */
 export function rowOf<Type extends SingleCommand["type"]>(command: {
   readonly type: Type;
-}): Description<Extract<SingleCommand, { type: Type }>> {
+}): CommandDescription<Extract<SingleCommand, { type: Type }>> {
   return singleDescriptions[command.type];
 }
 
-const transaction: Description<TransactionCommand> = {
+const transaction: CommandDescription<TransactionCommand> = {
   code: 6,
   fields: transactionFields,
   targets: ({ compares, success, failure }) =>
@@ -407,7 +407,7 @@ const onGroup = {
 } as const;
 
 /** The rows of the commands on keys and TTL groups. */
-export const keyDescriptions: Descriptions<KeyCommand> = {
+export const keyDescriptions: CommandDescriptions<KeyCommand> = {
   ...singleDescriptions,
   transaction,
   group_keep: {
@@ -445,7 +445,10 @@ type KeyWrite = Pick<DeleteCommand, "key" | "condition" | "fence"> & {
   readonly ttlMs?: TtlChange;
 };
 
-function needsOfWrite({ key, condition, ttlMs = null }: KeyWrite, reveals: boolean): Need[] {
+function needsOfWrite(
+  { key, condition, ttlMs = null }: KeyWrite,
+  reveals: boolean,
+): RequiredPermission[] {
   const needs = [need("write", key)];
   if (reveals || condition !== null) {
     needs.push(need("read", key));

@@ -1,6 +1,6 @@
 import { Buffer } from "node:buffer";
 import * as field from "../codec/fields.ts";
-import { always, type Descriptions, need, ofNodes } from "./description.ts";
+import { always, type CommandDescriptions, need, ofNodes } from "./description.ts";
 import { uploadIdField } from "./manifest.ts";
 
 /** Names an upload, and the large value that it becomes. The shard of `key` is its home. */
@@ -133,7 +133,7 @@ const ofClients = {
 };
 
 /** The rows of the commands. */
-export const largeDescriptions: Descriptions<LargeCommand> = {
+export const largeDescriptions: CommandDescriptions<LargeCommand> = {
   upload_begin: {
     ...ofClients,
     code: 50,

@@ -2,7 +2,7 @@ import { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import {
   changed,
-  type Descriptions,
+  type CommandDescriptions,
   need,
   never,
   nothing,
@@ -235,7 +235,7 @@ const onLock = {
 } as const;
 
 /** The rows of these commands. */
-export const lockDescriptions: Descriptions<LockCommand> = {
+export const lockDescriptions: CommandDescriptions<LockCommand> = {
   lock_acquire: {
     ...onLock,
     code: 7,

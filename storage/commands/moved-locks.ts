@@ -1,6 +1,6 @@
 /** The locks that a switchover takes along; see server/control/restore/README.md. */
 import * as field from "../codec/fields.ts";
-import { type Descriptions, ofNodes } from "./description.ts";
+import { type CommandDescriptions, ofNodes } from "./description.ts";
 import { policyField, type RetryPolicy } from "./job-state.ts";
 import type { LockParty } from "./key-commands.ts";
 
@@ -78,7 +78,7 @@ export function movedLockBytes({ name, owner, value, terms }: MovedLock): number
 }
 
 /** The row of the command. It asks for no room for deadlines: the source has admitted each lock. */
-export const movedLockDescriptions: Descriptions<RestoreLocksCommand> = {
+export const movedLockDescriptions: CommandDescriptions<RestoreLocksCommand> = {
   restore_locks: {
     ...ofNodes,
     code: 96,

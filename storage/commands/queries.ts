@@ -4,7 +4,7 @@ import type { GateState } from "./closure.ts";
 import type { KeyRecord } from "./key-commands.ts";
 import type { LockView } from "./lock-commands.ts";
 import type { HeldLocks, HeldLocksQuery } from "./moved-locks.ts";
-import type { Contents, ContentsQuery, RestoreProgress } from "./restore-commands.ts";
+import type { ShardContents, ContentsQuery, RestoreProgress } from "./restore-commands.ts";
 import type { JudgeQuery, PartVerdict, RecheckQuery } from "./step-commands.ts";
 import type { LargeAnswer, LargeQuery } from "./large-commands.ts";
 
@@ -88,7 +88,7 @@ export interface LiveRecord extends KeyRecord {
 }
 
 /** The number of keys of a range that come before `next`. If it is null, the count is complete. */
-export interface Counted {
+export interface RangeCount {
   readonly count: number;
   readonly next: Uint8Array | null;
 }
@@ -130,7 +130,7 @@ export type QueryResult = AsOf &
         readonly items: readonly ScanItem[];
         /** Whether the range has more keys after the last item. */
         readonly more: boolean;
-        readonly counted?: Counted | undefined;
+        readonly counted?: RangeCount | undefined;
       }
     | {
         readonly type: "txn_judge";
@@ -146,7 +146,7 @@ export type QueryResult = AsOf &
     | ({ readonly type: "arcs" } & ArcsAnswer)
     | ({ readonly type: "restore_progress" } & RestoreProgress)
     | ({ readonly type: "restore_gate" } & GateState)
-    | ({ readonly type: "restore_contents" } & Contents)
+    | ({ readonly type: "restore_contents" } & ShardContents)
     | ({ readonly type: "held_locks" } & HeldLocks)
     | ({ readonly type: "holding" } & ArcHolding)
     | { readonly type: "txn_recheck"; readonly isUnchanged: boolean }

@@ -10,7 +10,7 @@ import { lockView } from "./lock-commands.ts";
 import { readManifest, withManifest } from "./manifest.ts";
 import { heldLocksFields } from "./moved-locks.ts";
 import type {
-  Counted,
+  RangeCount,
   LiveRecord,
   NamedLock,
   Query,
@@ -158,8 +158,8 @@ const itemWithGroup = new Field<ScanItem>(
   },
 );
 const namedLock = field.struct<NamedLock>({ name: bytes, lock: lockView });
-const page = { more: bool, counted: implied<Counted | undefined>(undefined) };
-const keyCount = field.struct<Counted>({ count: uint, next: optional(bytes) });
+const page = { more: bool, counted: implied<RangeCount | undefined>(undefined) };
+const keyCount = field.struct<RangeCount>({ count: uint, next: optional(bytes) });
 
 type Plain<T> = T extends unknown ? Omit<T, "lastMove"> : never;
 
@@ -188,7 +188,7 @@ const results = field.union<Plain<QueryResult>>("answer", {
           ...asOf,
           items: implied<readonly ScanItem[]>([]),
           more: bool,
-          counted: keyCount as Field<Counted | undefined>,
+          counted: keyCount as Field<RangeCount | undefined>,
         },
       },
     },

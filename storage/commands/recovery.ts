@@ -1,7 +1,7 @@
 import type { Ban } from "../../cluster/sharding/ban.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { type Descriptions, ofNodes } from "./description.ts";
+import { type CommandDescriptions, ofNodes } from "./description.ts";
 import { nodeIdField, shardIdField } from "./reconfiguration-codec.ts";
 
 /** A shard that a recovery revives, and the log with which it starts again. */
@@ -44,7 +44,7 @@ export interface ReviveCommand {
 }
 
 /** The row of the only command that a recovery sends to data shards. */
-export const recoveryDescriptions: Descriptions<ReviveCommand> = {
+export const recoveryDescriptions: CommandDescriptions<ReviveCommand> = {
   revive: { ...ofNodes, code: 24, fields: {}, feature: () => "recovery" },
 };
 

@@ -6,7 +6,7 @@ import * as field from "../codec/fields.ts";
 import { roleField, userField, wholeUserField } from "../access/access-codec.ts";
 import { type AccessRole, hasSettings, type User } from "../access/access.ts";
 import { contentTypeField } from "../codec/content-types.ts";
-import { always, changed, type Descriptions, empty, ofNodes } from "./description.ts";
+import { always, changed, type CommandDescriptions, empty, ofNodes } from "./description.ts";
 import {
   type LargeValue,
   manifestField,
@@ -202,7 +202,7 @@ export interface ContentsQuery {
 }
 
 /** Some names in byte order, and the name with which the next page begins. */
-export interface Contents {
+export interface ShardContents {
   readonly items: readonly ContentsItem[];
   readonly next: Uint8Array | null;
 }
@@ -272,11 +272,11 @@ export interface RestoreMark {
   /** Random text that is new after each complete restore, and empty before the first. */
   readonly lineage: string;
   /** Present if the restore follows a continuous backup. Needs the feature `standby`. */
-  readonly standby?: StandbyPlace | undefined;
+  readonly standby?: StandbyProgress | undefined;
 }
 
 /** The progress of a standby. */
-export interface StandbyPlace {
+export interface StandbyProgress {
   /** The target, as the replicator has named it, and the folder of the chain in it. */
   readonly target: string;
   readonly chain: string;
@@ -296,7 +296,7 @@ export interface StandbyPlace {
 }
 
 /** Returns whether a standby has exactly one state of its source. */
-export function isWhole({ applied, applying }: Pick<StandbyPlace, "applied" | "applying">) {
+export function isWhole({ applied, applying }: Pick<StandbyProgress, "applied" | "applying">) {
   return applied > 0 && applying === applied;
 }
 
@@ -422,7 +422,7 @@ const incomplete = list(text) as field.Field<RestoreLoadCommand["incomplete"]>;
 const mends = (command: Pick<RestoreLoadCommand, "incomplete">) => command.incomplete !== undefined;
 
 /** The rows of the commands of data shards. */
-export const restoreDescriptions: Descriptions<RestoreCommand> = {
+export const restoreDescriptions: CommandDescriptions<RestoreCommand> = {
   ...movedLockDescriptions,
   restore_stage: {
     ...ofNodes,
@@ -520,7 +520,7 @@ const plainMark: field.Field<RestoreMark> = struct<Omit<RestoreMark, "standby">>
   lineage: text,
 });
 
-const standbyField = struct<Omit<StandbyPlace, "revision" | "stamp" | "hasDiverged">>({
+const standbyField = struct<Omit<StandbyProgress, "revision" | "stamp" | "hasDiverged">>({
   ...{ target: text, chain: text, applied: uint, applying: uint },
   ...{ pointMs: uint, seenMs: uint },
 });
@@ -596,8 +596,8 @@ export const markCommandForm: field.Form<RestoreMarkCommand> = {
   },
 };
 
-/** The binary form of `Contents`. */
-export const contentsFields: field.Fields<Contents> = {
+/** The binary form of `ShardContents`. */
+export const contentsFields: field.Fields<ShardContents> = {
   items: list(struct({ name: bytes, digest: uint, isLarge: bool })),
   next: optionalBytes,
 };

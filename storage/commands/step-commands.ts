@@ -2,8 +2,8 @@ import { LogIndex, type Revision, type ShardId } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
 import {
   changed,
-  type Description,
-  type Descriptions,
+  type CommandDescription,
+  type CommandDescriptions,
   empty,
   observed,
   ofNodes,
@@ -25,7 +25,7 @@ import { operationResults, refusalForms } from "./record-codec.ts";
  */
 
 /** One attempt of a transaction. A new attempt has a new id. */
-export interface Attempt {
+export interface TransactionAttempt {
   /** `nodeId/incarnation/instanceId/number` of the coordinating node. */
   readonly id: string;
   /** A revision that the coordinator knew when the attempt began; see `InquireCommand`. */
@@ -40,7 +40,7 @@ export interface Attempt {
  */
 export interface PrepareCommand {
   readonly type: "txn_prepare";
-  readonly attempt: Attempt;
+  readonly attempt: TransactionAttempt;
   readonly part: TransactionCommand;
   /** Whether the command waits for its turn if a name is locked. Otherwise it is refused. */
   readonly waits: boolean;
@@ -49,7 +49,7 @@ export interface PrepareCommand {
 }
 
 /** The result that one branch of a part would have. New revisions in its records are 0. */
-export interface Trial {
+export interface BranchResult {
   /** The first refusal, and the position of its operation in the part. */
   readonly refusal: { readonly at: number; readonly result: KeyRefusal } | null;
   readonly results: readonly TransactionOperationResult[];
@@ -62,23 +62,23 @@ export interface PartVerdict {
   /** The revision of the shard. For a prepared part, it was new. */
   readonly revision: Revision;
   /** Whether each comparison holds, up to the first that does not. */
-  readonly holds: readonly Holds[];
-  readonly success: Trial;
-  readonly failure: Trial;
+  readonly holds: readonly CompareResult[];
+  readonly success: BranchResult;
+  readonly failure: BranchResult;
 }
 
 /** The part that has an operation. */
-export interface Place {
+export interface OperationOwner {
   readonly part: number;
   /** False if the operation only carries a fence to the shard of its lock. */
   readonly answers: boolean;
 }
 
 /** The order in which the parts interleave to form the transaction. Part 0 is that of home. */
-export interface Layout {
+export interface TransactionLayout {
   readonly compares: readonly number[];
-  readonly success: readonly Place[];
-  readonly failure: readonly Place[];
+  readonly success: readonly OperationOwner[];
+  readonly failure: readonly OperationOwner[];
   /** Whether the client sent one write, and expects the result of that write. */
   readonly isSingle: boolean;
 }
@@ -86,12 +86,12 @@ export interface Layout {
 /** Chooses the branch, applies the part of the home shard, and records the decision. */
 export interface DecideCommand {
   readonly type: "txn_decide";
-  readonly attempt: Attempt;
+  readonly attempt: TransactionAttempt;
   readonly part: TransactionCommand;
   readonly waits: boolean;
   /** The resource of the whole transaction; see `resourceOf`. */
   readonly resource: Uint8Array;
-  readonly layout: Layout;
+  readonly layout: TransactionLayout;
   /** The other parts. Their results are only needed for the answer that the shard keeps. */
   readonly others: readonly { readonly shard: ShardId; readonly verdict: PartVerdict }[];
   /** Whether these results lack their records. */
@@ -99,7 +99,7 @@ export interface DecideCommand {
 }
 
 /** A decision to commit: the chosen branch, and the revision of all changes. */
-export interface Commit {
+export interface CommitDecision {
   readonly succeeded: boolean;
   readonly revision: Revision;
 }
@@ -108,7 +108,7 @@ export interface Commit {
 export interface FinishCommand {
   readonly type: "txn_finish";
   readonly id: string;
-  readonly commit: Commit | null;
+  readonly commit: CommitDecision | null;
 }
 
 /**
@@ -117,7 +117,7 @@ export interface FinishCommand {
  */
 export interface InquireCommand {
   readonly type: "txn_inquire";
-  readonly attempt: Attempt;
+  readonly attempt: TransactionAttempt;
 }
 
 /** Removes decisions that all their shards have carried out. */
@@ -147,8 +147,11 @@ export interface StepResultTypes {
 export type StepResult =
   | { readonly type: "prepared"; readonly verdict: PartVerdict }
   /** `results` are those of the home shard's part. */
-  | (Commit & { readonly type: "decided"; readonly results: readonly TransactionOperationResult[] })
-  | { readonly type: "inquired"; readonly commit: Commit | null }
+  | (CommitDecision & {
+      readonly type: "decided";
+      readonly results: readonly TransactionOperationResult[];
+    })
+  | { readonly type: "inquired"; readonly commit: CommitDecision | null }
   /** The attempt counts as aborted. A new one needs a stamp of at least `horizon`. */
   | { readonly type: "too_late"; readonly horizon: Revision }
   | { readonly type: "too_many_transactions" }
@@ -159,7 +162,7 @@ export type StepResult =
   | { readonly type: "key_locked"; readonly home: ShardId };
 
 /** The result of a comparison. Null: the value is no number. `large`: it is a large value. */
-export type Holds = boolean | null | "large";
+export type CompareResult = boolean | null | "large";
 
 /** Returns the verdict of a part that only reads, without locking anything. */
 export interface JudgeQuery {
@@ -178,20 +181,20 @@ export interface RecheckQuery {
 const { bool, bytes, floor, list, optional, revision, struct, text, uint } = field;
 
 /** The binary form of an attempt. */
-export const attemptField: field.Field<Attempt> = struct<Attempt>({
+export const attemptField: field.Field<TransactionAttempt> = struct<TransactionAttempt>({
   id: text,
   stamp: floor,
   home: shardIdField,
 });
 
 /** The binary form of a decision to commit. */
-export const commitField: field.Field<Commit> = struct<Commit>({
+export const commitField: field.Field<CommitDecision> = struct<CommitDecision>({
   succeeded: bool,
   revision: floor,
 });
 
 const refusal = field.union<KeyRefusal>("refusal", refusalForms);
-const trial = struct<Trial>({
+const trial = struct<BranchResult>({
   refusal: optional(struct({ at: uint, result: refusal })),
   results: operationResults,
   bytes: uint,
@@ -199,7 +202,7 @@ const trial = struct<Trial>({
 
 const answer = optional(bool);
 const largeCode = 2;
-const holds = new field.Field<Holds>(
+const holds = new field.Field<CompareResult>(
   (writer, value) => (value === "large" ? writer.u8(largeCode) : answer.write(writer, value)),
   (reader) => (reader.skips(largeCode) ? "large" : answer.read(reader)),
 );
@@ -212,8 +215,8 @@ export const verdictField: field.Field<PartVerdict> = struct<PartVerdict>({
   failure: trial,
 });
 
-const places = list(struct<Place>({ part: uint, answers: bool }));
-const layout = struct<Layout>({
+const places = list(struct<OperationOwner>({ part: uint, answers: bool }));
+const layout = struct<TransactionLayout>({
   compares: list(uint),
   success: places,
   failure: places,
@@ -224,7 +227,7 @@ const { transaction } = keyDescriptions;
 
 /** A step that carries a part follows the rules of that part as a transaction. */
 const onPart: Omit<
-  Description<Pick<PrepareCommand, "part" | "waits">>,
+  CommandDescription<Pick<PrepareCommand, "part" | "waits">>,
   keyof field.Form<unknown>
 > = {
   targets: ({ part }) => transaction.targets(part),
@@ -242,7 +245,7 @@ const onPart: Omit<
 const ofLedger = { ...ofNodes, feature: () => "transactions_over_shards" as const };
 
 /** The rows of the steps. */
-export const stepDescriptions: Descriptions<StepCommand> = {
+export const stepDescriptions: CommandDescriptions<StepCommand> = {
   txn_prepare: {
     ...onPart,
     code: 32,

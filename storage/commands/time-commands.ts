@@ -1,6 +1,6 @@
 import type { Revision } from "../../cluster/types.ts";
 import * as field from "../codec/fields.ts";
-import { type DeadlineKind, type Descriptions, ofNodes } from "./description.ts";
+import { type DeadlineKind, type CommandDescriptions, ofNodes } from "./description.ts";
 
 /**
  * Ends a key, a delay, a lock, a place in a queue or a TTL group. The leader proposes this
@@ -76,7 +76,7 @@ const { uint } = field;
 const checkpoints = field.list(field.struct({ ...deadlineFields, remainingMs: uint }));
 
 /** The rows of these commands. */
-export const timeDescriptions: Descriptions<TimeCommand> = {
+export const timeDescriptions: CommandDescriptions<TimeCommand> = {
   expire: {
     ...ofNodes,
     code: 10,

@@ -20,7 +20,7 @@ import { dropJournal, migrate } from "./migration.ts";
 import { makeDirectory, refuseForeignFiles } from "./new-directory.ts";
 import { databaseSizes, openDatabase, openState } from "./open-databases.ts";
 import { openPayloads } from "./open-payloads.ts";
-import { beginIdentity, checkInstance, completeStore, readChecked } from "./owner.ts";
+import { beginIdentity, checkInstance, completeStore, readOwnIdentity } from "./owner.ts";
 import { WatermarkFiles } from "./watermarks.ts";
 import { TermsFile } from "./terms-file.ts";
 
@@ -99,7 +99,7 @@ export class DataDirectory {
     const { path } = options;
     await makeDirectory(path);
     const space = await DiskSpace.open(path);
-    const found = await readChecked(options);
+    const found = await readOwnIdentity(options);
     if (found === null) {
       await refuseForeignFiles(path);
       await beginIdentity(options);
@@ -109,7 +109,7 @@ export class DataDirectory {
     let log: LevelDatabase | null = null;
     try {
       // Read the identity again, now that the store is locked. Another process may have written it.
-      const begun = await readChecked(options);
+      const begun = await readOwnIdentity(options);
       assert(begun !== null, "flotilla.json was deleted while the directory was being opened");
       if (begun.isComplete) {
         await checkInstance(join(path, "store"), state, begun, damage);

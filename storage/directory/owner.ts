@@ -22,7 +22,9 @@ import {
  * Returns the identity, or null if there is none. Throws if it belongs to another node or cluster
  * than the options require.
  */
-export async function readChecked(options: DataDirectoryOptions): Promise<StoredIdentity | null> {
+export async function readOwnIdentity(
+  options: DataDirectoryOptions,
+): Promise<StoredIdentity | null> {
   const { path, nodeId, clusterId } = options;
   const identity = await readIdentity(path);
   if (identity === null) {

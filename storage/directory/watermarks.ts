@@ -9,7 +9,7 @@ import { writeDurably } from "../disk/durable-file.ts";
 import { lineOf, parseLines } from "./checked-lines.ts";
 
 /** The past of a data directory. An old copy lacks the end of it. */
-export interface Starts {
+export interface StartHistory {
   readonly instanceId: string;
   /** See `Watermark.rewinds`. */
   readonly rewinds: number;
@@ -34,9 +34,9 @@ export interface CopyDecision {
 /** The files with which nodes recognise an old copy of a data directory. */
 export interface Watermarks {
   /** The starts as they were when the directory was opened. Null if none are recorded. */
-  readonly starts: Starts | null;
+  readonly starts: StartHistory | null;
   /** Replaces the starts durably. One call may be in progress at a time. */
-  saveStarts(starts: Starts): Promise<void>;
+  saveStarts(starts: StartHistory): Promise<void>;
   /** The latest watermark at which this node has seen each peer. */
   readonly seen: ReadonlyMap<NodeId, Watermark>;
   /** Changes `seen`, and the disk soon afterwards. Null forgets the peer. Never fails. */
@@ -52,7 +52,7 @@ const writesPerSync = 10;
  * the fields that it does not know.
  */
 export class WatermarkFiles implements Watermarks {
-  readonly starts: Starts | null;
+  readonly starts: StartHistory | null;
   readonly seen: Map<NodeId, Watermark>;
   readonly #startsPath: string;
   readonly #file: FileHandle;
@@ -63,7 +63,7 @@ export class WatermarkFiles implements Watermarks {
   private constructor(startsPath: string, starts: string, file: FileHandle, seen: string) {
     this.#startsPath = startsPath;
     this.#file = file;
-    this.starts = parseLines<Starts>(starts)[0] ?? null;
+    this.starts = parseLines<StartHistory>(starts)[0] ?? null;
     // After a crash, older lines may follow the newest ones.
     this.seen = new Map(parseLines<[NodeId, Watermark]>(seen).reverse());
   }
@@ -80,7 +80,7 @@ export class WatermarkFiles implements Watermarks {
     }
   }
 
-  saveStarts(starts: Starts): Promise<void> {
+  saveStarts(starts: StartHistory): Promise<void> {
     // Twice, because a directory that has lost its starts counts as an old copy.
     const line = lineOf(starts);
     return writeDurably(this.#startsPath, `${line}\n${line}`).catch((error: unknown) => {

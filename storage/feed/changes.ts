@@ -52,7 +52,7 @@ export interface FeedAnswer extends Omit<RestoredAnswer, "name"> {
 }
 
 /** The log entry to which a row of the feed belongs. */
-export interface FeedPlace {
+export interface FeedPosition {
   readonly position: number;
   /** The revision of the shard after the entry. No change of the row has a higher one. */
   readonly revision: number;
@@ -60,7 +60,7 @@ export interface FeedPlace {
 }
 
 /** Some changes of one log entry. */
-export interface FeedRow extends FeedPlace {
+export interface FeedRow extends FeedPosition {
   readonly changes: readonly FeedChange[];
 }
 
@@ -135,7 +135,7 @@ export function writeFeedRow(writer: ByteWriter, row: FeedRow): void {
 }
 
 /** Reads only the beginning of a row. */
-export function readFeedPlace(reader: ByteReader): FeedPlace {
+export function readFeedPosition(reader: ByteReader): FeedPosition {
   expectVersion(reader, version, "a row of the feed");
   return { position: reader.varuint(), revision: reader.varuint(), atMs: reader.varuint() };
 }
@@ -143,7 +143,7 @@ export function readFeedPlace(reader: ByteReader): FeedPlace {
 /** Decodes a row. Keys and values are views of `body`. */
 export function decodeFeedRow(body: Uint8Array): FeedRow {
   const reader = new ByteReader(body);
-  const place = readFeedPlace(reader);
+  const place = readFeedPosition(reader);
   const changes: FeedChange[] = [];
   while (reader.remaining > 0) {
     changes.push(feedChangeField.read(reader));

@@ -10,8 +10,8 @@ import { soleRow, stateTable } from "../state/state-tables.ts";
 import {
   decodeFeedRow,
   type FeedChange,
-  type FeedPlace,
-  readFeedPlace,
+  type FeedPosition,
+  readFeedPosition,
   valueOfChange,
   writeFeedRow,
 } from "./changes.ts";
@@ -61,7 +61,7 @@ export class StoredFeed {
   #head: FeedHead | null = null;
   #isChanged = false;
   /** The place of the first row, if it has been read. */
-  #oldest: FeedPlace | null = null;
+  #oldest: FeedPosition | null = null;
   #stamp: FeedStamp | undefined;
   #changes: FeedChange[] = [];
 
@@ -242,14 +242,14 @@ export class StoredFeed {
     return revision <= stamp.archived && Math.abs(stamp.atMs - atMs) >= stamp.keepMs;
   }
 
-  #lose(head: FeedHead, { revision, position }: Omit<FeedPlace, "atMs">): void {
+  #lose(head: FeedHead, { revision, position }: Omit<FeedPosition, "atMs">): void {
     head.goneRevision = Math.max(head.goneRevision, revision);
     head.gonePosition = Math.max(head.gonePosition, position);
     this.#isChanged = true;
   }
 
   /** Returns the number of the first row that passes a test, which all later rows pass, too. */
-  #search(passes: (place: FeedPlace) => boolean): number {
+  #search(passes: (place: FeedPosition) => boolean): number {
     let { first: low, next: high } = this.head;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
@@ -258,7 +258,7 @@ export class StoredFeed {
     return low;
   }
 
-  #placeOf(number: number): FeedPlace {
+  #placeOf(number: number): FeedPosition {
     const row = this.#store.findHead(stateTable.feed, keyOfNumber(number));
     return placeOf(this.#store.body(row) ?? missing(number));
   }
@@ -268,8 +268,8 @@ export class StoredFeed {
   }
 }
 
-function placeOf(body: Uint8Array): FeedPlace {
-  return readFeedPlace(new ByteReader(body));
+function placeOf(body: Uint8Array): FeedPosition {
+  return readFeedPosition(new ByteReader(body));
 }
 
 function missing(number: number): never {

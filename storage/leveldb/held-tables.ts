@@ -232,7 +232,7 @@ export async function findCopiedDamage(store: string): Promise<readonly KeyRange
   const copied: KeyRange[] = [];
   for (const inputs of compactions) {
     for (const table of inputs.filter(({ number }) => links.has(String(number)))) {
-      if ((await checker.whatIsWrong(table, join(folder, String(table.number)))) !== null) {
+      if ((await checker.findDamage(table, join(folder, String(table.number)))) !== null) {
         copied.push(spanOf(inputs));
       }
     }

@@ -151,7 +151,7 @@ async function findDamagedTables(
   const check = async (): Promise<void> => {
     const checker = new TableChecker(store);
     for (const table of queue) {
-      const why = await checker.whatIsWrong(table);
+      const why = await checker.findDamage(table);
       progress.checkedBytes += table.bytes;
       if (why !== null) {
         damaged.push({ table, why });

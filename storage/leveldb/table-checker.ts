@@ -23,7 +23,7 @@ export class TableChecker {
    *
    * @param link another name of the table's file, from which it is read
    */
-  async whatIsWrong(table: TableFile, link?: string): Promise<string | null> {
+  async findDamage(table: TableFile, link?: string): Promise<string | null> {
     const path = tablePath(this.#store, table);
     try {
       // The additional byte shows whether the file is too long.

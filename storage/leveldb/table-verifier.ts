@@ -268,7 +268,7 @@ export class TableVerifier implements ReadVerifier {
       // Without a second link, the file is gone.
       if (known === undefined && table.path !== this.#nameOf(table)) {
         this.#checker ??= new TableChecker(this.#options.store);
-        copied(await this.#checker.whatIsWrong(table, table.path).catch(() => null));
+        copied(await this.#checker.findDamage(table, table.path).catch(() => null));
       }
       this.#checker = --this.#unchecked === 0 ? null : this.#checker;
       this.#retire(table);

@@ -6,7 +6,7 @@ import type {
 } from "../../cluster/multiraft/interfaces/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Database, Databases, KeyRange } from "../disk/database.ts";
-import { Janitor } from "./janitor.ts";
+import { RangeDeleter } from "./janitor.ts";
 import type { TurnChanges } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { Generation } from "../disk/keys.ts";
@@ -45,7 +45,7 @@ export class DatabaseLogStore implements LogStore {
   durableTurn = 0;
   readonly #databases: Databases;
   readonly #turnMarker: TurnMarker | null;
-  readonly #janitor: Janitor;
+  readonly #deleter: RangeDeleter;
   readonly #host: BatchContext;
   readonly #journalBytesMax: number;
   readonly #damage: KnownDamage;
@@ -76,7 +76,7 @@ export class DatabaseLogStore implements LogStore {
     this.#damage = damage;
     this.#journal = new JournalIndex(journalBytesMax);
     this.longLog = new DatabaseLongLog(this.#databases.log, longLogLimits, journalBytesMax);
-    this.#janitor = new Janitor(this.#databases.state);
+    this.#deleter = new RangeDeleter(this.#databases.state);
     this.#host = {
       hasLostTurns: () => this.#hasLostTurns,
       heads: new Map<ShardId, ShardHead>(),
@@ -118,7 +118,7 @@ export class DatabaseLogStore implements LogStore {
     }
     this.durableTurn = recovery.writer.turn;
     this.#turnMarker?.note(recovery.writer.turn);
-    recovery.garbage.forEach((range) => this.#janitor.schedule(range));
+    recovery.garbage.forEach((range) => this.#deleter.schedule(range));
     return recovery.shards;
   }
 
@@ -158,12 +158,12 @@ export class DatabaseLogStore implements LogStore {
 
   /** Deletes data in the background that no record refers to, such as an incomplete snapshot. */
   discard(range: KeyRange): void {
-    this.#janitor.schedule(range);
+    this.#deleter.schedule(range);
   }
 
   /** Resolves when all unreferenced data is deleted. Turns can be written in the meantime. */
   async collectGarbage(): Promise<void> {
-    await this.#janitor.idle();
+    await this.#deleter.idle();
     await this.longLog.idle();
   }
 
@@ -176,7 +176,7 @@ export class DatabaseLogStore implements LogStore {
     await writer.writeTurn(changes, intent);
     this.durableTurn = writer.turn;
     this.#turnMarker?.note(writer.turn);
-    garbage.forEach((range) => this.#janitor.schedule(range));
+    garbage.forEach((range) => this.#deleter.schedule(range));
   }
 
   #recovered(): StoreWriter {

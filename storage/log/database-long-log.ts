@@ -6,7 +6,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import { journalKey, turnOf } from "../disk/keys.ts";
 import { decodeJournalRecord, type FoundChanges, type TurnChanges } from "./journal.ts";
 import { readEntries } from "./read-entries.ts";
-import { type Segment, TurnIndex } from "./turn-index.ts";
+import { type TurnSegment, TurnIndex } from "./turn-index.ts";
 
 /** Limits for the size of the long log. */
 export interface LongLogLimits {
@@ -164,7 +164,7 @@ export class DatabaseLongLog implements LongLog {
     this.#deleteOld();
   }
 
-  async *#changesOf({ firstTurn, lastTurn }: Segment): AsyncGenerator<FoundChanges> {
+  async *#changesOf({ firstTurn, lastTurn }: TurnSegment): AsyncGenerator<FoundChanges> {
     for await (const { changes } of this.#turns(firstTurn, lastTurn)) {
       if (changes !== null) {
         yield changes;

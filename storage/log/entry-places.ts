@@ -13,7 +13,7 @@ interface TermRun {
  * Old turns also hold entries that a later leader has overwritten. An index and a term identify an
  * entry (R3), so the term tells the valid entry from the others.
  */
-export class EntryPlaces {
+export class EntryLocations {
   /** The first entry in each segment that has entries, and the number of that segment. */
   #firsts: number[] = [];
   #segments: number[] = [];

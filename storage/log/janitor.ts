@@ -5,7 +5,7 @@ import type { Database, KeyRange } from "../disk/database.ts";
  * loop nor a turn must wait for long. The deletions are not synced. If the process ends before all
  * data is deleted, the next start finds the rest.
  */
-export class Janitor {
+export class RangeDeleter {
   readonly #database: Database;
   readonly #waiting: KeyRange[] = [];
   #running: Promise<void> | null = null;

@@ -2,8 +2,8 @@ import type { EntryRange } from "../../cluster/multiraft/interfaces/long-log.ts"
 import type { OldEntries } from "../../cluster/raft/ready.ts";
 import type { Entry, ShardId, Term } from "../../cluster/types.ts";
 import type { FoundChanges } from "./journal.ts";
-import type { EntryPlaces } from "./entry-places.ts";
-import type { Segment, TurnIndex } from "./turn-index.ts";
+import type { EntryLocations } from "./entry-places.ts";
+import type { TurnSegment, TurnIndex } from "./turn-index.ts";
 
 /** Maximum size of the turns that one call reads, relative to the entries that it should return. */
 const readRatio = 4;
@@ -11,11 +11,11 @@ const readRatio = 4;
 const aheadMax = 4;
 
 /** Returns the changes of the turns in a segment, in order. Leaves out unreadable turns. */
-export type ReadSegment = (segment: Segment) => AsyncIterable<FoundChanges>;
+export type ReadSegment = (segment: TurnSegment) => AsyncIterable<FoundChanges>;
 
 /** The search for the entries of one shard. */
 interface Search {
-  readonly places: EntryPlaces;
+  readonly places: EntryLocations;
   readonly prevTerm: Term;
   readonly last: number;
   readonly entries: Entry[];
@@ -86,9 +86,9 @@ function ahead(
   index: TurnIndex,
   searches: ReadonlyMap<ShardId, Search>,
   bytes: number,
-): ReadonlyMap<number, Segment> {
+): ReadonlyMap<number, TurnSegment> {
   const numbers = [...searches.values()].flatMap((it) => it.places.segmentsFrom(it.next, aheadMax));
-  const segments = new Map<number, Segment>();
+  const segments = new Map<number, TurnSegment>();
   let left = bytes;
   for (const number of new Set(numbers.sort((a, b) => a - b))) {
     const segment = index.segment(number);

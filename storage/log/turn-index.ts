@@ -1,9 +1,9 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { FoundChanges } from "./journal.ts";
-import { EntryPlaces } from "./entry-places.ts";
+import { EntryLocations } from "./entry-places.ts";
 
 /** Consecutive turns, which are read together. */
-export interface Segment {
+export interface TurnSegment {
   readonly firstTurn: number;
   lastTurn: number;
   bytes: number;
@@ -12,8 +12,8 @@ export interface Segment {
 /** Finds the entries of all shards in the turns on disk. Needs 16 bytes per shard and segment. */
 export class TurnIndex {
   readonly #segmentBytes: number;
-  readonly #places = new Map<ShardId, EntryPlaces>();
-  readonly #segments: Segment[] = [];
+  readonly #places = new Map<ShardId, EntryLocations>();
+  readonly #segments: TurnSegment[] = [];
   /** Number of the segment in `#segments[0]`. */
   #firstSegment = 0;
   #bytes = 0;
@@ -51,19 +51,19 @@ export class TurnIndex {
       }
       let places = this.#places.get(shard);
       if (places === undefined) {
-        places = new EntryPlaces();
+        places = new EntryLocations();
         this.#places.set(shard, places);
       }
       places.add(this.#firstSegment + this.#segments.length - 1, change);
     }
   }
 
-  placesOf(shard: ShardId): EntryPlaces | null {
+  placesOf(shard: ShardId): EntryLocations | null {
     return this.#places.get(shard) ?? null;
   }
 
   /** Returns the segment with this number, or null if it is forgotten. */
-  segment(number: number): Segment | null {
+  segment(number: number): TurnSegment | null {
     return this.#segments[number - this.#firstSegment] ?? null;
   }
 

@@ -13,7 +13,7 @@ import type { KvStateMachineOptions } from "./machine-options.ts";
 import { checkpointBytesOf, expirationBytesOf } from "./stored-bytes.ts";
 
 /** The parts of a shard's state machine that need commands when time passes. */
-export interface DueParts {
+export interface ExpiringTables {
   readonly store: StateStore;
   readonly features: ShardFeatures;
   readonly deadlines: Deadlines;
@@ -28,11 +28,11 @@ const idle: Command = { type: "ttl_checkpoint", remaining: [] };
 
 /** Finds the commands that the leader of a data shard proposes by itself. */
 export class DueCommands {
-  readonly #parts: DueParts;
+  readonly #parts: ExpiringTables;
   readonly #options: Pick<KvStateMachineOptions, "clusterLevel" | "deadlines" | "stamp">;
   #levelOfferedMs = -Infinity;
 
-  constructor(parts: DueParts, options: KvStateMachineOptions) {
+  constructor(parts: ExpiringTables, options: KvStateMachineOptions) {
     this.#parts = parts;
     this.#options = options;
   }

@@ -11,7 +11,7 @@ import type {
 } from "../commands/commands.ts";
 import { asAbridged } from "../commands/outcome-codec.ts";
 import type { Checkpoint } from "../commands/time-commands.ts";
-import type { Overdue } from "../transactions/rows.ts";
+import type { PostponedExpiration } from "../transactions/rows.ts";
 import type { Deadlines } from "./deadlines/deadlines.ts";
 import type { Idempotency } from "../retries/idempotency.ts";
 import { KeyCommands, type KeyCommandsOptions } from "./keys/key-commands.ts";
@@ -44,7 +44,8 @@ export function handlersOf(tables: Tables): Handlers {
   const { store, locks, groups, queues, idempotency, restore, transactions, ledger } = tables;
   const { arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
-  const end = (due: Overdue): void => store.stored.ending(() => expire(due, tables, keyCommands));
+  const end = (due: PostponedExpiration): void =>
+    store.stored.ending(() => expire(due, tables, keyCommands));
   const steps = new TransactionSteps({ ...tables, expire: end });
   return {
     put: (command) => keyCommands.put(command),
@@ -152,7 +153,7 @@ function stage(command: CommandOf<"restore_stage">, { restore, locks, nextRevisi
   return result;
 }
 
-function expire(command: Overdue, tables: Tables, keyCommands: KeyCommands): void {
+function expire(command: PostponedExpiration, tables: Tables, keyCommands: KeyCommands): void {
   const { kind, key, owner, deadlineRevision } = command;
   if (kind === "group") {
     tables.groups.expire(key, deadlineRevision);

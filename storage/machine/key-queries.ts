@@ -15,7 +15,7 @@ import { decodeHolder, decodeStoredLock } from "./locks/lock-row.ts";
 import { lockView, type LockTable } from "./locks/lock-table.ts";
 import {
   type AsOf,
-  type Counted,
+  type RangeCount,
   type GetManyQuery,
   type LiveRecord,
   lockListBytes,
@@ -38,7 +38,7 @@ import {
 } from "../commands/restore-commands.ts";
 import { stateTable } from "../state/state-tables.ts";
 import type { StateStore } from "../state/state-store.ts";
-import type { Ledger } from "../transactions/ledger.ts";
+import type { TransactionLedger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
 import { type ChangeHistory, withPrevious } from "./keys/change-history.ts";
 import type { ShardRestore } from "./restore/shard-restore.ts";
@@ -58,7 +58,7 @@ export interface KeyQueriesOptions {
   readonly locks: LockTable;
   readonly groups: TtlGroups;
   readonly transactions: Transactions;
-  readonly ledger: Ledger;
+  readonly ledger: TransactionLedger;
   readonly large: LargeTables;
   readonly history: ChangeHistory;
   readonly arcs: ShardArcs;
@@ -273,7 +273,7 @@ export class KeyQueries {
   }
 
   /** Reads no values. The keys of `earlier` count if they existed before their change. */
-  async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<Counted> {
+  async #count(query: ScanQuery, earlier: readonly ChangeEvent[]): Promise<RangeCount> {
     const { start, end, limit, bytesMax } = query;
     const isVisible = this.#options.arcs.visible();
     const changed = new Set(earlier.map(({ key }) => latin1Of(key)));

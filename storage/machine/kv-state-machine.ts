@@ -33,7 +33,7 @@ import type { RowCheck } from "../state/row-check.ts";
 import { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { answerBytesOf, StoredBytes } from "./stored-bytes.ts";
-import type { Ledger } from "../transactions/ledger.ts";
+import type { TransactionLedger } from "../transactions/ledger.ts";
 import type { PreparedPart } from "../transactions/rows.ts";
 import type { StateRecords } from "../log/database-state-batch.ts";
 import type { DatabaseTurnBatch } from "../log/database-turn-batch.ts";
@@ -53,7 +53,7 @@ export class KvStateMachine implements StateMachine<DatabaseTurnBatch, SnapshotR
   readonly storedBytes: StoredBytes;
   readonly ahead: RowsAhead;
   /** The open transactions. Only commands may change it. */
-  readonly ledger: Ledger;
+  readonly ledger: TransactionLedger;
   /** The uploads and chunks of large values. Only commands may change them. */
   readonly large: LargeTables;
   readonly view: LeaderView;

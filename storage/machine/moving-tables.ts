@@ -25,7 +25,7 @@ import {
   decodeKeyDeadline,
   decodeStoredRecord,
   groupOf,
-  type KeyTime,
+  type KeyDeadlineKind,
   tableOf,
   writeKeyDeadline,
   writeStoredRecord,
@@ -74,8 +74,8 @@ function keysTable(options: MovingTablesOptions): MovingTable {
   };
   return {
     table: stateTable.keys,
-    essence: ({ body }) => withGroup(body, () => noRevision),
-    distinct: (body) => withGroup(body, (id) => distinctId(options, id)),
+    comparedBytes: ({ body }) => withGroup(body, () => noRevision),
+    withUniqueIds: (body) => withGroup(body, (id) => distinctId(options, id)),
     store: (key, body) =>
       storeRow(
         options.store,
@@ -115,12 +115,12 @@ function locksTable(options: MovingTablesOptions): MovingTable {
       locks.ended.has(decodeHolder(row.body))
         ? null
         : changed(row, (party, of) => timeLeft(options, of, party, isLive)),
-    essence: (row) => changed(row, () => ({ ...noTime, deadlineRevision: noRevision })),
+    comparedBytes: (row) => changed(row, () => ({ ...noTime, deadlineRevision: noRevision })),
     store: (key, body) => storeTimed(options, stateTable.locks, key, body && kept({ key, body })),
   };
 }
 
-function deadlinesTable(options: MovingTablesOptions, kind: KeyTime): MovingTable {
+function deadlinesTable(options: MovingTablesOptions, kind: KeyDeadlineKind): MovingTable {
   return {
     table: tableOf(kind),
     pack: ({ key, body }, isLive) => {
@@ -128,7 +128,8 @@ function deadlinesTable(options: MovingTablesOptions, kind: KeyTime): MovingTabl
       const time = timeLeft(options, { kind, key, owner: "" }, deadline, isLive);
       return encodeWith(writeKeyDeadline, { ...deadline, ...time });
     },
-    essence: ({ body }) => encodeWith(writeKeyDeadline, { ...decodeKeyDeadline(body), ...noTime }),
+    comparedBytes: ({ body }) =>
+      encodeWith(writeKeyDeadline, { ...decodeKeyDeadline(body), ...noTime }),
     store: (key, body) => storeTimed(options, tableOf(kind), key, body),
   };
 }
@@ -139,7 +140,7 @@ function answersTable({ idempotency }: MovingTablesOptions): MovingTable {
     table: stateTable.answers,
     nameInBody: (body) => decodeAnswer(body).resource,
     // Each shard lets its answers expire by itself, so they cannot be compared.
-    essence: ({ key, body }) => {
+    comparedBytes: ({ key, body }) => {
       decodeOutcome(decodeAnswer(body).outcome);
       return key.length === nameBytes
         ? null
@@ -171,9 +172,9 @@ function groupsTable(options: MovingTablesOptions): MovingTable {
       const time = timeLeft(options, { kind: "group", key, owner: "" }, group, isLive);
       return encodeWith(writeStoredGroup, { ...group, ...time });
     },
-    essence: ({ body }) =>
+    comparedBytes: ({ body }) =>
       encodeWith(writeStoredGroup, { ...decodeStoredGroup(body), ...noTime, id: noRevision }),
-    distinct: (body) => {
+    withUniqueIds: (body) => {
       const group = decodeStoredGroup(body);
       return encodeWith(writeStoredGroup, { ...group, id: distinctId(options, group.id) });
     },

@@ -9,7 +9,7 @@ import { RetryWindows } from "../retries/retry-windows.ts";
 import { ShardFeatures } from "../state/shard-features.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { Ledger } from "../transactions/ledger.ts";
+import { TransactionLedger } from "../transactions/ledger.ts";
 import { Deadlines } from "./deadlines/deadlines.ts";
 import { groupOf, KeyTable } from "./keys/key-table.ts";
 import { LockTable } from "./locks/lock-table.ts";
@@ -43,7 +43,7 @@ export interface ShardTables extends DataTables {
   readonly retryWindows: RetryWindows;
   readonly restore: ShardRestore;
   readonly transactions: Transactions;
-  readonly ledger: Ledger;
+  readonly ledger: TransactionLedger;
   readonly arcs: ShardArcs;
   readonly arcSteps: ArcSteps;
 }
@@ -120,7 +120,7 @@ export function tablesOf(
     groups.endEntry();
     locks.flush();
   });
-  const ledger = new Ledger(store, limits, clock);
+  const ledger = new TransactionLedger(store, limits, clock);
   const home = (): ShardId | null => (features.has("transactions_over_shards") ? shard : null);
   return {
     ...data,

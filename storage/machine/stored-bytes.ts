@@ -3,7 +3,7 @@ import { type Command, isGroup, type TransactionOperation } from "../commands/co
 import type { RowSizes } from "../commands/description.ts";
 import type { Query } from "../commands/queries.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
-import { type Growth, PendingGrowth, replacementBytesMin } from "../state/pending-growth.ts";
+import { type RowGrowth, PendingGrowth, replacementBytesMin } from "../state/pending-growth.ts";
 import { stateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
@@ -18,7 +18,7 @@ import { chunkKeyOf } from "../commands/large-commands.ts";
 import { storedBytesOfChunk } from "../large/chunks.ts";
 
 /** The estimate for a command that waits to be applied. */
-export interface Estimate {
+export interface ReadEstimate {
   /** Size of the stored records that the command reads, and usually writes again. */
   readonly storedBytes: number;
   /**
@@ -31,7 +31,7 @@ export interface Estimate {
 }
 
 /** The estimate for a command that reads no stored records. */
-export const noEstimate: Estimate = { storedBytes: 0, sharedBytes: 0, end: () => {} };
+export const noEstimate: ReadEstimate = { storedBytes: 0, sharedBytes: 0, end: () => {} };
 
 /** Cost of searching a row, relative to writing it. */
 const searchShare = 1 / 4;
@@ -60,7 +60,7 @@ export class StoredBytes {
     this.#groups = groups;
   }
 
-  estimate(command: Command): Estimate {
+  estimate(command: Command): ReadEstimate {
     const tally = new Tally(this.#store, this.#groups, this.#pending, this.#paidLocks);
     const storedBytes = bytesReadBy(command, tally);
     return { storedBytes, sharedBytes: tally.sharedBytes, end: () => tally.end() };
@@ -74,7 +74,7 @@ class Tally implements RowSizes {
   readonly #groups: TtlGroups;
   readonly #pending: PendingGrowth;
   readonly #paidLocks: Set<string>;
-  readonly #growths: Growth[] = [];
+  readonly #growths: RowGrowth[] = [];
   readonly #ownLocks: string[] = [];
   /** The TTL groups and locks that are already counted. Null if there are none. */
   #rows: Set<string> | null = null;
@@ -194,9 +194,9 @@ function groupJoinedBy(operation: KeyOperation): Uint8Array | null {
 }
 
 /** Returns how an operation can make its value and its TTL group larger. */
-function growthsOf(operation: KeyOperation): readonly Growth[] {
+function growthsOf(operation: KeyOperation): readonly RowGrowth[] {
   const { type, key } = operation;
-  const growths: Growth[] = [];
+  const growths: RowGrowth[] = [];
   if (type === "append" || (type === "put" && operation.value.length >= replacementBytesMin)) {
     const row = rowOf(stateTable.keys, key);
     growths.push({

@@ -1,5 +1,5 @@
 import { unreachable } from "../../cluster/assert.ts";
-import { type History, noValue } from "./history.ts";
+import { type NamespaceHistory, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { type NamespaceCommand, type NamespaceOutcome, rejection } from "./messages.ts";
 import { bytesOfVersion, mayWrite, namespaceLimits, type NamespaceRefusal } from "./requests.ts";
@@ -199,7 +199,7 @@ function clear(tables: NamespaceTables, command: CommandOf<"load_clear">): null 
 
 /** Returns the limit that the new keys of a load exceed. A repeated load has no new keys. */
 function excessOf(
-  history: History,
+  history: NamespaceHistory,
   { kvs, quotaBytes }: CommandOf<"load">,
   keysOfLeaseMax: number,
 ): NamespaceRefusal | null {

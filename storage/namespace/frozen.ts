@@ -2,7 +2,7 @@ import { decodeWith } from "../codec/wire-codec.ts";
 import type { FrozenState } from "../state/frozen-state.ts";
 import { IntactRows } from "../state/intact-rows.ts";
 import { stateTable } from "../state/state-tables.ts";
-import { isDeleted, type Remainder } from "./long-deletion.ts";
+import { isDeleted, type PendingDeletions } from "./long-deletion.ts";
 import { idOfBytes } from "./message-codec.ts";
 import { bytesOfVersion, type KeyValue, type LeaseRecord } from "./requests.ts";
 import { changeField, headField, keyOfPosition, keyValueOf, leaseField } from "./rows.ts";
@@ -18,7 +18,7 @@ const blockBytesMax = 1024 * 1024;
 /** The state of a namespace at one applied index. The caller must close `state`. */
 export interface FrozenNamespace {
   readonly state: FrozenState;
-  readonly remainder: Remainder | null;
+  readonly remainder: PendingDeletions | null;
 }
 
 /** The tables that `frozenRecords` scans. */

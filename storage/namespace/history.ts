@@ -7,22 +7,22 @@ import type { FoundRow, StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { KeyTree } from "./key-tree.ts";
 import { bytesOfId, skipsField } from "./message-codec.ts";
-import type { Skip } from "./messages.ts";
+import type { SkippedRevisions } from "./messages.ts";
 import {
   bytesOfVersion,
   type NamespaceRange,
   type KeyValue,
   namespaceLimits,
-  type Position,
+  type HistoryPosition,
 } from "./requests.ts";
 import {
   after,
-  type Change,
+  type HistoryChange,
   changeField,
-  type Counters,
+  type NamespaceCounters,
   countersField,
   firstCounters,
-  type Head,
+  type KeyHead,
   headField,
   isBefore,
   keyOfPosition,
@@ -37,18 +37,18 @@ export const noValue: Uint8Array = new Uint8Array(0);
 const skipsMax = 1000;
 
 /** The versions of all keys of a namespace. README.md describes the rows. */
-export class History {
-  counters: Counters = { ...firstCounters };
+export class NamespaceHistory {
+  counters: NamespaceCounters = { ...firstCounters };
   /** Receives each change when its revision ends. */
-  onChange: (change: Change, revision: number) => void = () => {};
+  onChange: (change: HistoryChange, revision: number) => void = () => {};
   readonly #store: StateStore;
   readonly #keys: KeyTree;
   /** The id of a lease, followed by one of its keys. */
   readonly #leaseKeys: KeyTree;
   /** The changes of the revision that is being made. */
-  #pending: Change[] = [];
+  #pending: HistoryChange[] = [];
   #savedRevision = 0;
-  #skips: readonly Skip[] = [];
+  #skips: readonly SkippedRevisions[] = [];
 
   constructor(store: StateStore) {
     this.#store = store;
@@ -94,12 +94,12 @@ export class History {
   }
 
   /** Returns the newest change of a key, which may be a deletion. */
-  head(key: Uint8Array): Head | null {
+  head(key: Uint8Array): KeyHead | null {
     return key.length > namespaceLimits.keyBytes ? null : this.#headIn(this.#headRow(key));
   }
 
   /** Returns a change, or null if there is none or a sweep has removed it. */
-  change(at: Position): Change | null {
+  change(at: HistoryPosition): HistoryChange | null {
     if (at.revision > this.counters.revision) {
       return this.#pending[at.sub] ?? null;
     }
@@ -108,7 +108,7 @@ export class History {
   }
 
   /** Returns the position after that of `change`. A revision without changes may begin a gap. */
-  next(at: Position, change: Pick<Change, "isLast"> | null): Position {
+  next(at: HistoryPosition, change: Pick<HistoryChange, "isLast"> | null): HistoryPosition {
     if (change !== null) {
       return change.isLast ? after(at.revision) : { revision: at.revision, sub: at.sub + 1 };
     }
@@ -117,12 +117,12 @@ export class History {
   }
 
   /** Returns the skip that has left out a revision, if there is one. */
-  skipOver(revision: number): Skip | undefined {
+  skipOver(revision: number): SkippedRevisions | undefined {
     return this.skipsBetween(revision, revision + 1)[0];
   }
 
   /** Returns the skips that have left out some revision from `from` to before `until`. */
-  skipsBetween(from: number, until: number): readonly Skip[] {
+  skipsBetween(from: number, until: number): readonly SkippedRevisions[] {
     const isPast = from >= (this.#skips.at(-1)?.end ?? 0);
     return isPast ? [] : this.#skips.filter(({ first, end }) => first < until && from < end);
   }
@@ -173,14 +173,14 @@ export class History {
   }
 
   /** Returns the key as it was at a position, or now. Null if it did not exist. */
-  version(key: Uint8Array, at: Position | null, withValue: boolean): KeyValue | null {
+  version(key: Uint8Array, at: HistoryPosition | null, withValue: boolean): KeyValue | null {
     const head = this.head(key);
     if (head !== null && !withValue && (at === null || isBefore(head, at))) {
       const { createRevision, revision: modRevision, version, lease } = head;
       const value = noValue;
       return version === 0 ? null : { key, value, createRevision, modRevision, version, lease };
     }
-    for (let place: Position | null = head; place !== null;) {
+    for (let place: HistoryPosition | null = head; place !== null;) {
       const change = this.change(place);
       if (change !== null && (at === null || isBefore(place, at))) {
         const value = withValue ? change.value : noValue;
@@ -229,7 +229,7 @@ export class History {
 
   /** Like `write`, but stores the change at once, in a revision that the counters have already. */
   writeAt(
-    at: Position,
+    at: HistoryPosition,
     isLast: boolean,
     key: Uint8Array,
     value: Uint8Array | null,
@@ -242,11 +242,11 @@ export class History {
 
   /** Moves the head of a key to a new change, and returns that change. */
   #advance(
-    { revision, sub }: Position,
+    { revision, sub }: HistoryPosition,
     key: Uint8Array,
     value: Uint8Array | null,
     lease: bigint,
-  ): Change {
+  ): HistoryChange {
     const row = this.#headRow(key);
     const previous = this.#headIn(row);
     const version = value === null ? 0 : (previous?.version ?? 0) + 1;
@@ -325,8 +325,8 @@ export class History {
 
   /** Returns a stored change and the size of its value, but need not read that value. */
   withoutValue(
-    at: Position,
-  ): { row: FoundRow; change: Omit<Change, "value">; valueBytes: number } | null {
+    at: HistoryPosition,
+  ): { row: FoundRow; change: Omit<HistoryChange, "value">; valueBytes: number } | null {
     const row = this.#store.findHead(stateTable.namespaceChanges, keyOfPosition(at));
     const body = this.#store.body(row);
     const change = body && readChange(new ByteReader(body), row.tail === undefined);
@@ -334,7 +334,7 @@ export class History {
   }
 
   /** Removes the row of a change, if it has one. Returns the size of its version. */
-  forget(at: Position): number {
+  forget(at: HistoryPosition): number {
     const found = this.withoutValue(at);
     if (found === null) {
       return 0;
@@ -351,12 +351,12 @@ export class History {
     return bytes;
   }
 
-  #add(row: FoundRow, change: Change): void {
+  #add(row: FoundRow, change: HistoryChange): void {
     this.#store.put(row, changeField.write, change, change.value);
     this.counters.usedBytes += bytesOfVersion(change);
   }
 
-  #setHead(row: FoundRow, key: Uint8Array, previous: Head | null, head: Head): void {
+  #setHead(row: FoundRow, key: Uint8Array, previous: KeyHead | null, head: KeyHead): void {
     this.#store.put(row, headField.write, head);
     if (previous === null || previous.version > 0 !== head.version > 0) {
       this.#keys.set(latin1Of(key), head.version > 0);
@@ -370,7 +370,7 @@ export class History {
     }
   }
 
-  #changeRow(at: Position): FoundRow {
+  #changeRow(at: HistoryPosition): FoundRow {
     return this.#store.find(stateTable.namespaceChanges, keyOfPosition(at));
   }
 
@@ -378,7 +378,7 @@ export class History {
     return this.#store.find(stateTable.namespaceHeads, key);
   }
 
-  #headIn(row: FoundRow): Head | null {
+  #headIn(row: FoundRow): KeyHead | null {
     const body = this.#store.body(row);
     return body === null ? null : decodeWith(headField.read, body);
   }

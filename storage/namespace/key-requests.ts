@@ -1,8 +1,8 @@
 import type { ShardFeatures } from "../state/shard-features.ts";
-import { type History, noValue } from "./history.ts";
+import { type NamespaceHistory, noValue } from "./history.ts";
 import type { Leases } from "./leases.ts";
 import { contains, type RangeToDelete, type LongDeletion, without } from "./long-deletion.ts";
-import { type Rejection, rejection, type RequestCourse } from "./messages.ts";
+import { type Rejection, rejection, type RequestTrace } from "./messages.ts";
 import {
   bytesOfVersion,
   type Comparison,
@@ -20,7 +20,7 @@ import type { WriteGate } from "../state/write-gate.ts";
 /** The tables that requests use. */
 export interface NamespaceTables {
   readonly gate: WriteGate;
-  readonly history: History;
+  readonly history: NamespaceHistory;
   readonly leases: Leases;
   readonly deletion: LongDeletion;
   readonly features: ShardFeatures;
@@ -46,7 +46,7 @@ export function runRequest(
   tables: NamespaceTables,
   request: KeyRequest,
   quotaBytes: number,
-): RequestCourse | Rejection {
+): RequestTrace | Rejection {
   const { history } = tables;
   const { revision } = history.counters;
   const plan = new Plan(tables, request);
@@ -63,7 +63,7 @@ export function runRequest(
   return { type: "verdict", revision, steps };
 }
 
-function run(history: History, { request, holds }: Step): number {
+function run(history: NamespaceHistory, { request, holds }: Step): number {
   switch (request.type) {
     case "put":
       history.write(request.key, ...contentOf(history, request));
@@ -79,7 +79,10 @@ function run(history: History, { request, holds }: Step): number {
 }
 
 /** Returns the value and the lease that a put gives its key. */
-function contentOf(history: History, { key, value, lease }: PutRequest): [Uint8Array, bigint] {
+function contentOf(
+  history: NamespaceHistory,
+  { key, value, lease }: PutRequest,
+): [Uint8Array, bigint] {
   const kept = value === null || lease === null ? history.version(key, null, !value) : null;
   return [value ?? kept?.value ?? noValue, lease ?? kept?.lease ?? 0n];
 }

@@ -1,14 +1,14 @@
 import type { Term } from "../../cluster/types.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
-import { DeadlineHeap, type Timed } from "../state/deadline-heap.ts";
+import { DeadlineHeap, type HeapItem } from "../state/deadline-heap.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import type { History } from "./history.ts";
+import type { NamespaceHistory } from "./history.ts";
 import { bytesOfId, idOfBytes } from "./message-codec.ts";
 import { leaseField, type LeaseRow } from "./rows.ts";
 
 /** The time of a lease, on the clock of this replica. `wakeMs` may be before its end. */
-interface LeaseDeadline extends Timed, LeaseRow {
+interface LeaseDeadline extends HeapItem, LeaseRow {
   readonly id: bigint;
   renewedMs: number;
   /** The term in which this replica has proposed the expiration, or null. */
@@ -33,7 +33,7 @@ export class Leases {
   /** The reason why they could not be read, or null. */
   failure: Error | null = null;
   readonly #store: StateStore;
-  readonly #history: History;
+  readonly #history: NamespaceHistory;
   readonly #clock: () => number;
   readonly #heap = new DeadlineHeap<LeaseDeadline>();
   #deadlines = new Map<bigint, LeaseDeadline>();
@@ -43,7 +43,7 @@ export class Leases {
   /** Every lease counts as renewed at this time. */
   #allRenewedMs = -Infinity;
 
-  constructor(store: StateStore, history: History, clock: () => number) {
+  constructor(store: StateStore, history: NamespaceHistory, clock: () => number) {
     this.#store = store;
     this.#history = history;
     this.#clock = clock;

@@ -3,7 +3,7 @@ import * as field from "../codec/fields.ts";
 import { decodeWith } from "../codec/wire-codec.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
-import { type History, noValue } from "./history.ts";
+import { type NamespaceHistory, noValue } from "./history.ts";
 import { int64 } from "./message-codec.ts";
 import { namespaceLimits, type NamespaceRange } from "./requests.ts";
 
@@ -14,7 +14,7 @@ export interface RangeToDelete extends NamespaceRange {
 }
 
 /** The deletions of a revision that have no rows yet. */
-export interface Remainder {
+export interface PendingDeletions {
   readonly revision: number;
   /** The number of all changes of the revision. */
   readonly changes: number;
@@ -29,7 +29,7 @@ const { bytes, list, optional, struct, uint } = field;
 const remainderField = field.versioned(
   "the rest of a deletion",
   1,
-  struct<Remainder>({
+  struct<PendingDeletions>({
     revision: uint,
     changes: uint,
     lease: int64,
@@ -42,17 +42,17 @@ const remainderField = field.versioned(
 /** Writes the rows of a revision with many deletions, some in each log entry; see README.md. */
 export class LongDeletion {
   readonly #store: StateStore;
-  readonly #history: History;
-  #remainder: Remainder | null = null;
+  readonly #history: NamespaceHistory;
+  #remainder: PendingDeletions | null = null;
 
-  constructor(store: StateStore, history: History) {
+  constructor(store: StateStore, history: NamespaceHistory) {
     this.#store = store;
     this.#history = history;
     this.reload();
   }
 
   /** Null unless a deletion is in progress. */
-  get remainder(): Remainder | null {
+  get remainder(): PendingDeletions | null {
     return this.#remainder;
   }
 
@@ -73,7 +73,7 @@ export class LongDeletion {
   }
 
   /** Takes over the deletions of the present revision. No key may change until they are done. */
-  begin(remainder: Omit<Remainder, "revision">): void {
+  begin(remainder: Omit<PendingDeletions, "revision">): void {
     assert(this.#remainder === null, "a namespace has one long deletion at a time");
     this.#save({ ...remainder, revision: this.#history.counters.revision });
   }
@@ -104,7 +104,7 @@ export class LongDeletion {
     this.#save({ revision, changes, lease, parts: rest });
   }
 
-  #save(all: Remainder): void {
+  #save(all: PendingDeletions): void {
     const parts = all.parts.filter(({ keys }) => keys > 0);
     const row = this.#store.find(stateTable.namespaceDeletion, soleRow);
     if (parts.length === 0) {
@@ -117,14 +117,18 @@ export class LongDeletion {
 }
 
 /** Returns the remainder that a state has, or null. */
-function remainderIn(state: StateStore): Remainder | null {
+function remainderIn(state: StateStore): PendingDeletions | null {
   const body = state.get(stateTable.namespaceDeletion, soleRow);
   // The buffer of a row may be used again.
   return body && decodeWith(remainderField.read, Buffer.from(body));
 }
 
 /** Returns whether a key is deleted, although its rows still show it with this lease. */
-export function isDeleted(remainder: Remainder | null, key: Uint8Array, lease: bigint): boolean {
+export function isDeleted(
+  remainder: PendingDeletions | null,
+  key: Uint8Array,
+  lease: bigint,
+): boolean {
   if (remainder === null || remainder.lease !== 0n) {
     return remainder?.lease === lease;
   }

@@ -11,8 +11,8 @@ import type {
   NamespaceEnvelope,
   NamespaceOutcome,
   NamespaceQuery,
-  Question,
-  Skip,
+  QueryRequest,
+  SkippedRevisions,
 } from "./messages.ts";
 import {
   type Comparison,
@@ -21,7 +21,7 @@ import {
   type KeyValue,
   type LeaseRecord,
   type NamespaceEvent,
-  type Position,
+  type HistoryPosition,
   type PutRequest,
   refusals,
 } from "./requests.ts";
@@ -65,7 +65,10 @@ export const int64: Field<bigint> = new Field(
 );
 
 /** A place in the history. */
-export const position: Field<Position> = struct<Position>({ revision: uint, sub: uint });
+export const position: Field<HistoryPosition> = struct<HistoryPosition>({
+  revision: uint,
+  sub: uint,
+});
 
 const optionalBytes = optional(bytes);
 const optionalInt64 = optional(int64);
@@ -245,17 +248,19 @@ const query = field.union<NamespaceQuery>("query of a namespace", {
 });
 
 /** A read for another node. */
-export const questionField: Field<Question> = field.versioned(
+export const questionField: Field<QueryRequest> = field.versioned(
   "a query of a namespace",
   messageVersion,
-  struct<Question>({ query, isConfirmed: bool, revisionMin: uint, waitMs: uint }),
+  struct<QueryRequest>({ query, isConfirmed: bool, revisionMin: uint, waitMs: uint }),
 );
 
 const events = list(struct<NamespaceEvent>({ current: keyValue, previous: optional(keyValue) }));
 const next = optional(bytes);
 
 /** A list of skips, in an answer or in a row. */
-export const skipsField: Field<readonly Skip[]> = list(struct<Skip>({ first: uint, end: uint }));
+export const skipsField: Field<readonly SkippedRevisions[]> = list(
+  struct<SkippedRevisions>({ first: uint, end: uint }),
+);
 
 const eventsPage = { revision: uint, compacted: int, oldest: uint, events, next: position };
 
@@ -286,7 +291,10 @@ export const answerField: Field<NamespaceAnswer> = field.union<NamespaceAnswer>(
     later: {
       code: 40,
       isNeeded: ({ skips }) => skips !== undefined,
-      fields: { ...eventsPage, skips: skipsField as Field<readonly Skip[] | undefined> },
+      fields: {
+        ...eventsPage,
+        skips: skipsField as Field<readonly SkippedRevisions[] | undefined>,
+      },
     },
   },
   lease: {

@@ -8,12 +8,12 @@ import type {
   LeaseRecord,
   NamespaceEvent,
   NamespaceStatus,
-  Position,
+  HistoryPosition,
   NamespaceRefusal,
 } from "./requests.ts";
 
 /** Revisions that a namespace has left out: from `first` to before `end`. */
-export interface Skip {
+export interface SkippedRevisions {
   readonly first: number;
   readonly end: number;
 }
@@ -73,7 +73,7 @@ export interface NamespaceEnvelope {
  * The course of a `KeyRequest`. It has no keys or values, so it is small enough to be kept for
  * retries. The node that answers the client reads them from the history.
  */
-export interface RequestCourse {
+export interface RequestTrace {
   readonly type: "verdict";
   /** The revision before the request. */
   readonly revision: number;
@@ -89,7 +89,7 @@ export interface Rejection {
 
 /** The result of a command. `stale` answers a retry whose first answer is no longer kept. */
 export type NamespaceOutcome =
-  | RequestCourse
+  | RequestTrace
   | Rejection
   | { readonly type: "done"; readonly revision: number; readonly ttlSeconds: number }
   | { readonly type: "stale" };
@@ -104,16 +104,20 @@ export type NamespaceQuery =
   /** Reads the first keys of a range at `at`, or else at `revision`, or else now. */
   | ({
       readonly type: "page";
-      readonly at: Position | null;
+      readonly at: HistoryPosition | null;
       readonly revision: number;
       readonly limit: number;
       readonly keysOnly: boolean;
     } & NamespaceRange)
   /** Counts the creations and deletions in a range from `from` up to the revision `last`. */
-  | ({ readonly type: "growth"; readonly from: Position; readonly last: number } & NamespaceRange)
+  | ({
+      readonly type: "growth";
+      readonly from: HistoryPosition;
+      readonly last: number;
+    } & NamespaceRange)
   | ({
       readonly type: "events";
-      readonly from: Position;
+      readonly from: HistoryPosition;
       readonly wantPrevious: boolean;
     } & NamespaceRange)
   /** Returns the keys of the lease from `keysFrom` on. */
@@ -128,13 +132,13 @@ export type NamespaceQuery =
 /** The answer to the query of the same type. `revision` is that of the replica. */
 export type NamespaceAnswer =
   | Rejection
-  | RequestCourse
+  | RequestTrace
   | ({ readonly type: "status" } & NamespaceStatus)
   | ({ readonly type: "gate"; readonly revision: number } & GateState)
   | {
       readonly type: "page";
       readonly revision: number;
-      readonly at: Position;
+      readonly at: HistoryPosition;
       readonly kvs: readonly KeyValue[];
       /** The key with which the next page begins. */
       readonly next: Uint8Array | null;
@@ -145,7 +149,7 @@ export type NamespaceAnswer =
       readonly type: "growth";
       readonly created: number;
       readonly deleted: number;
-      readonly next: Position;
+      readonly next: HistoryPosition;
     }
   | {
       readonly type: "events";
@@ -157,9 +161,9 @@ export type NamespaceAnswer =
        */
       readonly oldest: number;
       readonly events: readonly NamespaceEvent[];
-      readonly next: Position;
+      readonly next: HistoryPosition;
       /** The skips that the read has passed, if any. */
-      readonly skips?: readonly Skip[] | undefined;
+      readonly skips?: readonly SkippedRevisions[] | undefined;
     }
   | {
       readonly type: "lease";
@@ -186,7 +190,7 @@ export type AnswerTo<Type extends NamespaceQuery["type"]> = Extract<
 >;
 
 /** A query, and the state from which a replica may answer it. */
-export interface Question {
+export interface QueryRequest {
   readonly query: NamespaceQuery;
   /** Whether a quorum must confirm that the state is current. */
   readonly isConfirmed: boolean;

@@ -34,7 +34,7 @@ import { stateLimits } from "../state/state-limits.ts";
 import { StateStore } from "../state/state-store.ts";
 import { applyCommand } from "./commands.ts";
 import { type FrozenNamespace, frozenTables } from "./frozen.ts";
-import { History } from "./history.ts";
+import { NamespaceHistory } from "./history.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import { Leases } from "./leases.ts";
 import { LongDeletion } from "./long-deletion.ts";
@@ -42,11 +42,11 @@ import { envelopeField, messageVersion, outcomeField } from "./message-codec.ts"
 import type { NamespaceAnswer, NamespaceOutcome, NamespaceQuery } from "./messages.ts";
 import { answerQuery, statusOf } from "./queries.ts";
 import type { NamespaceStatus } from "./requests.ts";
-import { idle, NamespaceUpkeep, type UpkeepOptions } from "./upkeep.ts";
+import { idle, NamespaceDueCommands, type NamespaceDueOptions } from "./upkeep.ts";
 import { WriteGate } from "../state/write-gate.ts";
 
 /** Dependencies and settings of the state machine of a namespace. */
-export interface NamespaceMachineOptions extends UpkeepOptions {
+export interface NamespaceMachineOptions extends NamespaceDueOptions {
   readonly database: Database;
   /** The store that provides generations for received snapshots. */
   readonly store: DatabaseLogStore;
@@ -86,7 +86,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
   readonly #state: StateStore;
   readonly #tables: NamespaceTables;
   readonly #windows: RetryWindows;
-  readonly #upkeep: NamespaceUpkeep;
+  readonly #upkeep: NamespaceDueCommands;
   #hasNewCounters = false;
   /** The type of the command that is being applied. It stays if that throws. */
   #runningKind: string | null = null;
@@ -101,7 +101,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       options.rowCache,
       options.filters,
     );
-    const history = new History(this.#state);
+    const history = new NamespaceHistory(this.#state);
     this.#tables = {
       history,
       leases: new Leases(this.#state, history, options.clock),
@@ -118,7 +118,7 @@ export class NamespaceMachine implements StateMachine<DatabaseTurnBatch, Snapsho
       }
     };
     this.#windows = new RetryWindows(this.#state, stateLimits);
-    this.#upkeep = new NamespaceUpkeep(this.#tables, options);
+    this.#upkeep = new NamespaceDueCommands(this.#tables, options);
   }
 
   get status(): NamespaceStatus {

@@ -1,5 +1,5 @@
 import { unreachable } from "../../cluster/assert.ts";
-import { type History, isOneKey, noValue } from "./history.ts";
+import { type NamespaceHistory, isOneKey, noValue } from "./history.ts";
 import { type NamespaceTables, runRequest } from "./key-requests.ts";
 import { isDeleted, overlap } from "./long-deletion.ts";
 import { type NamespaceAnswer, type NamespaceQuery, rejection } from "./messages.ts";
@@ -9,10 +9,10 @@ import {
   type KeyValue,
   type NamespaceEvent,
   type NamespaceStatus,
-  type Position,
+  type HistoryPosition,
   mayWrite,
 } from "./requests.ts";
-import { after, type Change, isBefore, keyValueOf } from "./rows.ts";
+import { after, type HistoryChange, isBefore, keyValueOf } from "./rows.ts";
 import { hasSweep } from "./sweep.ts";
 
 type QueryOf<Type> = Extract<NamespaceQuery, { type: Type }>;
@@ -89,7 +89,7 @@ function mustWait({ deletion: { remainder } }: NamespaceTables, query: Namespace
     : query.type === "verdict" || (query.type === "growth" && query.last >= remainder.revision);
 }
 
-function page(history: History, query: QueryOf<"page">): NamespaceAnswer {
+function page(history: NamespaceHistory, query: QueryOf<"page">): NamespaceAnswer {
   const { revision, compacted, swept } = history.counters;
   const at = query.at ?? after(query.revision > 0 ? query.revision : revision);
   if (at.revision > revision + 1) {
@@ -118,7 +118,7 @@ function page(history: History, query: QueryOf<"page">): NamespaceAnswer {
   return { type: "page", revision, at, kvs, next, count };
 }
 
-function growth(history: History, query: QueryOf<"growth">): NamespaceAnswer {
+function growth(history: NamespaceHistory, query: QueryOf<"growth">): NamespaceAnswer {
   if (query.from.revision <= history.counters.swept) {
     return rejection("compacted");
   }
@@ -158,11 +158,11 @@ function events({ history, deletion }: NamespaceTables, query: QueryOf<"events">
  * has read besides. Returns the position at which to continue.
  */
 function walk(
-  history: History,
-  { start, end, from }: NamespaceRange & { readonly from: Position },
+  history: NamespaceHistory,
+  { start, end, from }: NamespaceRange & { readonly from: HistoryPosition },
   last: number,
-  visit: (change: Change, at: Position) => number,
-): Position {
+  visit: (change: HistoryChange, at: HistoryPosition) => number,
+): HistoryPosition {
   let at = from;
   let rows = 0;
   let bytes = 0;

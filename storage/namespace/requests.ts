@@ -34,7 +34,7 @@ export interface KeyValue {
 }
 
 /** A place in the history: before the change with this number in this revision. */
-export interface Position {
+export interface HistoryPosition {
   readonly revision: number;
   readonly sub: number;
 }

@@ -3,22 +3,22 @@ import { Field } from "../codec/fields.ts";
 import { type ByteReader, expectVersion } from "../codec/wire-codec.ts";
 import { writeU64 } from "../disk/keys.ts";
 import { int, int64, position } from "./message-codec.ts";
-import type { KeyValue, Position } from "./requests.ts";
+import type { KeyValue, HistoryPosition } from "./requests.ts";
 
 const { bool, uint } = field;
 const version = 1;
 
 /** The newest change of a key, without its value. `version` is 0 after a deletion. */
-export interface Head extends Position {
+export interface KeyHead extends HistoryPosition {
   readonly createRevision: number;
   readonly version: number;
   readonly lease: bigint;
 }
 
 /** One change of a key. The key of its row is its position. */
-export interface Change extends Omit<KeyValue, "modRevision"> {
+export interface HistoryChange extends Omit<KeyValue, "modRevision"> {
   /** The change of the same key before this one. A sweep may have removed its row. */
-  readonly previous: Position | null;
+  readonly previous: HistoryPosition | null;
   /** Whether the next change has another revision. */
   readonly isLast: boolean;
 }
@@ -31,20 +31,20 @@ export interface LeaseRow {
 }
 
 /** The one row of numbers of a namespace. */
-export interface Counters {
+export interface NamespaceCounters {
   revision: number;
   compacted: number;
   /** The revision up to which the present sweep goes. Reads of earlier ones may miss rows. */
   swept: number;
   /** The next change that this sweep looks at. */
-  sweep: Position;
+  sweep: HistoryPosition;
   usedBytes: number;
   leases: number;
   isLoading: boolean;
 }
 
 /** The counters of a new namespace. */
-export const firstCounters: Readonly<Counters> = {
+export const firstCounters: Readonly<NamespaceCounters> = {
   revision: 1,
   compacted: -1,
   swept: 0,
@@ -54,11 +54,11 @@ export const firstCounters: Readonly<Counters> = {
   isLoading: false,
 };
 
-/** The form of `Counters`. */
-export const countersField: Field<Counters> = field.versioned(
+/** The form of `NamespaceCounters`. */
+export const countersField: Field<NamespaceCounters> = field.versioned(
   "the counters of a namespace",
   version,
-  field.struct<Counters>({
+  field.struct<NamespaceCounters>({
     revision: uint,
     compacted: int,
     swept: uint,
@@ -77,7 +77,7 @@ export const leaseField: Field<LeaseRow> = field.versioned(
 );
 
 /** The form of a head. It is written out, like that of a change, because that is faster. */
-export const headField: Field<Head> = new Field(
+export const headField: Field<KeyHead> = new Field(
   (writer, head) => {
     writer.u8(version);
     writer.varuint(head.revision);
@@ -99,7 +99,7 @@ export const headField: Field<Head> = new Field(
 );
 
 /** The form of a change. */
-export const changeField: Field<Change> = new Field(
+export const changeField: Field<HistoryChange> = new Field(
   (writer, change) => {
     writer.u8(version);
     writer.bytes(change.key);
@@ -118,7 +118,7 @@ export const changeField: Field<Change> = new Field(
 );
 
 /** Reads a change, or only the head of its row. */
-export function readChange(reader: ByteReader, hasValue: boolean): Change {
+export function readChange(reader: ByteReader, hasValue: boolean): HistoryChange {
   expectVersion(reader, version, "a change of a key");
   return {
     key: reader.bytes(),
@@ -132,7 +132,7 @@ export function readChange(reader: ByteReader, hasValue: boolean): Change {
 }
 
 /** Returns the key of the row of a change. */
-export function keyOfPosition({ revision, sub }: Position): Uint8Array {
+export function keyOfPosition({ revision, sub }: HistoryPosition): Uint8Array {
   const key = Buffer.allocUnsafe(12);
   writeU64(key, 0, revision);
   key.writeUInt32BE(sub, 8);
@@ -140,12 +140,12 @@ export function keyOfPosition({ revision, sub }: Position): Uint8Array {
 }
 
 /** Returns whether the change at `a` comes before the position `b`. */
-export function isBefore(a: Position, b: Position): boolean {
+export function isBefore(a: HistoryPosition, b: HistoryPosition): boolean {
   return a.revision < b.revision || (a.revision === b.revision && a.sub < b.sub);
 }
 
 /** Returns the position at which a read sees this revision and no later one. */
-export function after(revision: number): Position {
+export function after(revision: number): HistoryPosition {
   return { revision: revision + 1, sub: 0 };
 }
 

@@ -1,16 +1,16 @@
-import type { History } from "./history.ts";
-import type { Counters } from "./rows.ts";
+import type { NamespaceHistory } from "./history.ts";
+import type { NamespaceCounters } from "./rows.ts";
 
 /** Maximum size of the versions that one step of a sweep reads. */
 const stepBytesMax = 2 * 1024 * 1024;
 
 /** Returns whether the present sweep has changes left to look at. */
-export function hasSweep({ sweep, swept }: Counters): boolean {
+export function hasSweep({ sweep, swept }: NamespaceCounters): boolean {
   return sweep.revision <= swept;
 }
 
 /** Begins to sweep up to a compacted revision, unless another sweep is in progress. */
-export function beginSweep(counters: Counters, upTo: number): void {
+export function beginSweep(counters: NamespaceCounters, upTo: number): void {
   if (!hasSweep(counters) && upTo > counters.swept && upTo <= counters.compacted) {
     // The last sweep has left the deletions of its last revision.
     counters.sweep = { revision: counters.swept, sub: 0 };
@@ -23,13 +23,13 @@ export function beginSweep(counters: Counters, upTo: number): void {
  * replaced, and deletions themselves. All changes of the last revision stay, because a watch may
  * begin there.
  */
-export function sweep(history: History, count: number): void {
+export function sweep(history: NamespaceHistory, count: number): void {
   if (hasSweep(history.counters)) {
     history.passing(() => sweepChanges(history, count));
   }
 }
 
-function sweepChanges(history: History, count: number): void {
+function sweepChanges(history: NamespaceHistory, count: number): void {
   const { counters } = history;
   for (let [left, bytes] = [count, 0]; left > 0 && bytes < stepBytesMax; left--) {
     if (!hasSweep(counters)) {

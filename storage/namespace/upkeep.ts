@@ -3,8 +3,8 @@ import type { NamespaceTables } from "./key-requests.ts";
 import type { NamespaceCommand } from "./messages.ts";
 import { hasSweep } from "./sweep.ts";
 
-/** The clock and the settings that `NamespaceUpkeep` follows. */
-export interface UpkeepOptions {
+/** The clock and the settings that `NamespaceDueCommands` follows. */
+export interface NamespaceDueOptions {
   /** Returns monotonic milliseconds. */
   readonly clock: () => number;
   /** Returns `NamespaceRecord.historyMs`, or 0 while it is not known. */
@@ -30,18 +30,18 @@ const samplesPerHistory = 10;
 export const idle: NamespaceCommand = { type: "renew", id: 0n };
 
 /** Finds the commands that the leader of a namespace proposes by itself. */
-export class NamespaceUpkeep {
+export class NamespaceDueCommands {
   /** Whether `due` may have left leases that it ends only with the scope `all`. */
   hasBacklog = false;
   readonly #tables: NamespaceTables;
-  readonly #options: UpkeepOptions;
+  readonly #options: NamespaceDueOptions;
   /** Every replica takes samples, so that a change of the leader does not delay compactions. */
   readonly #samples: Sample[] = [];
   /** A compacted revision that waits for its sweep. */
   #compaction: Sample = { atMs: 0, revision: 0 };
   #offered = { atMs: -Infinity, index: -1 };
 
-  constructor(tables: NamespaceTables, options: UpkeepOptions) {
+  constructor(tables: NamespaceTables, options: NamespaceDueOptions) {
     this.#tables = tables;
     this.#options = options;
   }

@@ -1,14 +1,14 @@
-import type { FileInfo, FileTable } from "./file-table.ts";
+import type { PayloadFileInfo, FileTable } from "./file-table.ts";
 import type { Extent, OpenFile } from "./payload-files.ts";
 
 /**
  * Appends payloads to one file after the other. A process never appends to a file of an earlier
  * process, so the torn end that a crash leaves is only garbage.
  */
-export class Appender {
+export class PayloadAppender {
   readonly #table: FileTable;
   readonly #fileBytesMax: number;
-  #current: FileInfo | null = null;
+  #current: PayloadFileInfo | null = null;
   #open: OpenFile | null = null;
   #waiting: Uint8Array[] = [];
   /** Resolves when all steps so far have ended. Never rejects. */
@@ -25,7 +25,7 @@ export class Appender {
   }
 
   /** The file that takes the next payload, or null if that payload begins a new file. */
-  get current(): FileInfo | null {
+  get current(): PayloadFileInfo | null {
     return this.#current;
   }
 
@@ -70,7 +70,7 @@ export class Appender {
     await this.#steps;
   }
 
-  #begin(): FileInfo {
+  #begin(): PayloadFileInfo {
     const info = this.#table.add();
     this.#step(async () => {
       this.#table.checkUsable();

@@ -5,7 +5,7 @@ import { StoreFailure } from "../disk/failure.ts";
 import { prefixRange, readU32, recordKind, successor } from "../disk/keys.ts";
 import { DamagedRead } from "../disk/lost-ranges.ts";
 import type { Extent } from "./payload-files.ts";
-import { decodeStub, type Pointer, type Stub } from "./stub.ts";
+import { decodeStub, type PayloadPointer, type Stub } from "./stub.ts";
 
 /** Length of `[backReference][file][offset]`. The key of the row follows. */
 const prefixBytes = 9;
@@ -25,7 +25,7 @@ export interface BackReference {
 export interface LiveRow {
   readonly key: Uint8Array;
   readonly stub: Stub;
-  readonly pointer: Pointer;
+  readonly pointer: PayloadPointer;
 }
 
 /** The reads that find the rows of a file. */

@@ -1,7 +1,7 @@
 import { StoreFailure } from "../disk/failure.ts";
 import { liveRowsOf } from "./back-references.ts";
 import { checkedRowsOf } from "./file-check.ts";
-import { countLive, type FileInfo, type FileTable } from "./file-table.ts";
+import { countLive, type PayloadFileInfo, type FileTable } from "./file-table.ts";
 import type { LogPayloads } from "./log-payloads.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
 import type { StatePayloads } from "./state-payloads.ts";
@@ -18,7 +18,7 @@ export interface PayloadCollectorOptions {
  * How much work a round may do for its space. `normal` waits for more garbage while clients write
  * or a file changes. `urgent` does not wait. `forced` also counts all files again.
  */
-export type Effort = "normal" | "urgent" | "forced";
+export type CollectionEffort = "normal" | "urgent" | "forced";
 
 /** Size of all files, relative to their live bytes, from which they count as crowded. */
 const crowdedRatio = 1.75;
@@ -53,14 +53,17 @@ interface EmptiedFile {
 export class PayloadCollector {
   readonly #options: PayloadCollectorOptions;
   /** For each file, its live bytes and the time of the round that first saw this number. */
-  readonly #seen = new WeakMap<FileInfo, { readonly liveBytes: number; readonly ms: number }>();
+  readonly #seen = new WeakMap<
+    PayloadFileInfo,
+    { readonly liveBytes: number; readonly ms: number }
+  >();
   /** For each file with enough deleted values, the time of the round that first saw them. */
-  readonly #deletedMs = new WeakMap<FileInfo, number>();
+  readonly #deletedMs = new WeakMap<PayloadFileInfo, number>();
   /** The last time at which the node was seen busy, and the log's `writtenBytes` then. */
   #busy = { ms: -Infinity, writtenBytes: 0 };
-  readonly #emptied = new Map<FileInfo, EmptiedFile>();
+  readonly #emptied = new Map<PayloadFileInfo, EmptiedFile>();
   /** Files that could not be emptied because of damage, with their live bytes at that time. */
-  readonly #damaged = new WeakMap<FileInfo, number>();
+  readonly #damaged = new WeakMap<PayloadFileInfo, number>();
   #lastCounted = 0;
   #nextCountMs = 0;
 
@@ -69,7 +72,7 @@ export class PayloadCollector {
   }
 
   /** Collects all files that are worth it, the emptiest first. */
-  async round(nowMs: number, effort: Effort): Promise<void> {
+  async round(nowMs: number, effort: CollectionEffort): Promise<void> {
     const { table, log, state } = this.#options;
     await this.#removeEmptied();
     for (const info of this.#dueCounts(nowMs, effort)) {
@@ -106,7 +109,7 @@ export class PayloadCollector {
   }
 
   /** Returns the files without a count, and now and then another one to correct its estimate. */
-  #dueCounts(nowMs: number, effort: Effort): readonly FileInfo[] {
+  #dueCounts(nowMs: number, effort: CollectionEffort): readonly PayloadFileInfo[] {
     const infos = [...this.#options.table.infos.values()];
     const uncounted = infos.filter(({ isCounted }) => !isCounted);
     const due = effort === "forced" ? infos : uncounted.slice(0, countsPerRound);
@@ -119,7 +122,7 @@ export class PayloadCollector {
     return next === undefined ? [] : [next];
   }
 
-  async #count(info: FileInfo): Promise<void> {
+  async #count(info: PayloadFileInfo): Promise<void> {
     const live = new Map<string, number>();
     await this.#unlessDamaged(info, async () => {
       for await (const { key, pointer } of liveRowsOf(this.#options.state.inner, info.number)) {
@@ -139,7 +142,7 @@ export class PayloadCollector {
   }
 
   /** Returns whether the file's deleted values have waited long enough. Replaced ones wait on. */
-  #isOverdue(info: FileInfo, nowMs: number): boolean {
+  #isOverdue(info: PayloadFileInfo, nowMs: number): boolean {
     if (info.bytes - info.liveBytes - info.replacedBytes < garbageShare.quiet * info.bytes) {
       this.#deletedMs.delete(info);
       return false;
@@ -150,9 +153,9 @@ export class PayloadCollector {
   }
 
   #isWorthIt(
-    info: FileInfo,
+    info: PayloadFileInfo,
     nowMs: number,
-    effort: Effort,
+    effort: CollectionEffort,
     { isCrowded, isYielding }: { readonly isCrowded: boolean; readonly isYielding: boolean },
   ): boolean {
     const { log, limits } = this.#options;
@@ -183,20 +186,20 @@ export class PayloadCollector {
   }
 
   /** While a reader keeps the original, a move frees nothing. A long backup could fill the disk. */
-  #waitsForReaders({ number, liveBytes }: FileInfo): boolean {
+  #waitsForReaders({ number, liveBytes }: PayloadFileInfo): boolean {
     const { table, limits } = this.#options;
     const twiceBytes = [...this.#emptied.values()].reduce((sum, each) => sum + each.movedBytes, 0);
     return liveBytes > 0 && twiceBytes >= limits.fileBytesMax && !table.watchViews(number)();
   }
 
   /** A failed write would stop the node, so a move leaves the space of one more file free. */
-  async #hasSpaceFor({ liveBytes }: FileInfo): Promise<boolean> {
+  async #hasSpaceFor({ liveBytes }: PayloadFileInfo): Promise<boolean> {
     const { table, limits } = this.#options;
     return liveBytes === 0 || (await table.files.freeBytes()) >= liveBytes + limits.fileBytesMax;
   }
 
   /** Moves all rows out of a file. The back references name them, not the estimate. */
-  async #empty(info: FileInfo): Promise<void> {
+  async #empty(info: PayloadFileInfo): Promise<void> {
     const { table, state } = this.#options;
     const movedBytes = info.liveBytes;
     info.isRetiring = true;
@@ -221,7 +224,7 @@ export class PayloadCollector {
   }
 
   /** Leaves a file with damaged back references alone. The verification reports it. */
-  async #unlessDamaged(info: FileInfo, run: () => Promise<void>): Promise<void> {
+  async #unlessDamaged(info: PayloadFileInfo, run: () => Promise<void>): Promise<void> {
     try {
       await run();
     } catch (error) {

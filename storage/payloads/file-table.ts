@@ -11,7 +11,7 @@ export interface HeldPayload {
 }
 
 /** The knowledge of a process about one payload file. */
-export class FileInfo {
+export class PayloadFileInfo {
   readonly number: number;
   bytes: number;
   /** Whether an appender may still add bytes. */
@@ -67,7 +67,7 @@ export function countLive(live: Map<string, number>, rowKey: Uint8Array, bytes: 
 /** The payload files of a node, their readers, and the failure that has stopped them. */
 export class FileTable {
   readonly files: PayloadFiles;
-  readonly infos = new Map<number, FileInfo>();
+  readonly infos = new Map<number, PayloadFileInfo>();
   /** The files in which a reader has met damage since their last verification. */
   readonly suspects = new Set<number>();
   #lastNumber = 0;
@@ -79,15 +79,15 @@ export class FileTable {
   constructor(files: PayloadFiles) {
     this.files = files;
     for (const [number, bytes] of files.found) {
-      this.infos.set(number, new FileInfo(number, bytes, false));
+      this.infos.set(number, new PayloadFileInfo(number, bytes, false));
       this.#lastNumber = Math.max(this.#lastNumber, number);
     }
   }
 
   /** Adds a file that is about to be created. */
-  add(): FileInfo {
+  add(): PayloadFileInfo {
     this.#lastNumber += 1;
-    const info = new FileInfo(this.#lastNumber, 0, true);
+    const info = new PayloadFileInfo(this.#lastNumber, 0, true);
     this.infos.set(info.number, info);
     return info;
   }
@@ -95,13 +95,13 @@ export class FileTable {
   /** Adds a file to which records point, if it is missing. No new file gets its number. */
   expect(number: number): void {
     if (!this.infos.has(number)) {
-      this.infos.set(number, new FileInfo(number, 0, false));
+      this.infos.set(number, new PayloadFileInfo(number, 0, false));
       this.#lastNumber = Math.max(this.#lastNumber, number);
     }
   }
 
   /** Deletes a file to which no row points. Its held payloads move to memory first. */
-  async remove(info: FileInfo): Promise<void> {
+  async remove(info: PayloadFileInfo): Promise<void> {
     const reads = [...info.held].map((held) => {
       const { file, offset, length } = held.extent;
       return { held, file, offset, target: Buffer.allocUnsafeSlow(length) };

@@ -1,9 +1,9 @@
 import { type Database, type DatabaseBatch, pairsOf } from "../disk/database.ts";
 import { keyAfter } from "../disk/key-ranges.ts";
 import { journalRange } from "../disk/keys.ts";
-import { Appender } from "./appender.ts";
-import type { FileInfo, FileTable } from "./file-table.ts";
-import type { Origins } from "./origins.ts";
+import { PayloadAppender } from "./appender.ts";
+import type { PayloadFileInfo, FileTable } from "./file-table.ts";
+import type { PayloadOrigins } from "./origins.ts";
 import { type BatchRules, type LargeRecord, PayloadBatch } from "./payload-batch.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
 import { ResolvingDatabase } from "./resolving-database.ts";
@@ -11,16 +11,16 @@ import { decodeStub, encodeStub } from "./stub.ts";
 
 /** The database of the log. It stores the large entries of a turn in payload files. */
 export class LogPayloads extends ResolvingDatabase {
-  readonly appender: Appender;
+  readonly appender: PayloadAppender;
   /** Size of all records that were put so far. Its growth shows that clients write. */
   writtenBytes = 0;
-  readonly #origins: Origins;
+  readonly #origins: PayloadOrigins;
   readonly #rules: BatchRules;
   #isIndexed: boolean;
 
-  constructor(inner: Database, table: FileTable, origins: Origins, limits: PayloadLimits) {
+  constructor(inner: Database, table: FileTable, origins: PayloadOrigins, limits: PayloadLimits) {
     super(inner, table, limits.payloadBytesMin);
-    this.appender = new Appender(table, limits.fileBytesMax);
+    this.appender = new PayloadAppender(table, limits.fileBytesMax);
     this.#origins = origins;
     this.#isIndexed = table.infos.size === 0;
     this.#rules = {
@@ -44,7 +44,7 @@ export class LogPayloads extends ResolvingDatabase {
   }
 
   /** Resolves to whether a turn that is still stored may point to the file. */
-  async needs(info: FileInfo): Promise<boolean> {
+  async needs(info: PayloadFileInfo): Promise<boolean> {
     await this.#index();
     if (info.logKeys === null) {
       return false;

@@ -10,7 +10,7 @@ interface Origin {
  * Remembers where the payloads of log entries were written, as long as they are in memory. The
  * value of a command is a view of its entry, so a row can point to the bytes that the log wrote.
  */
-export class Origins {
+export class PayloadOrigins {
   readonly #byBuffer = new WeakMap<ArrayBufferLike, Origin[]>();
 
   /** Notes that `bytes`, which never change, are durable at `extent`. */

@@ -4,11 +4,11 @@ import { StoreFailure } from "../disk/failure.ts";
 import { keyAfter, latin1Of } from "../disk/key-ranges.ts";
 import { prefixRange, recordKind, statePrefixBytes } from "../disk/keys.ts";
 import { liveRowsOf, referencedFiles, withoutLostRows } from "./back-references.ts";
-import { PayloadCollector, type Effort } from "./collector.ts";
+import { PayloadCollector, type CollectionEffort } from "./collector.ts";
 import { checkedRowsOf, unprovenRowsOf } from "./file-check.ts";
 import { countLive, FileTable } from "./file-table.ts";
 import { LogPayloads } from "./log-payloads.ts";
-import { Origins } from "./origins.ts";
+import { PayloadOrigins } from "./origins.ts";
 import type { PayloadFiles } from "./payload-files.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
 import { StatePayloads } from "./state-payloads.ts";
@@ -76,7 +76,7 @@ export class PayloadStore {
 
   constructor({ log, state, files, limits }: PayloadStoreOptions) {
     const table = new FileTable(files);
-    const origins = new Origins();
+    const origins = new PayloadOrigins();
     this.#table = table;
     this.#limits = limits;
     this.#log = new LogPayloads(log, table, origins, limits);
@@ -216,7 +216,7 @@ export class PayloadStore {
     this.#table.files.close();
   }
 
-  #round(effort: Effort): Promise<void> {
+  #round(effort: CollectionEffort): Promise<void> {
     const round = this.#rounds
       .then(() => this.#collector.round(this.#nowMs, effort))
       .catch((error: unknown) => {

@@ -10,7 +10,7 @@ import {
 } from "../disk/database.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 import { isValueRow } from "../disk/keys.ts";
-import { Appender } from "./appender.ts";
+import { PayloadAppender } from "./appender.ts";
 import {
   type LiveRow,
   putReference,
@@ -19,7 +19,7 @@ import {
   rowAt,
 } from "./back-references.ts";
 import { countLive, type FileTable } from "./file-table.ts";
-import type { Origins } from "./origins.ts";
+import type { PayloadOrigins } from "./origins.ts";
 import { type LargeRecord, PayloadBatch } from "./payload-batch.ts";
 import type { Extent } from "./payload-files.ts";
 import type { PayloadLimits } from "./payload-limits.ts";
@@ -40,10 +40,10 @@ export interface CollectedRow extends LiveRow {
  * written. If the log does not have them, they are appended.
  */
 export class StatePayloads extends ResolvingDatabase {
-  readonly appender: Appender;
+  readonly appender: PayloadAppender;
   /** Whether new stubs get `restCrc`. Release 0.3.0 would miss that their values are replaced. */
   sumsHeads = false;
-  readonly #origins: Origins;
+  readonly #origins: PayloadOrigins;
   readonly #latch = new WriteLatch();
   /**
    * The payloads of recently used rows, by the hash of their key. A row is read before it is
@@ -51,9 +51,9 @@ export class StatePayloads extends ResolvingDatabase {
    */
   readonly #recent = new Map<number, Extent>();
 
-  constructor(inner: Database, table: FileTable, origins: Origins, limits: PayloadLimits) {
+  constructor(inner: Database, table: FileTable, origins: PayloadOrigins, limits: PayloadLimits) {
     super(inner, table, limits.payloadBytesMin);
-    this.appender = new Appender(table, limits.fileBytesMax);
+    this.appender = new PayloadAppender(table, limits.fileBytesMax);
     this.#origins = origins;
   }
 

@@ -4,14 +4,14 @@ import { readU32 } from "../disk/keys.ts";
 import type { Extent, FileRead } from "./payload-files.ts";
 
 /** A part of a record that is in a payload file. `at` is its position in the record. */
-export interface Pointer extends Extent {
+export interface PayloadPointer extends Extent {
   readonly at: number;
 }
 
 /** The form in which a database stores a record that has parts in payload files. */
 export interface Stub {
   /** The pointers, in the order of their positions. */
-  readonly pointers: readonly Pointer[];
+  readonly pointers: readonly PayloadPointer[];
   /** All other bytes of the record. */
   readonly rest: Uint8Array;
   /** The CRC32C of `rest`. Only rows have it, from the feature `head_checksums` on. */
@@ -67,7 +67,7 @@ export function decodeStub(key: Uint8Array, value: Uint8Array): Stub | null {
   if (end + 4 > value.length || readU32(value, end) !== crc32c(value, crc32c(key), 0, end)) {
     return null;
   }
-  const pointers: Pointer[] = [];
+  const pointers: PayloadPointer[] = [];
   for (let position = headBytes; position < end; position += pointerBytes) {
     pointers.push({
       at: readU32(value, position),
@@ -84,7 +84,7 @@ export function decodeStub(key: Uint8Array, value: Uint8Array): Stub | null {
 }
 
 /** Returns the pointer to the value of a row whose head can be trusted without it, or null. */
-export function tailOf({ pointers: [pointer], rest, restCrc }: Stub): Pointer | null {
+export function tailOf({ pointers: [pointer], rest, restCrc }: Stub): PayloadPointer | null {
   const hasHead = pointer !== undefined && pointer.at > 0 && pointer.at === rest.length - sealBytes;
   return hasHead && restCrc === crc32c(rest) ? pointer : null;
 }

@@ -12,7 +12,7 @@ import type { StateRow } from "../state/state-scan.ts";
 /* The two kinds of rows in the table of kept answers; see README.md. */
 
 /** The first outcome of a command with an Idempotency-Key. */
-export interface Answer {
+export interface StoredAnswer {
   /** Number of the page that lists the answer. */
   readonly page: number;
   readonly client: string;
@@ -34,10 +34,10 @@ export interface SharedAnswer {
 }
 
 /** One write of a `SharedAnswer`. */
-export type KeptWrite = Pick<Answer, "resource" | "outcome">;
+export type KeptWrite = Pick<StoredAnswer, "resource" | "outcome">;
 
 /** The Idempotency-Key of a batch, and the position of a write in that batch. */
-export interface BatchPlace {
+export interface BatchPosition {
   readonly key: string;
   readonly at: number;
 }
@@ -51,7 +51,7 @@ const rowBytesMin = 100;
 const writeBytesMin = 4;
 
 /** Returns the parts of a key such as `5b1e/17`. Returns null for a key of another form. */
-export function batchPlaceOf(key: string): BatchPlace | null {
+export function batchPositionOf(key: string): BatchPosition | null {
   const slash = key.lastIndexOf("/");
   const digits = slash < 0 ? "" : key.slice(slash + 1);
   return /^(0|[1-9]\d{0,4})$/.test(digits)
@@ -80,7 +80,7 @@ function hashOf(length: number, resource: Uint8Array, key: string): Uint8Array {
 }
 
 /** Returns the estimated disk space of a row. */
-export function bytesOfRow(row: Answer | SharedAnswer): number {
+export function bytesOfRow(row: StoredAnswer | SharedAnswer): number {
   let bytes = rowBytesMin + row.client.length + row.fingerprint.length;
   if (!("writes" in row)) {
     return bytes + row.resource.length + row.outcome.length;
@@ -121,12 +121,12 @@ export function isBatchRow(body: Uint8Array): boolean {
 }
 
 /** Decodes a row of either kind. Bytes are views of `body`. */
-export function decodeAnswerRow(body: Uint8Array): Answer | SharedAnswer {
+export function decodeAnswerRow(body: Uint8Array): StoredAnswer | SharedAnswer {
   return isBatchRow(body) ? decodeSharedAnswer(body) : decodeAnswer(body);
 }
 
 /** Decodes the row of one answer. Bytes are views of `body`. */
-export function decodeAnswer(body: Uint8Array): Answer {
+export function decodeAnswer(body: Uint8Array): StoredAnswer {
   return decodeWith(readAnswer, body);
 }
 
@@ -136,7 +136,7 @@ export function decodeSharedAnswer(body: Uint8Array): SharedAnswer {
 }
 
 /** Writes the row of one answer. */
-export function writeAnswer(writer: ByteWriter, answer: Answer): void {
+export function writeAnswer(writer: ByteWriter, answer: StoredAnswer): void {
   writer.u8(answerVersion);
   writer.varuint(answer.page);
   writer.string(answer.client);
@@ -145,7 +145,7 @@ export function writeAnswer(writer: ByteWriter, answer: Answer): void {
   writer.bytes(answer.outcome);
 }
 
-function readAnswer(reader: ByteReader): Answer {
+function readAnswer(reader: ByteReader): StoredAnswer {
   expectVersion(reader, answerVersion, "a kept answer");
   return {
     page: reader.varuint(),

@@ -6,7 +6,7 @@ import { type AppliedOutcome, asReplayed } from "../commands/outcome-codec.ts";
 import { resourceOf } from "../commands/command-table.ts";
 import type { StateLimits } from "../state/state-limits.ts";
 import type { StateStore } from "../state/state-store.ts";
-import { type Answer, nameOfAnswer } from "./answer-rows.ts";
+import { type StoredAnswer, nameOfAnswer } from "./answer-rows.ts";
 import { AnswerTimer } from "./answer-timer.ts";
 import { KeptAnswers, timePassedMsMax } from "./kept-answers.ts";
 import { RememberedKeys } from "./remembered-keys.ts";
@@ -149,7 +149,7 @@ export class Idempotency {
   }
 
   /** Replaces the answer with this hash by one from another shard, or by none. */
-  replace(name: Uint8Array, answer: Answer | null): void {
+  replace(name: Uint8Array, answer: StoredAnswer | null): void {
     this.#answers.replace(name, answer);
   }
 

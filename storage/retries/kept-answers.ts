@@ -13,10 +13,10 @@ import {
   expectVersion,
 } from "../codec/wire-codec.ts";
 import {
-  type Answer,
+  type StoredAnswer,
   type SharedAnswer,
-  type BatchPlace,
-  batchPlaceOf,
+  type BatchPosition,
+  batchPositionOf,
   bytesOfRow,
   bytesOfWrite,
   decodeAnswer,
@@ -33,18 +33,18 @@ import {
 /** State of an Idempotency-Key when a command with this key is applied. */
 export type KeyState =
   /** The key has no answer yet. Pass `place` to `record` to keep the answer. */
-  | { readonly type: "new"; readonly place: AnswerPlace }
+  | { readonly type: "new"; readonly place: AnswerSlot }
   | { readonly type: "answered"; readonly outcome: Uint8Array }
   | { readonly type: "mismatch" }
   /** The key is new, but its client has used up its share of the space. */
   | { readonly type: "refused"; readonly retryAfterMs: number };
 
 /** The places for the answer to a new key. Valid until the next answer is recorded. */
-export interface AnswerPlace {
+export interface AnswerSlot {
   /** A row of its own. Null if `find` has not needed to read that row. */
   readonly own: NamedRow | null;
   /** Null unless the key is that of a write in a batch. */
-  readonly inBatch: BatchPlace | null;
+  readonly inBatch: BatchPosition | null;
 }
 
 interface NamedRow {
@@ -173,7 +173,7 @@ export class KeptAnswers {
 
   /** Looks for the answer to a key. Only a log entry may call it. */
   find(resource: Uint8Array, { key, fingerprint, client }: IdempotencyKey): KeyState {
-    const inBatch = batchPlaceOf(key);
+    const inBatch = batchPositionOf(key);
     if (inBatch !== null) {
       const { answer } = this.#openBatch(inBatch.key);
       const write = writeIn(answer, inBatch, resource);
@@ -196,7 +196,7 @@ export class KeptAnswers {
 
   /** Returns whether an answer is kept for this key. Changes nothing. */
   has(resource: Uint8Array, { key }: IdempotencyKey): boolean {
-    const inBatch = batchPlaceOf(key);
+    const inBatch = batchPositionOf(key);
     return (
       (inBatch !== null &&
         writeIn(this.#batchOf(inBatch.key).answer, inBatch, resource) !== null) ||
@@ -205,7 +205,7 @@ export class KeptAnswers {
   }
 
   /** Keeps the outcome of a key for which `find` returned `new`. */
-  record({ own, inBatch }: AnswerPlace, idempotency: IdempotencyKey, write: KeptWrite): void {
+  record({ own, inBatch }: AnswerSlot, idempotency: IdempotencyKey, write: KeptWrite): void {
     if (inBatch !== null && this.#mayShare() && this.#addToBatch(inBatch, idempotency, write)) {
       return;
     }
@@ -224,7 +224,7 @@ export class KeptAnswers {
   }
 
   /** Replaces the answer with this hash by one from another shard, or by none. */
-  replace(name: Uint8Array, answer: Omit<Answer, "page"> | null): void {
+  replace(name: Uint8Array, answer: Omit<StoredAnswer, "page"> | null): void {
     this.#remove(name, null);
     if (answer !== null) {
       this.#addRow(this.#rowOf(name), answer, true);
@@ -261,7 +261,7 @@ export class KeptAnswers {
   remove(resource: Uint8Array, key: string): Uint8Array | null {
     const name = nameOfAnswer(resource, key);
     const hadRow = this.#remove(name, null);
-    const inBatch = batchPlaceOf(key);
+    const inBatch = batchPositionOf(key);
     if (inBatch !== null && writeIn(this.#batchOf(inBatch.key).answer, inBatch, resource)) {
       this.dropFromBatch(inBatch.key, (_write, at) => at === inBatch.at);
       return name;
@@ -322,7 +322,11 @@ export class KeptAnswers {
   }
 
   /** Gives an answer a row of its own. */
-  #addRow({ name, row }: NamedRow, answer: Omit<Answer, "page">, mayBeOfBatch: boolean): void {
+  #addRow(
+    { name, row }: NamedRow,
+    answer: Omit<StoredAnswer, "page">,
+    mayBeOfBatch: boolean,
+  ): void {
     const { client, resource, fingerprint, outcome } = answer;
     const listed = { page: this.#list(name), client, resource, fingerprint, outcome };
     this.#store.put(row, writeAnswer, listed);
@@ -333,7 +337,7 @@ export class KeptAnswers {
   }
 
   /** Returns false if the row of the batch is full, or belongs to another request. */
-  #addToBatch({ key, at }: BatchPlace, idempotency: IdempotencyKey, write: KeptWrite): boolean {
+  #addToBatch({ key, at }: BatchPosition, idempotency: IdempotencyKey, write: KeptWrite): boolean {
     const { client, fingerprint } = idempotency;
     const batch = this.#openBatch(key);
     const answer = batch.answer ?? { page: -1, client, fingerprint, key, writes: new Map() };
@@ -488,7 +492,7 @@ export class KeptAnswers {
 
 function writeIn(
   batch: SharedAnswer | null,
-  { at }: BatchPlace,
+  { at }: BatchPosition,
   resource: Uint8Array,
 ): KeptWrite | null {
   const write = batch?.writes.get(at);

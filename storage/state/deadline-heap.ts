@@ -1,5 +1,5 @@
 /** An item with a time. The heap maintains both fields. */
-export interface Timed {
+export interface HeapItem {
   /**
    * Monotonic time in milliseconds, by which the heap is sorted. While the item is in the heap,
    * change it only with `move`.
@@ -13,7 +13,7 @@ export interface Timed {
  * A binary heap with the earliest item first. Items know their index, so any item can be moved or
  * removed in logarithmic time.
  */
-export class DeadlineHeap<T extends Timed> {
+export class DeadlineHeap<T extends HeapItem> {
   readonly #items: T[] = [];
 
   get size(): number {

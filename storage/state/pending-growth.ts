@@ -1,5 +1,5 @@
 /** The effect of a write on the length of a row: it `replaces` the content, or `adds` to it. */
-export interface Growth {
+export interface RowGrowth {
   readonly row: string;
   readonly type: "replaces" | "adds";
   readonly bytes: number;
@@ -33,15 +33,15 @@ export class PendingGrowth {
       : Math.max(storedBytes, ...pending.replacements.keys()) + pending.addedBytes;
   }
 
-  add(growth: Growth): void {
+  add(growth: RowGrowth): void {
     this.#count(growth, 1);
   }
 
-  remove(growth: Growth): void {
+  remove(growth: RowGrowth): void {
     this.#count(growth, -1);
   }
 
-  #count({ row, type, bytes }: Growth, by: 1 | -1): void {
+  #count({ row, type, bytes }: RowGrowth, by: 1 | -1): void {
     const pending = this.#rows.get(row) ?? newRow();
     pending.writes += by;
     if (pending.writes === 0) {

@@ -8,10 +8,10 @@ import type {
 } from "../commands/commands.ts";
 import { asAbridged } from "../commands/outcome-codec.ts";
 import type {
-  Commit,
+  CommitDecision,
   DecideCommand,
-  Layout,
-  Trial,
+  TransactionLayout,
+  BranchResult,
   PartVerdict,
 } from "../commands/step-commands.ts";
 
@@ -22,13 +22,16 @@ type Results = readonly TransactionOperationResult[];
 const aboutValues: readonly string[] = ["not_a_number", "value_too_large", "large_value"];
 
 /** Returns the trial of a branch. */
-export function trialOf({ success, failure }: PartVerdict, succeeded: boolean): Trial {
+export function branchResultOf(
+  { success, failure }: PartVerdict,
+  succeeded: boolean,
+): BranchResult {
   return succeeded ? success : failure;
 }
 
 /** Returns whether all comparisons hold, or the reason why the transaction changes nothing. */
 export function branchOf(
-  layout: Layout,
+  layout: TransactionLayout,
   verdicts: readonly PartVerdict[],
   bytesMax: number,
 ): boolean | KeyRefusal {
@@ -39,7 +42,7 @@ export function branchOf(
     return { type: holds[first] === null ? "not_a_number" : "large_value" };
   }
   const succeeded = first < 0;
-  const trials = verdicts.map((verdict) => trialOf(verdict, succeeded));
+  const trials = verdicts.map((verdict) => branchResultOf(verdict, succeeded));
   const position = counter();
   const refusals = (succeeded ? layout.success : layout.failure).flatMap(({ part }) => {
     const refusal = trials[part]?.refusal;
@@ -55,7 +58,11 @@ export function branchOf(
 }
 
 /** Returns the result of a transaction from the results of the chosen branch in each part. */
-export function resultOf(layout: Layout, parts: readonly Results[], commit: Commit): CommandResult {
+export function resultOf(
+  layout: TransactionLayout,
+  parts: readonly Results[],
+  commit: CommitDecision,
+): CommandResult {
   const { succeeded, revision } = commit;
   const next = counter();
   const results = (succeeded ? layout.success : layout.failure).flatMap(({ part, answers }) => {
@@ -77,7 +84,7 @@ export function answerOf(
   if (result.type !== "decided") {
     return outcome;
   }
-  const parts = others.map(({ verdict }) => trialOf(verdict, result.succeeded).results);
+  const parts = others.map(({ verdict }) => branchResultOf(verdict, result.succeeded).results);
   const answer = { ...outcome, result: resultOf(layout, [result.results, ...parts], result) };
   return isAbridged || outcome.isAbridged ? asAbridged(answer) : answer;
 }

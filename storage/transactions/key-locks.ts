@@ -1,8 +1,8 @@
 import { assert } from "../../cluster/assert.ts";
-import type { Use } from "../commands/description.ts";
+import type { NameUse } from "../commands/description.ts";
 import { latin1Of } from "../disk/key-ranges.ts";
 
-/** A `Use` whose name has one character for each byte. Such names compare like their bytes. */
+/** A `NameUse` whose name has one character for each byte. Such names compare like their bytes. */
 export interface KeyLock {
   readonly name: string;
   /** Whether the lock is exclusive. Otherwise it is shared with others that change nothing. */
@@ -10,7 +10,7 @@ export interface KeyLock {
 }
 
 /** Returns one lock for each name of these uses. */
-export function locksFor(uses: readonly Use[]): readonly KeyLock[] {
+export function locksFor(uses: readonly NameUse[]): readonly KeyLock[] {
   const names = new Map<string, boolean>();
   for (const use of uses) {
     const name = latin1Of(use.name);
@@ -20,18 +20,18 @@ export function locksFor(uses: readonly Use[]): readonly KeyLock[] {
 }
 
 /** Something that has locked names. */
-export interface Locker {
+export interface KeyLockHolder {
   readonly locks: readonly KeyLock[];
 }
 
 /** An index from the locked names of a shard to their holders. */
-export class KeyLocks<Holder extends Locker> {
+export class KeyLocks<Holder extends KeyLockHolder> {
   readonly #writers = new Map<string, Holder>();
   readonly #readers = new Map<string, Set<Holder>>();
 
   add(holder: Holder): void {
     assert(
-      holder.locks.every((lock) => this.rivalOf(lock) === null),
+      holder.locks.every((lock) => this.conflictWith(lock) === null),
       "a name that one transaction may change is locked by no other",
     );
     for (const { name, changes } of holder.locks) {
@@ -60,7 +60,7 @@ export class KeyLocks<Holder extends Locker> {
   }
 
   /** Returns a holder whose lock excludes this one, or null. */
-  rivalOf({ name, changes }: KeyLock): Holder | null {
+  conflictWith({ name, changes }: KeyLock): Holder | null {
     const reader = changes ? this.#readers.get(name)?.values().next().value : undefined;
     return this.#writers.get(name) ?? reader ?? null;
   }

@@ -7,9 +7,9 @@ import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import { type KeyLock, KeyLocks } from "./key-locks.ts";
 import {
-  type Decision,
+  type StoredDecision,
   ledgerField,
-  type Overdue,
+  type PostponedExpiration,
   partField,
   type PreparedPart,
   readLedger,
@@ -22,15 +22,15 @@ export type LedgerRecord<T> = T & { readonly sinceMs: number };
  * The open transactions of a shard: the parts that it has prepared, and the decisions that it has
  * made as their home. All are in memory. Most end before `flush`, and so never become rows.
  */
-export class Ledger {
+export class TransactionLedger {
   readonly locks = new KeyLocks<LedgerRecord<PreparedPart>>();
   readonly #store: StateStore;
   readonly #limits: StateLimits;
   readonly #clock: () => number;
   readonly #parts = new Map<string, LedgerRecord<PreparedPart>>();
-  readonly #decisions = new Map<string, LedgerRecord<Decision>>();
+  readonly #decisions = new Map<string, LedgerRecord<StoredDecision>>();
   /** By the name that is locked. */
-  readonly #overdue = new Map<string, readonly Overdue[]>();
+  readonly #overdue = new Map<string, readonly PostponedExpiration[]>();
   /** The parts that have rows. Some of them may have ended. */
   readonly #stored = new Map<string, PreparedPart>();
   #horizon = Revision(0);
@@ -50,7 +50,7 @@ export class Ledger {
   }
 
   /** The decisions by id, the oldest first. */
-  get decisions(): ReadonlyMap<string, LedgerRecord<Decision>> {
+  get decisions(): ReadonlyMap<string, LedgerRecord<StoredDecision>> {
     return this.#decisions;
   }
 
@@ -72,10 +72,10 @@ export class Ledger {
    * Returns a prepared part that excludes a use of these names, or null. Nobody may lock a name
    * whose expiration waits, because shared locks could otherwise delay it for ever.
    */
-  rivalOf(locks: readonly KeyLock[], wouldLock: boolean): PreparedPart | null {
+  conflictWith(locks: readonly KeyLock[], wouldLock: boolean): PreparedPart | null {
     for (const lock of locks) {
       const isOverdue = wouldLock && this.#overdue.has(lock.name);
-      const rival = this.locks.rivalOf(isOverdue ? { ...lock, changes: true } : lock);
+      const rival = this.locks.conflictWith(isOverdue ? { ...lock, changes: true } : lock);
       if (rival !== null) {
         return rival;
       }
@@ -104,7 +104,7 @@ export class Ledger {
   }
 
   /** Unlocks the names of a part. Returns the expirations that need wait no longer. */
-  removePart(part: LedgerRecord<PreparedPart>): readonly Overdue[] {
+  removePart(part: LedgerRecord<PreparedPart>): readonly PostponedExpiration[] {
     assert(this.#parts.get(part.attempt.id) === part, "only a prepared part gives up its locks");
     this.#parts.delete(part.attempt.id);
     this.locks.remove(part);
@@ -112,7 +112,7 @@ export class Ledger {
     this.#isChanged = true;
     return part.locks.flatMap(({ name }) => {
       const due = this.#overdue.get(name);
-      if (due === undefined || this.locks.rivalOf({ name, changes: true }) !== null) {
+      if (due === undefined || this.locks.conflictWith({ name, changes: true }) !== null) {
         return [];
       }
       this.#overdue.delete(name);
@@ -121,9 +121,9 @@ export class Ledger {
   }
 
   /** Keeps an expiration if its name is locked. Returns false if it can be applied now. */
-  postpones({ kind, key, owner, deadlineRevision }: Overdue): boolean {
+  postpones({ kind, key, owner, deadlineRevision }: PostponedExpiration): boolean {
     const name = this.#parts.size === 0 || kind === "lock_waiter" ? null : latin1Of(key);
-    if (name === null || this.locks.rivalOf({ name, changes: true }) === null) {
+    if (name === null || this.locks.conflictWith({ name, changes: true }) === null) {
       return false;
     }
     const others = (this.#overdue.get(name) ?? []).filter((each) => each.kind !== kind);
@@ -132,7 +132,7 @@ export class Ledger {
     return true;
   }
 
-  addDecision(decision: Decision): void {
+  addDecision(decision: StoredDecision): void {
     this.#decisions.set(decision.id, { ...decision, sinceMs: this.#clock() });
     this.#isChanged = true;
   }

@@ -6,7 +6,12 @@ import type { TransactionCommand } from "../commands/commands.ts";
 import { shardIdField } from "../commands/reconfiguration-codec.ts";
 import { transactionFields } from "../commands/key-descriptions.ts";
 import { readFeatureLevel } from "../commands/record-codec.ts";
-import { type Attempt, attemptField, type Commit, commitField } from "../commands/step-commands.ts";
+import {
+  type TransactionAttempt,
+  attemptField,
+  type CommitDecision,
+  commitField,
+} from "../commands/step-commands.ts";
 import { deadlineFields, type ExpireCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
@@ -14,7 +19,7 @@ import type { KeyLock } from "./key-locks.ts";
 
 /** A part that a shard has prepared and not finished. */
 export interface PreparedPart {
-  readonly attempt: Attempt;
+  readonly attempt: TransactionAttempt;
   readonly patienceMs: number;
   /** The revision that preparing it has taken. */
   readonly revision: Revision;
@@ -26,15 +31,15 @@ export interface PreparedPart {
 }
 
 /** A decision to commit that some shards may not have carried out. */
-export interface Decision {
+export interface StoredDecision {
   readonly id: string;
-  readonly commit: Commit;
+  readonly commit: CommitDecision;
   /** The shards of the other parts. */
   readonly shards: readonly ShardId[];
 }
 
 /** An expiration that waits until its name is no longer locked. */
-export type Overdue = Omit<ExpireCommand, "type">;
+export type PostponedExpiration = Omit<ExpireCommand, "type">;
 
 /** The content of the table `transactionLedger`. */
 export interface LedgerRow {
@@ -42,8 +47,8 @@ export interface LedgerRow {
   readonly horizon: Revision;
   /** The keys of the table `preparedParts`. */
   readonly prepared: readonly string[];
-  readonly decisions: readonly Decision[];
-  readonly overdue: readonly Overdue[];
+  readonly decisions: readonly StoredDecision[];
+  readonly overdue: readonly PostponedExpiration[];
 }
 
 const { bool, bytes, list, revision, struct, text, uint, versioned } = field;
@@ -84,7 +89,7 @@ export const partField: field.Field<PreparedPart> = new field.Field<PreparedPart
 );
 
 /** The binary form of a decision. */
-export const decisionField: field.Field<Decision> = struct<Decision>({
+export const decisionField: field.Field<StoredDecision> = struct<StoredDecision>({
   id: text,
   commit: commitField,
   shards: list(shardIdField),
@@ -98,7 +103,7 @@ export const ledgerField: field.Field<LedgerRow> = versioned(
     horizon: revision,
     prepared: list(text),
     decisions: list(decisionField),
-    overdue: list(struct<Overdue>(deadlineFields)),
+    overdue: list(struct<PostponedExpiration>(deadlineFields)),
   }),
 );
 
@@ -113,7 +118,7 @@ export function partOf({ bytes: encoded }: PreparedPart): TransactionCommand {
 }
 
 /** Returns whether a part was prepared again after its shard had carried out the commit. */
-export function isLateCopy(part: PreparedPart, commit: Commit): boolean {
+export function isLateCopy(part: PreparedPart, commit: CommitDecision): boolean {
   return part.revision >= commit.revision;
 }
 

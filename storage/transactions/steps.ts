@@ -10,7 +10,7 @@ import type {
 } from "../commands/commands.ts";
 import type { LeaderView } from "../commands/description.ts";
 import type {
-  Commit,
+  CommitDecision,
   PartVerdict,
   DecideCommand,
   FinishCommand,
@@ -20,30 +20,30 @@ import type {
 import type { StateStore } from "../state/state-store.ts";
 import { branchOf, newestOf } from "./answers.ts";
 import { type KeyLock, locksFor } from "./key-locks.ts";
-import type { Ledger } from "./ledger.ts";
-import { bytesOfPart, isLateCopy, type Overdue, type PreparedPart } from "./rows.ts";
+import type { TransactionLedger } from "./ledger.ts";
+import { bytesOfPart, isLateCopy, type PostponedExpiration, type PreparedPart } from "./rows.ts";
 
 /** The verdict of a part, and the means to make it true. */
 export interface JudgedPart {
   readonly verdict: PartVerdict;
   /** Applies a branch without a refusal. No key may have changed since the verdict. */
-  commit(commit: Commit, home: ShardId): readonly TransactionOperationResult[];
+  commit(commit: CommitDecision, home: ShardId): readonly TransactionOperationResult[];
 }
 
 /** The parts of a shard's state machine that the steps of transactions use. */
 export interface TransactionStepsOptions {
   readonly store: StateStore;
-  readonly ledger: Ledger;
+  readonly ledger: TransactionLedger;
   readonly view: LeaderView;
   readonly transactions: {
     /** Finds out what a part would do, without changing anything. */
     judge(part: TransactionCommand, revision: Revision, level?: FeatureLevel): JudgedPart;
-    finish(prepared: PreparedPart, commit: Commit): void;
+    finish(prepared: PreparedPart, commit: CommitDecision): void;
   };
   readonly nextRevision: () => Revision;
   readonly transactionAnswerBytesMax: number;
   /** Applies an expiration that has waited for a key lock. */
-  readonly expire: (overdue: Overdue) => void;
+  readonly expire: (overdue: PostponedExpiration) => void;
   /** Called when a part has given up its locks. Must not throw. */
   readonly onUnlocked: (locks: readonly KeyLock[]) => void;
 }
@@ -134,20 +134,23 @@ export class TransactionSteps {
 }
 
 /** Returns whether a command belongs to an attempt that has its locks on this shard already. */
-export function isPrepared(ledger: Pick<Ledger, "parts">, command: Command): boolean {
+export function isPrepared(ledger: Pick<TransactionLedger, "parts">, command: Command): boolean {
   const hasPart = command.type === "txn_prepare" || command.type === "txn_decide";
   return hasPart && ledger.parts.has(command.attempt.id);
 }
 
 /** Returns the result of a command that a prepared part excludes, or null if it may run. */
 export function lockedOut(
-  ledger: Ledger,
+  ledger: TransactionLedger,
   command: Command,
   view: LeaderView,
 ): Result<"key_locked"> | null {
   if (ledger.parts.size === 0 || isPrepared(ledger, command)) {
     return null;
   }
-  const rival = ledger.rivalOf(locksFor(usesOf(command, view)), command.type === "txn_prepare");
+  const rival = ledger.conflictWith(
+    locksFor(usesOf(command, view)),
+    command.type === "txn_prepare",
+  );
   return rival && { type: "key_locked", home: rival.attempt.home };
 }

@@ -6,7 +6,7 @@ import type { GarbageSpan } from "../disk/garbage-map.ts";
 export type SizeOf = (range: KeyRange) => Promise<number>;
 
 /** The conditions under which a range is worth a compaction. */
-export interface Worth {
+export interface CompactionThresholds {
   /** Minimum part of the range that is garbage. It bounds the work for each deleted byte. */
   readonly share: number;
   /** Minimum number of bytes that the compaction frees. */
@@ -20,7 +20,7 @@ const gapBytesMax = 2 * 1024 * 1024;
 export async function rangesToCompact(
   spans: readonly GarbageSpan[],
   sizeOf: SizeOf,
-  { share, gainBytes }: Worth,
+  { share, gainBytes }: CompactionThresholds,
 ): Promise<readonly GarbageSpan[]> {
   const dense: GarbageSpan[] = [];
   /** Garbage after the last dense range. Null if that range has ended. */
@@ -57,7 +57,7 @@ export async function rangesToCompact(
 }
 
 /** A part of a range, with its size on the disk. */
-export interface Slice extends KeyRange {
+export interface CompactionSlice extends KeyRange {
   readonly bytes: number;
 }
 
@@ -69,9 +69,9 @@ export async function* slicesOf(
   range: KeyRange,
   sizeOf: SizeOf,
   bytesMax: number,
-): AsyncGenerator<Slice> {
+): AsyncGenerator<CompactionSlice> {
   const ends = [range.lt];
-  let slice: Slice = { gte: range.gte, lt: range.gte, bytes: 0 };
+  let slice: CompactionSlice = { gte: range.gte, lt: range.gte, bytes: 0 };
   for (let lt = ends.at(-1); lt !== undefined; lt = ends.at(-1)) {
     const gte = slice.lt;
     const bytes = await sizeOf({ gte, lt });

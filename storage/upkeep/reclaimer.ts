@@ -5,7 +5,7 @@ import { type DiskSpace, measureSpace } from "../directory/disk-space.ts";
 import type { KeyRange } from "../disk/database.ts";
 import { type GarbageSpan, spansMax } from "../disk/garbage-map.ts";
 import type { LevelDatabase } from "../disk/level-database.ts";
-import { rangesToCompact, slicesOf, type Worth } from "./compaction-plan.ts";
+import { rangesToCompact, slicesOf, type CompactionThresholds } from "./compaction-plan.ts";
 
 /** Controls one run of a reclaimer. */
 export interface ReclaimRun {
@@ -144,7 +144,7 @@ export class Reclaimer {
   readonly #sizeOf = (range: KeyRange): Promise<number> => this.#database.sizeOf(range);
 
   /** Each compaction also rewrites tables at the ends of its range, more in a deeper database. */
-  async #worth(isScarce: boolean): Promise<Worth> {
+  async #worth(isScarce: boolean): Promise<CompactionThresholds> {
     const gainBytes = Math.min(4 * MiB, Math.max(MiB / 16, (await this.sizeBytes()) / 4096));
     return { share: isScarce ? garbageShare.scarce : garbageShare.ok, gainBytes };
   }

@@ -41,7 +41,7 @@ export async function* scrubTables(
     if (!numbers.has(table.number)) {
       continue;
     }
-    const why = await checker.whatIsWrong(table);
+    const why = await checker.findDamage(table);
     if (why !== null) {
       // A missing file is no damage if a compaction has replaced it.
       live = database.tables.list();

@@ -2,7 +2,7 @@ import { Buffer } from "node:buffer";
 import type { Permission } from "../../../storage/access/access.ts";
 import { fencesOf, needsOf } from "../../../storage/commands/command-table.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
-import type { Need } from "../../../storage/commands/description.ts";
+import type { RequiredPermission } from "../../../storage/commands/description.ts";
 import type { Query } from "../../../storage/commands/queries.ts";
 import { endOfPrefix, startsWith } from "../../../storage/disk/key-ranges.ts";
 import { ServiceError } from "../api/errors.ts";
@@ -10,7 +10,7 @@ import type { Principal } from "../api/principal.ts";
 import type { WatchFilter } from "../api/service.ts";
 
 /** A permission that a client lacks. */
-export type Denial = Need;
+export type Denial = RequiredPermission;
 
 /** Returns a permission that a client lacks for this operation, or null if it has all of them. */
 export function authorize(principal: Principal, operation: Command | Query): Denial | null {

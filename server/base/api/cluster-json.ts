@@ -6,7 +6,7 @@ import type {
   ShardBody,
   StandbyBody,
 } from "../../../cluster/health/cluster-body.ts";
-import { isRestoring, type StandbyPlace } from "../../../storage/commands/restore-commands.ts";
+import { isRestoring, type StandbyProgress } from "../../../storage/commands/restore-commands.ts";
 import { placeOf, type Restores } from "./restores.ts";
 import { loadBoundsMs, type NodeLoad } from "./node-load.ts";
 import type { ClusterView, NodeView, ShardView } from "./service.ts";
@@ -45,7 +45,7 @@ export function jsonCluster(
 }
 
 /** Returns the place of a standby as the answers of HTTP have it. */
-export function jsonStandby(standby: StandbyPlace): StandbyBody {
+export function jsonStandby(standby: StandbyProgress): StandbyBody {
   const { target, chain, applied, applying, pointMs, seenMs } = standby;
   const ageOf = (atMs: number): number => Math.max(0, Date.now() - atMs);
   const ages = { lag_ms: ageOf(pointMs), follower_silent_ms: ageOf(seenMs) };

@@ -4,7 +4,7 @@ import {
   type ContentsItem,
   hasRecords,
   type RestoreMark,
-  type StandbyPlace,
+  type StandbyProgress,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "./errors.ts";
 import { type Closure, closedText } from "../../../storage/commands/closure.ts";
@@ -50,13 +50,13 @@ export interface StandbyRequest extends Pick<RestoreRequest, "run" | "outline" |
   /** The run that `run` replaces. Release 0.3.0 names none, and makes all its steps in one run. */
   readonly previousRun: string | null;
   /** Null keeps the place. */
-  readonly place: Omit<StandbyPlace, "pointMs" | "seenMs"> | null;
+  readonly place: Omit<StandbyProgress, "pointMs" | "seenMs"> | null;
   /** Whether a request without a place reports that the source lacks changes of the standby. */
   readonly hasDiverged?: boolean;
 }
 
 /** A standby, with all changes that were made before it was read. */
-export interface StandbyState extends StandbyPlace {
+export interface StandbyState extends StandbyProgress {
   readonly run: string;
   /** False if a promotion has begun to open the shards. */
   readonly needsRecords: boolean;
@@ -190,7 +190,7 @@ export interface Restores<Context> {
 }
 
 /** Returns the place of a standby, or null. One that is half abandoned has no whole state. */
-export function placeOf(mark: RestoreMark | null): StandbyPlace | null {
+export function placeOf(mark: RestoreMark | null): StandbyProgress | null {
   if (mark?.phase === "discarding" && mark.standby !== undefined) {
     return { ...mark.standby, applied: 0 };
   }

@@ -2,7 +2,7 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
-import type { Decision } from "../../../storage/transactions/rows.ts";
+import type { StoredDecision } from "../../../storage/transactions/rows.ts";
 import type { ServiceError } from "../../base/api/errors.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import { errorOf, type CutFailure } from "./failures.ts";
@@ -42,7 +42,7 @@ export interface Cut {
   /** The node that has the state of each shard. */
   readonly holders: ReadonlyMap<ShardId, NodeId>;
   /** The decisions in the states of those shards that are the home of a prepared part. */
-  readonly decisions: readonly Decision[];
+  readonly decisions: readonly StoredDecision[];
 }
 
 /**
@@ -131,7 +131,7 @@ async function tryCut(
   const nodes = [...new Set(holders.values())];
   const cuts: ShardCut[] = [];
   const homes = new Set<ShardId>();
-  const decisions: Decision[] = [];
+  const decisions: StoredDecision[] = [];
   const hold = async (node: NodeId): Promise<CutFailure | null> => {
     const led = shards.filter((shard) => holders.get(shard) === node);
     const request = { type: "hold", id, shards: led, holdMs, namespaces } as const;

@@ -13,11 +13,11 @@ import {
   type ShardRecords,
 } from "../../../storage/backup/shards/shard-records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import type { Commit } from "../../../storage/commands/step-commands.ts";
+import type { CommitDecision } from "../../../storage/commands/step-commands.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
-import type { Decision } from "../../../storage/transactions/rows.ts";
+import type { StoredDecision } from "../../../storage/transactions/rows.ts";
 import {
   type HolderRefusal,
   refused,
@@ -29,11 +29,11 @@ import {
 export class HeldShard {
   readonly shard: ShardId;
   /** The decisions in the frozen state, and the home shards of its prepared parts. */
-  decisions: readonly Decision[] = [];
+  decisions: readonly StoredDecision[] = [];
   homes: readonly ShardId[] = [];
   lastMove = 0;
   /** The commits that the frozen states of these home shards have, by the id of the attempt. */
-  readonly #commits = new Map<string, Commit>();
+  readonly #commits = new Map<string, CommitDecision>();
   readonly #multiRaft: MultiRaft;
   readonly #replica: Replica;
   readonly #term: Term;
@@ -131,7 +131,7 @@ export class HeldShard {
    * number is that of the last call or the one after it. The first call must have the decisions of
    * other shards that concern this one.
    */
-  pull(number: number, decisions: readonly Decision[]): Promise<RecordBlock | null> | null {
+  pull(number: number, decisions: readonly StoredDecision[]): Promise<RecordBlock | null> | null {
     decisions.forEach(({ id, commit }) => this.#commits.set(id, commit));
     const records = this.#frozen?.records;
     if (records !== undefined && number === this.#number + 1) {
@@ -195,7 +195,7 @@ function isClosed({ machine }: Replica): boolean {
 
 function recordsOf(
   { shard, machine }: Replica,
-  commits: ReadonlyMap<string, Commit>,
+  commits: ReadonlyMap<string, CommitDecision>,
   namespaces: readonly IncludedNamespace[],
 ): ShardRecords {
   if (machine instanceof MetaStateMachine) {

@@ -9,7 +9,7 @@ import { type ShardCut, shardCutField } from "../../../storage/backup/records/be
 import { uploadFields } from "../../../storage/backup/records/records.ts";
 import type { RecordBlock } from "../../../storage/backup/shards/shard-records.ts";
 import * as field from "../../../storage/codec/fields.ts";
-import { type Decision, decisionField } from "../../../storage/transactions/rows.ts";
+import { type StoredDecision, decisionField } from "../../../storage/transactions/rows.ts";
 
 /** A namespace that belongs in a backup. */
 export interface IncludedNamespace extends NamedSettings {
@@ -49,7 +49,7 @@ export type BackupRequest = { readonly id: string } & (
       readonly type: "pull";
       readonly shard: ShardId;
       readonly block: number;
-      readonly decisions: readonly Decision[];
+      readonly decisions: readonly StoredDecision[];
     }
   /** Send a chunk of a large value from the frozen state of this shard. */
   | { readonly type: "chunk"; readonly shard: ShardId; readonly chunkKey: Uint8Array }
@@ -95,7 +95,7 @@ export type BackupAnswer =
       /** The last arc move of each shard, in the order of the request. */
       readonly lastMoves: readonly number[];
     }
-  | { readonly type: "decided"; readonly decisions: readonly Decision[] }
+  | { readonly type: "decided"; readonly decisions: readonly StoredDecision[] }
   /** Null: the shard has no more records. If it has chunks, its state stays until `close`. */
   | { readonly type: "pulled"; readonly block: RecordBlock | null; readonly hasChunks: boolean }
   /** Null: the shard does not have the chunk. */

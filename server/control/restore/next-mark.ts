@@ -7,7 +7,7 @@ import {
   isRestoring,
   isWhole,
   type RestoreMark,
-  type StandbyPlace,
+  type StandbyProgress,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
@@ -51,7 +51,7 @@ export function standbyMark(
     place && (before === null || isWhole(place)) ? summaryOf(request, atMs, level) : null;
   const pointMs = summary?.takenAtMs ?? before?.pointMs ?? 0;
   const kept = {
-    ...(before as StandbyPlace),
+    ...(before as StandbyProgress),
     ...(request.hasDiverged && { hasDiverged: true as const }),
   };
   const standby = { ...(place ?? kept), pointMs, seenMs: Math.floor(atMs) };

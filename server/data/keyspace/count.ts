@@ -1,6 +1,6 @@
 import { assert } from "../../../cluster/assert.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import type { Counted } from "../../../storage/commands/queries.ts";
+import type { RangeCount } from "../../../storage/commands/queries.ts";
 import { snapshotExpired } from "../../routing/failures.ts";
 import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
@@ -8,7 +8,7 @@ import { type Listing, rangeOf } from "./listing.ts";
 import type { ScanRange } from "./merged-scan.ts";
 
 /** One page of a count. `listing` is null if the shards have counted by themselves. */
-export interface CountPage extends Counted {
+export interface CountPage extends RangeCount {
   readonly listing: Listing | null;
 }
 
@@ -24,7 +24,7 @@ export async function countKeys(
 ): Promise<CountPage> {
   const range = { ...request, ...rangeOf(request.prefix, request.start, request.end) };
   const isEmpty = range.end !== null && Buffer.compare(range.start, range.end) >= 0;
-  let counted: Counted | null = isEmpty ? { count: 0, next: null } : null;
+  let counted: RangeCount | null = isEmpty ? { count: 0, next: null } : null;
   while (counted === null) {
     counted = await countOnRing(gatekeeper, range, call);
   }
@@ -36,13 +36,13 @@ async function countOnRing(
   gatekeeper: Gatekeeper,
   range: ScanRange,
   call: Call,
-): Promise<Counted | null> {
+): Promise<RangeCount | null> {
   const { lastMove } = gatekeeper.map;
   if (lastMove !== (range.moment?.lastMove ?? lastMove)) {
     throw snapshotExpired("keys have moved to another shard");
   }
   const shards = gatekeeper.map.shardsOf(range.prefix);
-  const answers = new Map<ShardId, Counted>();
+  const answers = new Map<ShardId, RangeCount>();
   const page: { next: Uint8Array | null } = { next: null };
   const isBeyond = (end: Uint8Array | null): boolean =>
     page.next !== null && (end === null || Buffer.compare(page.next, end) < 0);

@@ -1,8 +1,8 @@
-import type { RequestCourse } from "../../../storage/namespace/messages.ts";
+import type { RequestTrace } from "../../../storage/namespace/messages.ts";
 import type {
   KeyAnswer,
   KeyRequest,
-  Position,
+  HistoryPosition,
   RangeRequest,
 } from "../../../storage/namespace/requests.ts";
 import { after } from "../../../storage/namespace/rows.ts";
@@ -17,11 +17,11 @@ import { rangeOfKey } from "./rights.ts";
  */
 export class Answers {
   readonly #reading: AnswerReading;
-  readonly #verdict: RequestCourse;
+  readonly #verdict: RequestTrace;
   #steps = 0;
   #changes = 0;
 
-  constructor(reading: AnswerReading, verdict: RequestCourse) {
+  constructor(reading: AnswerReading, verdict: RequestTrace) {
     this.#reading = reading;
     this.#verdict = verdict;
   }
@@ -62,7 +62,7 @@ export class Answers {
   }
 
   #read(request: RangeRequest): RangeRead {
-    const present: Position = { revision: this.#verdict.revision + 1, sub: this.#changes };
+    const present: HistoryPosition = { revision: this.#verdict.revision + 1, sub: this.#changes };
     const at = request.revision > 0 ? after(request.revision) : present;
     return new RangeRead(this.#reading, request, { at, revisionMin: this.#revision });
   }

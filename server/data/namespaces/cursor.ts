@@ -1,4 +1,4 @@
-import type { Position } from "../../../storage/namespace/requests.ts";
+import type { HistoryPosition } from "../../../storage/namespace/requests.ts";
 import { type Bounded, RangeIndex } from "./range-index.ts";
 import {
   type EventSource,
@@ -111,7 +111,7 @@ export class Cursor {
     const spans = new Map<FeedReader, RevisionPart>();
     const first = this.next;
     const next = this.next + 1;
-    for (let from: Position = { revision: first, sub: 0 }; ; await source.shard.pause()) {
+    for (let from: HistoryPosition = { revision: first, sub: 0 }; ; await source.shard.pause()) {
       const page = await readPage(source, wanted, from);
       const { revision, oldest, next: to } = page;
       if (oldest > first) {

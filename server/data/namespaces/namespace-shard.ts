@@ -16,7 +16,7 @@ import type {
   NamespaceCommand,
   NamespaceOutcome,
   NamespaceQuery,
-  Question,
+  QueryRequest,
 } from "../../../storage/namespace/messages.ts";
 import { AppliedNamespaceOutcome } from "../../../storage/namespace/namespace-machine.ts";
 import { Refused } from "../../../storage/namespace/requests.ts";
@@ -42,7 +42,7 @@ export interface NamespaceShardOptions {
 }
 
 /** The state from which a replica may answer. By default, any state. */
-export type RequiredState = Partial<Omit<Question, "query">>;
+export type RequiredState = Partial<Omit<QueryRequest, "query">>;
 
 /** The first and the longest pause before a request that has found no room is repeated. */
 const pausesMs = { first: 10, max: 320 };

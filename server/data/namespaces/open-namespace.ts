@@ -6,7 +6,7 @@ import type {
   AnswerTo,
   NamespaceCommand,
   NamespaceOutcome,
-  RequestCourse,
+  RequestTrace,
 } from "../../../storage/namespace/messages.ts";
 import {
   type KeyAnswer,
@@ -153,7 +153,7 @@ export class OpenNamespace implements Namespace {
    * Waits for the rows of a long deletion, so that the client's next request need not. The deletion
    * is certain, so this leaves a third of the time for the answer, and never rejects.
    */
-  async #awaitRows({ revision }: RequestCourse, context: RequestContext): Promise<void> {
+  async #awaitRows({ revision }: RequestTrace, context: RequestContext): Promise<void> {
     const deadlineMs = (this.#options.clock() + 2 * context.deadlineMs) / 3;
     const request = { type: "txn", compares: [], success: [], failure: [] } as const;
     await this.#shard

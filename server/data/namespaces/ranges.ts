@@ -7,7 +7,7 @@ import {
   type KeyAnswer,
   type NamespaceRange,
   type KeyValue,
-  type Position,
+  type HistoryPosition,
   type RangeRequest,
   Refused,
 } from "../../../storage/namespace/requests.ts";
@@ -20,7 +20,7 @@ type Page = AnswerTo<"page">;
 
 /** The state that a range reads. Without `at`, the revision in the request decides. */
 export interface Moment extends RequiredState {
-  readonly at: Position | null;
+  readonly at: HistoryPosition | null;
 }
 
 /** The keys of a page that pass the filters, and the place at which the page begins. */

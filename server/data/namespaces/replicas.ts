@@ -8,7 +8,7 @@ import {
 } from "../../../storage/namespace/message-codec.ts";
 import {
   type NamespaceAnswer,
-  type Question,
+  type QueryRequest,
   rejection,
 } from "../../../storage/namespace/messages.ts";
 import type { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
@@ -79,7 +79,7 @@ export class NamespaceReplicas implements NamespaceAnswerer {
   /** Resolves to null if another replica must answer. Rejects like `LocalReads.confirm`. */
   async ask(
     shard: ShardId,
-    question: Question,
+    question: QueryRequest,
     deadlineMs: number,
   ): Promise<NamespaceAnswer | null> {
     const { query, isConfirmed, revisionMin, waitMs } = question;
@@ -106,7 +106,7 @@ export class NamespaceReplicas implements NamespaceAnswerer {
   }
 
   /** Answers a serializable read from a replica that has halted. Returns null in any other case. */
-  #askHalted(shard: ShardId, question: Question): NamespaceAnswer | null {
+  #askHalted(shard: ShardId, question: QueryRequest): NamespaceAnswer | null {
     const { localReads, machine } = this.#options;
     const { query, isConfirmed, revisionMin } = question;
     const isRead = !isConfirmed && (query.type === "page" || query.type === "verdict");
@@ -148,7 +148,7 @@ export class NamespaceReplicas implements NamespaceAnswerer {
   async #askLeader(
     shard: ShardId,
     machine: NamespaceMachine,
-    question: Question,
+    question: QueryRequest,
     deadlineMs: number,
   ): Promise<NamespaceAnswer | null> {
     const { query } = question;
@@ -199,13 +199,16 @@ export class NamespaceReplicas implements NamespaceAnswerer {
 }
 
 /** A closed namespace cannot confirm its keys and leases, because its successor may change them. */
-function answerOf(machine: NamespaceMachine, { query, isConfirmed }: Question): NamespaceAnswer {
+function answerOf(
+  machine: NamespaceMachine,
+  { query, isConfirmed }: QueryRequest,
+): NamespaceAnswer {
   return isConfirmed && machine.isClosed && !isOfOperators(query)
     ? rejection("writes_closed")
     : machine.query(query);
 }
 
-function isOfOperators(query: Question["query"]): boolean {
+function isOfOperators(query: QueryRequest["query"]): boolean {
   return query.type === "leases"
     ? query.isOfLoad === true
     : query.type === "status" || query.type === "gate" || query.type === "loaded";

@@ -1,11 +1,11 @@
 import { latin1Of } from "../../../storage/disk/key-ranges.ts";
 import { firstFrom } from "../../../storage/namespace/key-tree.ts";
-import type { AnswerTo, Skip } from "../../../storage/namespace/messages.ts";
+import type { AnswerTo, SkippedRevisions } from "../../../storage/namespace/messages.ts";
 import {
   bytesOfVersion,
   type NamespaceRange,
   type NamespaceEvent,
-  type Position,
+  type HistoryPosition,
 } from "../../../storage/namespace/requests.ts";
 import { isBefore } from "../../../storage/namespace/rows.ts";
 import { ServiceError } from "../../base/api/errors.ts";
@@ -27,9 +27,9 @@ export interface EventSource {
 
 /** A part of one revision. */
 export interface RevisionPart {
-  readonly from: Position;
+  readonly from: HistoryPosition;
   /** The position after its last change. */
-  readonly to: Position;
+  readonly to: HistoryPosition;
 }
 
 type Page = AnswerTo<"events">;
@@ -53,7 +53,7 @@ export class Revisions {
   /** The first revision that follows. */
   readonly next: number;
   /** The skips that the read has passed. */
-  readonly skips: readonly Skip[];
+  readonly skips: readonly SkippedRevisions[];
   readonly bytes: number;
   readonly sortedKeys: readonly string[];
   readonly #events: readonly NamespaceEvent[];
@@ -64,7 +64,7 @@ export class Revisions {
     last: Page,
     events: readonly NamespaceEvent[],
     next: number,
-    skips: readonly Skip[] = [],
+    skips: readonly SkippedRevisions[] = [],
   ) {
     const whole = events.filter(({ current }) => current.modRevision < next);
     const sorted = whole
@@ -103,7 +103,7 @@ export function bytesOfEvents(events: readonly NamespaceEvent[]): number {
 export function readPage(
   { shard, clock }: EventSource,
   { start, end, wantPrevious }: WantedEvents,
-  from: Position,
+  from: HistoryPosition,
   waitMs = 0,
 ): Promise<Page> {
   const query = { type: "events", start, end, from, wantPrevious } as const;
@@ -122,7 +122,7 @@ export async function readRevisions(
   waitMs: number,
 ): Promise<Revisions | null> {
   const events: NamespaceEvent[] = [];
-  const skips: Skip[] = [];
+  const skips: SkippedRevisions[] = [];
   let from = { revision: first, sub: 0 };
   let gathered: Page | null = null;
   let bytes = 0;

@@ -2,7 +2,12 @@ import { assert } from "../../../cluster/assert.ts";
 import type { CommandOutcome } from "../../../storage/commands/commands.ts";
 import type { Query, QueryResultOf } from "../../../storage/commands/queries.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
-import { branchOf, newestOf, resultOf, trialOf } from "../../../storage/transactions/answers.ts";
+import {
+  branchOf,
+  newestOf,
+  resultOf,
+  branchResultOf,
+} from "../../../storage/transactions/answers.ts";
 import type { RequestContext, Served } from "../../base/api/service.ts";
 import type { Router } from "../../routing/router.ts";
 import type { Part, TransactionPlan } from "./plan.ts";
@@ -73,7 +78,7 @@ export function answerFrom(
     typeof succeeded === "boolean"
       ? resultOf(
           layout,
-          verdicts.map((verdict) => trialOf(verdict, succeeded).results),
+          verdicts.map((verdict) => branchResultOf(verdict, succeeded).results),
           { succeeded, revision },
         )
       : succeeded;

@@ -1,7 +1,10 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { Command, CommandResult } from "../../../storage/commands/commands.ts";
-import type { Attempt, Commit } from "../../../storage/commands/step-commands.ts";
-import type { LedgerRecord, Ledger } from "../../../storage/transactions/ledger.ts";
+import type {
+  TransactionAttempt,
+  CommitDecision,
+} from "../../../storage/commands/step-commands.ts";
+import type { LedgerRecord, TransactionLedger } from "../../../storage/transactions/ledger.ts";
 import type { PreparedPart } from "../../../storage/transactions/rows.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext } from "../../base/api/service.ts";
@@ -14,7 +17,7 @@ export interface FinisherOptions {
   /** `nodeId/incarnation/instanceId` of this process. */
   readonly origin: string;
   /** Returns the shards that this node leads, with their open transactions. */
-  readonly ledgers: () => Iterable<readonly [ShardId, Ledger]>;
+  readonly ledgers: () => Iterable<readonly [ShardId, TransactionLedger]>;
   readonly isReachable: (peer: NodeId) => boolean;
   /**
    * Returns whether a shard that existed at a revision is gone for ever. It was deleted without
@@ -53,9 +56,9 @@ export class Finisher {
 
   /** Tells these shards the decision. Resolves to whether all have carried it out. */
   async finish(
-    { id, home }: Pick<Attempt, "id" | "home">,
+    { id, home }: Pick<TransactionAttempt, "id" | "home">,
     shards: readonly ShardId[],
-    commit: Commit | null,
+    commit: CommitDecision | null,
     trace = "",
   ): Promise<boolean> {
     const command = { type: "txn_finish", id, commit } as const;
@@ -79,7 +82,7 @@ export class Finisher {
    * @param isOpen returns false if the shards have finished meanwhile. The result is then null.
    */
   async inquire(
-    attempt: Attempt,
+    attempt: TransactionAttempt,
     shards: readonly ShardId[],
     trace = "",
     isOpen = (): boolean => true,

@@ -6,7 +6,7 @@ import {
   type TransactionCommand,
   type TransactionOperation,
 } from "../../../storage/commands/commands.ts";
-import type { Layout, Place } from "../../../storage/commands/step-commands.ts";
+import type { TransactionLayout, OperationOwner } from "../../../storage/commands/step-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { judgement } from "../keyspace/operations.ts";
 import { requireOneShard, type ShardMap } from "../keyspace/shard-rules.ts";
@@ -25,7 +25,7 @@ export interface TransactionPlan {
   /** The part on the shard of the first key. It is the same for every retry of a request. */
   readonly home: Part;
   readonly others: readonly Part[];
-  readonly layout: Layout;
+  readonly layout: TransactionLayout;
   readonly resource: Uint8Array;
   /** Whether the transaction changes keys even if a comparison is false. */
   readonly writesOnFailure: boolean;
@@ -52,7 +52,7 @@ export function planOf(spread: Spread, map: ShardMap): TransactionPlan {
     drafts.set(shard, draft);
     return draft;
   };
-  const place = (branch: "success" | "failure"): readonly Place[] =>
+  const place = (branch: "success" | "failure"): readonly OperationOwner[] =>
     whole[branch].flatMap((operation) =>
       piecesOf(operation, map).map(({ name, piece, answers }) => {
         const draft = draftOf(name);

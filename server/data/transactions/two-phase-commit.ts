@@ -2,11 +2,11 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { CommandOutcome, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { withoutRecord } from "../../../storage/commands/outcome-codec.ts";
 import type {
-  Attempt,
-  Commit,
+  TransactionAttempt,
+  CommitDecision,
   DecideCommand,
-  Place,
-  Trial,
+  OperationOwner,
+  BranchResult,
   PartVerdict,
 } from "../../../storage/commands/step-commands.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
@@ -53,7 +53,7 @@ export class TwoPhaseCommit {
   finished: Promise<unknown> = Promise.resolve();
   readonly #parts: CommitParts;
   readonly #plan: TransactionPlan;
-  readonly #attempt: Attempt;
+  readonly #attempt: TransactionAttempt;
   readonly #context: RequestContext;
   /** The shards that may have locked keys for this attempt. */
   readonly #locked = new Set<ShardId>();
@@ -61,7 +61,7 @@ export class TwoPhaseCommit {
   constructor(
     parts: CommitParts,
     plan: TransactionPlan,
-    attempt: Attempt,
+    attempt: TransactionAttempt,
     context: RequestContext,
   ) {
     this.#parts = parts;
@@ -116,7 +116,7 @@ export class TwoPhaseCommit {
     idempotency: IdempotencyKey,
   ): Promise<Served<CommandOutcome> | Conflict> {
     const { layout, resource } = this.#plan;
-    const shifted = (place: Place): Place => ({ ...place, part: place.part + 1 });
+    const shifted = (place: OperationOwner): OperationOwner => ({ ...place, part: place.part + 1 });
     const command: DecideCommand = {
       type: "txn_decide",
       attempt: this.#attempt,
@@ -211,7 +211,7 @@ export class TwoPhaseCommit {
       : { ...served, value: answerOf(command, served.value) };
   }
 
-  #finish(commit: Commit | null): void {
+  #finish(commit: CommitDecision | null): void {
     const { trace } = this.#context;
     this.finished = this.#parts.finisher.finish(this.#attempt, [...this.#locked], commit, trace);
   }
@@ -252,7 +252,7 @@ function shortened(command: DecideCommand, isKept: boolean): DecideCommand {
   if (isKept && bytes <= stateLimits.answerBytesMax) {
     return command;
   }
-  const short = (trial: Trial): Trial => ({
+  const short = (trial: BranchResult): BranchResult => ({
     ...trial,
     results: isKept ? trial.results.map(withoutRecord) : [],
   });

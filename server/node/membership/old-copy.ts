@@ -2,7 +2,7 @@ import { featureLevels } from "../../../cluster/feature-level.ts";
 import type { Watermark, Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
-import type { CopyDecision, Starts } from "../../../storage/directory/watermarks.ts";
+import type { CopyDecision, StartHistory } from "../../../storage/directory/watermarks.ts";
 import { crc32c } from "../../../storage/disk/checksum.ts";
 import type { Issuer } from "../../data/watch/positions.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
@@ -57,7 +57,7 @@ export class OldCopy {
   readonly #core: NodeCore & PeerWiring;
   readonly #peers: PeerWatermarks;
   readonly #hash: number;
-  #starts: Starts;
+  #starts: StartHistory;
   #isStartSaved = false;
   #saving: Promise<void> = Promise.resolve();
   /** Whether `--accept-old-copy` still counts. It does until the node takes part. */
@@ -99,7 +99,7 @@ export class OldCopy {
   }
 
   /** The stamps for which this node stands still. */
-  get promised(): NonNullable<Starts["promised"]> | null {
+  get promised(): NonNullable<StartHistory["promised"]> | null {
     const { promised = null } = this.#starts;
     return promised !== null && promised.last > this.stamp ? promised : null;
   }
@@ -346,7 +346,7 @@ export class OldCopy {
   }
 
   /** Writes the starts with these changes. They take effect when they are durable. */
-  #save(changes: Partial<Starts>): Promise<void> {
+  #save(changes: Partial<StartHistory>): Promise<void> {
     this.#saving = this.#saving.then(async () => {
       await this.#node.home.watermarks.saveStarts({ ...this.#starts, ...changes });
       this.#starts = { ...this.#starts, ...changes };

@@ -44,7 +44,7 @@ export interface PromotionFacts extends Omit<
   PromotionRecord,
   "state" | "revision" | "seen" | "others"
 > {
-  /** The place of the standby; see `StandbyPlace`. The revision 0 is unknown. */
+  /** The place of the standby; see `StandbyProgress`. The revision 0 is unknown. */
   readonly chain: string;
   readonly applied: number;
   readonly revision: number;

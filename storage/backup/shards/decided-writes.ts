@@ -1,7 +1,7 @@
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation } from "../../commands/commands.ts";
-import type { Commit } from "../../commands/step-commands.ts";
+import type { CommitDecision } from "../../commands/step-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { planDecided } from "../../machine/keys/branch-plan.ts";
 import { type BranchOperation, withHolders } from "../../machine/locks/claims.ts";
@@ -12,7 +12,7 @@ import { stateTable } from "../../state/state-tables.ts";
 import { isLateCopy, partOf } from "../../transactions/rows.ts";
 
 /** Returns the commit that the home shard had for an attempt at the moment of a backup, or null. */
-export type CommitOf = (id: string) => Commit | null;
+export type CommitOf = (id: string) => CommitDecision | null;
 
 /** The writes of one transaction to one key. Its key lock has kept all others away. */
 export interface DecidedKey {

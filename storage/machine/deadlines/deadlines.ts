@@ -8,7 +8,7 @@ import type { Checkpoint } from "../../commands/time-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { ExpiryClock, type StoredTime } from "./expiry-clock.ts";
 import type { StateStore } from "../../state/state-store.ts";
-import { DeadlineHeap, type Timed } from "../../state/deadline-heap.ts";
+import { DeadlineHeap, type HeapItem } from "../../state/deadline-heap.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 
 /**
@@ -47,7 +47,7 @@ export interface DeadlineOptions {
  * A shard can have millions of keys that expire, so this object is small: keys are strings, and
  * times are whole milliseconds.
  */
-interface Deadline extends Timed {
+interface Deadline extends HeapItem {
   readonly kind: DeadlineKind;
   /** The key of the id, with one character per byte. */
   readonly name: string;

@@ -6,10 +6,10 @@ import { assert } from "../../../cluster/assert.ts";
 import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation, TransactionOperationResult } from "../../commands/commands.ts";
-import type { Trial } from "../../commands/step-commands.ts";
+import type { BranchResult } from "../../commands/step-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { type BranchOperation, isSpared, withHolders } from "../locks/claims.ts";
-import { changeOf, type Joining, spared, updateAnswer, updateOf } from "./key-commands.ts";
+import { changeOf, type JoinableGroups, spared, updateAnswer, updateOf } from "./key-commands.ts";
 import { type FoundKey, type KeyChange, recordAfter, type StoredRecord } from "./key-table.ts";
 import type { ClaimState } from "../locks/lock-row.ts";
 import { updated } from "./value-changes.ts";
@@ -26,13 +26,13 @@ export interface PlannedWrite<Found> {
 }
 
 /** The refusal of a branch, or its results and its writes. New revisions in its records are 0. */
-export interface BranchPlan<Found> extends Trial {
+export interface BranchPlan<Found> extends BranchResult {
   readonly branch: readonly BranchOperation[];
   readonly writes: readonly PlannedWrite<Found>[];
 }
 
 /** The tables that planned writes change. */
-interface Written<Found> extends Joining {
+interface Written<Found> extends JoinableGroups {
   readonly keys: {
     put(found: Found, change: KeyChange): StoredRecord;
     delete(found: Found, kind: "delete", revision: Revision): void;
@@ -48,7 +48,7 @@ const inMemory: Written<Read> = {
 };
 
 /** Returns the plan of a branch that changes nothing. */
-export function refused(refusal: Trial["refusal"], bytes: number): BranchPlan<never> {
+export function refused(refusal: BranchResult["refusal"], bytes: number): BranchPlan<never> {
   return { refusal, results: [], bytes, branch: [], writes: [] };
 }
 
@@ -161,7 +161,7 @@ export function recordAfterAll(
   stored: StoredRecord | null,
   operations: readonly BranchOperation[],
   revision: Revision,
-  groups: Joining["groups"],
+  groups: JoinableGroups["groups"],
 ): StoredRecord | null {
   const plan = planBranch(operations, () => ({ record: stored }), Infinity);
   assert(plan.refusal === null, "the keys of a prepared part stay as they were judged");

@@ -44,7 +44,7 @@ export interface RefusingTables {
 }
 
 /** The table in which a written key joins its TTL group. */
-export interface Joining {
+export interface JoinableGroups {
   readonly groups: Pick<TtlGroups, "join">;
 }
 
@@ -250,7 +250,7 @@ export function changeOf(
   found: Pick<FoundKey, "record">,
   command: PutCommand,
   revision: Revision,
-  tables: Joining,
+  tables: JoinableGroups,
 ): KeyChange {
   const { value, contentType, large } = command;
   const job = jobAfter(found.record, command);
@@ -271,7 +271,7 @@ export function updateOf(
   command: IncrementCommand | AppendCommand,
   value: Uint8Array,
   revision: Revision,
-  tables: Joining,
+  tables: JoinableGroups,
 ): KeyChange {
   const { record } = found;
   const newType = command.type === "append" ? command.contentType : "text/plain";
@@ -283,7 +283,7 @@ export function updateOf(
 function ttlOf(
   { record }: Pick<FoundKey, "record">,
   { key, ttlMs }: PutCommand | IncrementCommand | AppendCommand,
-  { groups }: Joining,
+  { groups }: JoinableGroups,
 ): KeyChange["ttlMs"] {
   if (typeof ttlMs === "object" && ttlMs !== null && "initialMs" in ttlMs) {
     return record === null ? ttlMs.initialMs : "keep";

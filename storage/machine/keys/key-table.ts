@@ -186,7 +186,12 @@ export class KeyTable {
    * Records that a key has less time left than the state says. After a restart, a replica continues
    * with this time.
    */
-  checkpoint(key: Uint8Array, revision: Revision, time: StoredTime, kind: KeyTime = "key"): void {
+  checkpoint(
+    key: Uint8Array,
+    revision: Revision,
+    time: StoredTime,
+    kind: KeyDeadlineKind = "key",
+  ): void {
     const row = this.#store.find(tableOf(kind), key);
     const body = this.#store.body(row);
     if (body === null) {
@@ -204,12 +209,12 @@ export class KeyTable {
    * Returns the remaining milliseconds of a key that expires, by this replica's clock. Returns the
    * full time to live while the deadline has not been read from disk.
    */
-  remainingMs(key: Uint8Array, ttlMs: number, kind: KeyTime = "key"): number {
+  remainingMs(key: Uint8Array, ttlMs: number, kind: KeyDeadlineKind = "key"): number {
     return this.#deadlines.remainingMs(deadlineId(key, kind)) ?? ttlMs;
   }
 
   /** Returns the rest of a key's own time as the state records it, which is never too short. */
-  storedRestOf(key: Uint8Array, kind: KeyTime): number | null {
+  storedRestOf(key: Uint8Array, kind: KeyDeadlineKind): number | null {
     const body = this.#store.get(tableOf(kind), key);
     return body && remainingAt(decodeKeyDeadline(body), expiryClockOf(this.#store));
   }
@@ -267,7 +272,7 @@ export class KeyTable {
 
   #addDeadline(
     key: Uint8Array,
-    kind: KeyTime,
+    kind: KeyDeadlineKind,
     ttlMs: number,
     revision: Revision,
     atMs?: number,
@@ -278,7 +283,7 @@ export class KeyTable {
     this.#deadlines.set(deadlineId(key, kind), ttlMs, revision, atMs);
   }
 
-  #removeDeadline(key: Uint8Array, kind: KeyTime = "key"): void {
+  #removeDeadline(key: Uint8Array, kind: KeyDeadlineKind = "key"): void {
     this.#store.delete(this.#store.find(tableOf(kind), key));
     this.#deadlines.remove(deadlineId(key, kind));
   }
@@ -330,14 +335,14 @@ export function groupOf(record: StoredRecord | null): Revision | null {
 }
 
 /** The deadlines that a key can have: its time to live and its delay. */
-export type KeyTime = "key" | "delay";
+export type KeyDeadlineKind = "key" | "delay";
 
 /** Returns the table of such deadlines. */
-export function tableOf(kind: KeyTime): number {
+export function tableOf(kind: KeyDeadlineKind): number {
   return kind === "key" ? stateTable.deadlines : stateTable.delays;
 }
 
-function deadlineId(key: Uint8Array, kind: KeyTime): DeadlineId {
+function deadlineId(key: Uint8Array, kind: KeyDeadlineKind): DeadlineId {
   return { kind, key, owner: "" };
 }
 

@@ -9,7 +9,7 @@ import {
   type TransactionCommand,
   type TransactionOperation,
 } from "../../commands/commands.ts";
-import type { Commit, Holds, Trial } from "../../commands/step-commands.ts";
+import type { CommitDecision, CompareResult, BranchResult } from "../../commands/step-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { withRevision } from "../../transactions/answers.ts";
 import { partOf, type PreparedPart } from "../../transactions/rows.ts";
@@ -80,7 +80,7 @@ export class Transactions {
     const success = holds.every((each) => each === true) ? this.#plan(part.success, level) : noPlan;
     const failure = this.#plan(part.failure, level);
     return {
-      verdict: { revision, holds, success: trialOf(success), failure: trialOf(failure) },
+      verdict: { revision, holds, success: resultOfPlan(success), failure: resultOfPlan(failure) },
       commit: (commit, home) => {
         const plan = commit.succeeded ? success : failure;
         this.#apply(plan, commit.revision, home, level);
@@ -90,7 +90,7 @@ export class Transactions {
   }
 
   /** Applies a branch of a prepared part, whose verdict had no refusal. */
-  finish(prepared: PreparedPart, { succeeded, revision }: Commit): void {
+  finish(prepared: PreparedPart, { succeeded, revision }: CommitDecision): void {
     const { features, locks } = this.#options;
     const part = partOf(prepared);
     const level = prepared.level ?? features.level;
@@ -148,8 +148,8 @@ export class Transactions {
   }
 
   /** Returns whether each comparison holds, up to the first that does not; see `#holds`. */
-  #compare(compares: readonly Compare[]): readonly Holds[] {
-    const holds: Holds[] = [];
+  #compare(compares: readonly Compare[]): readonly CompareResult[] {
+    const holds: CompareResult[] = [];
     for (const compare of compares) {
       holds.push(this.#holds(compare));
       if (holds.at(-1) !== true) {
@@ -159,7 +159,7 @@ export class Transactions {
     return holds;
   }
 
-  #preconditionRefusal(branch: readonly BranchOperation[]): Trial["refusal"] {
+  #preconditionRefusal(branch: readonly BranchOperation[]): BranchResult["refusal"] {
     const { keys } = this.#options;
     // Check each fence only once, because the row of a lock can be large.
     const checked = new Set<string | null>();
@@ -195,7 +195,7 @@ export class Transactions {
     }
   }
 
-  #holds(compare: Compare): Holds {
+  #holds(compare: Compare): CompareResult {
     const record = this.#options.keys.find(compare.key).record;
     const { target, operator, operand } = compare;
     if (record?.large !== undefined && (target === "value" || target === "number")) {
@@ -214,7 +214,7 @@ export class Transactions {
   }
 }
 
-function trialOf({ refusal, results, bytes }: Plan): Trial {
+function resultOfPlan({ refusal, results, bytes }: Plan): BranchResult {
   return { refusal, results, bytes };
 }
 

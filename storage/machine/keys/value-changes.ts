@@ -13,11 +13,11 @@ export type ValueRefusal = Extract<
 >;
 
 /** The value of a record. */
-export type Content = Pick<KeyRecord, "value" | "large">;
+export type ValueContent = Pick<KeyRecord, "value" | "large">;
 
 /** Returns the value after an increment or append, or the reason why it cannot be changed. */
 export function updated(
-  content: Content | null,
+  content: ValueContent | null,
   operation: IncrementCommand | AppendCommand,
 ): Uint8Array | ValueRefusal {
   if (content?.large !== undefined) {

@@ -5,7 +5,7 @@ const bytesPerKey = 32;
 const writtenMax = 4096;
 
 /** A search, which reads the queue as it was when the search began. */
-export interface Search {
+export interface QueueSearch {
   /** The key at which its next rows begin. */
   position: string;
   /** The keys without a delay that were written since it began. */
@@ -21,7 +21,7 @@ export class QueueStart {
   frontier: string;
   /** In ascending order. Some may have been deleted or delayed since. */
   readonly keys: string[] = [];
-  readonly searches = new Set<Search>();
+  readonly searches = new Set<QueueSearch>();
   /** The newest claim of a suspect that a search has met, and when it was first met. */
   lastSuspect: { key: Uint8Array; token: number; seenMs: number } = {
     key: new Uint8Array(0),
@@ -45,7 +45,7 @@ export class QueueStart {
   }
 
   /** Notes that a search has read all rows before `next`, of which `keys` had no delay. */
-  passed(search: Search, keys: readonly string[], next: string): void {
+  passed(search: QueueSearch, keys: readonly string[], next: string): void {
     if (this.searches.has(search) && search.position === this.frontier) {
       this.frontier = search.position = next;
       [...keys, ...search.written].forEach((key) => this.#add(key));

@@ -6,7 +6,7 @@ import {
   noMembership,
 } from "../../../storage/directory/identity-file.ts";
 import type { Watermark } from "../../../cluster/multiraft/interfaces/transport.ts";
-import type { Watermarks, Starts } from "../../../storage/directory/watermarks.ts";
+import type { Watermarks, StartHistory } from "../../../storage/directory/watermarks.ts";
 import type { Database, DatabasePair, KeyRange } from "../../../storage/disk/database.ts";
 import { StoreFailure } from "../../../storage/disk/failure.ts";
 import { decodeAppliedRecord, encodeAppliedRecord } from "../../../storage/log/applied-record.ts";
@@ -84,7 +84,7 @@ export class Disk {
   #turnMarkerCached = 0;
   #wipes = 0;
   /** The content of the files `starts` and `seen`. */
-  starts: Starts | null = null;
+  starts: StartHistory | null = null;
   seen = new Map<NodeId, Watermark>();
   /** The content of the file `terms`. */
   terms = new Map<ShardId, StoredTerms>();

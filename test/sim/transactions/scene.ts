@@ -7,7 +7,7 @@ import type { Consistency } from "../../../server/base/api/service.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { CommandRequest } from "../../../server/data/keyspace/operations.ts";
-import type { Ledger } from "../../../storage/transactions/ledger.ts";
+import type { TransactionLedger } from "../../../storage/transactions/ledger.ts";
 import { withCall } from "../node/calls.ts";
 import { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { bytes } from "../node/simulated-door.ts";
@@ -63,7 +63,7 @@ export class Scene implements StepListener {
   }
 
   /** The open transactions of all replicas. */
-  get ledgers(): readonly Ledger[] {
+  get ledgers(): readonly TransactionLedger[] {
     return this.cluster.nodes.flatMap(({ replicas, router }) =>
       router.table.shards.flatMap((shard) => replicas.machine(shard)?.ledger ?? []),
     );
@@ -102,7 +102,8 @@ export class Scene implements StepListener {
 
   /** Lets time pass until no replica has a key lock or a decision, and returns these lists. */
   async settled(...keys: string[]): Promise<unknown> {
-    const isCalm = ({ parts, decisions }: Ledger): boolean => parts.size + decisions.size === 0;
+    const isCalm = ({ parts, decisions }: TransactionLedger): boolean =>
+      parts.size + decisions.size === 0;
     await this.cluster.until(() => this.ledgers.every(isCalm), waitMs);
     return this.end(Promise.all(keys.map((key) => this.read("n1", key))));
   }

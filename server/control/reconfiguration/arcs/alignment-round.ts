@@ -14,7 +14,7 @@ import {
 import type { ShardId } from "../../../../cluster/types.ts";
 import {
   heldArcs,
-  isAstray,
+  mayDifferFromMap,
   isRefill,
   isUnmoved,
   missedRelease,
@@ -81,7 +81,7 @@ export class AlignmentRound {
         statuses.set(id, await this.#peer(id).status());
       }
     }
-    const astray = new Map([...statuses].filter(([id, it]) => isAstray(this.#map, id, it)));
+    const astray = new Map([...statuses].filter(([id, it]) => mayDifferFromMap(this.#map, id, it)));
     // The reconfiguration ends its own move, and compares the rows before it purges them.
     const ownerless = [...statuses].flatMap(([shard, { transfer }]) => {
       const isOfReconfiguration =
@@ -158,7 +158,7 @@ export class AlignmentRound {
       await endRefill(peer, await peer.status());
       const lastMove = lastMoveOf(this.#map, shard);
       const now = await this.#give(shard, arcsOf(shards, shard), status.lastMove, lastMove);
-      if (isAstray(this.#map, shard, now)) {
+      if (mayDifferFromMap(this.#map, shard, now)) {
         return;
       }
     }

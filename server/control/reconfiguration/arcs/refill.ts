@@ -1,6 +1,6 @@
 import { type Arcs, difference } from "../../../../cluster/sharding/arcs.ts";
 import type { ShardId } from "../../../../cluster/types.ts";
-import { isRefill, refillOf, type Source } from "../../../../storage/arcs/holdings.ts";
+import { isRefill, refillOf, type ArcSource } from "../../../../storage/arcs/holdings.ts";
 import {
   afterTables,
   type ArcStatus,
@@ -16,7 +16,7 @@ export interface Refill {
   readonly arcs: Arcs;
   /** Those of the arcs in which the shard may have old rows that the sources replace. */
   readonly outdated: Arcs;
-  readonly sources: readonly Source[];
+  readonly sources: readonly ArcSource[];
   readonly peerOf: (shard: ShardId, id?: number) => MovePeer;
   /** Resolves to an id that no move has. */
   readonly newId: () => Promise<number>;

@@ -1,6 +1,6 @@
 import { followsClock, revisionOfClock } from "../../../../cluster/jumps.ts";
 import type { Watermark, Hello } from "../../../../cluster/multiraft/interfaces/transport.ts";
-import type { Starts } from "../../../../storage/directory/watermarks.ts";
+import type { StartHistory } from "../../../../storage/directory/watermarks.ts";
 
 /*
  * The stamp of a directory's latest decision is the high part of its `rewinds`. So a decision voids
@@ -33,7 +33,7 @@ export function watermarkOf(stamp: number, instanceId: string): Watermark {
 }
 
 /** Returns whether a directory has been at a watermark, or has made up for its loss. */
-export function hasPassed(starts: Starts, turn: number, seen: Watermark): boolean {
+export function hasPassed(starts: StartHistory, turn: number, seen: Watermark): boolean {
   const { instanceId, rewinds, list } = starts;
   if (seen.instanceId !== instanceId || seen.rewinds !== rewinds) {
     return seen.instanceId !== instanceId || seen.rewinds < rewinds;
