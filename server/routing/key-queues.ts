@@ -2,7 +2,7 @@ import type { ShardId } from "../../cluster/types.ts";
 import { usesOf, waitsForKeys } from "../../storage/commands/command-table.ts";
 import type { Command, RequestId } from "../../storage/commands/commands.ts";
 import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
-import { isPrepared } from "../../storage/transactions/steps.ts";
+import { isPrepared } from "../../storage/transactions/transaction-steps.ts";
 import { type KeyLock, locksFor } from "../../storage/transactions/key-locks.ts";
 import type { Timers } from "../base/runtime/timers.ts";
 

@@ -1,6 +1,6 @@
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import { largeDescriptions, largeQueryForms } from "../../storage/commands/large-commands.ts";
-import { stepDescriptions, stepQueryForms } from "../../storage/commands/step-commands.ts";
+import { stepDescriptions, stepQueryForms } from "../../storage/commands/transaction-commands.ts";
 import type { HotKeys } from "./hot-keys.ts";
 import type { Instruments } from "./instruments.ts";
 import type { Metrics } from "./metrics.ts";

@@ -27,7 +27,7 @@ import type { StateRow } from "../state/state-scan.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";
 import type { TransactionLedger } from "../transactions/ledger.ts";
-import { isPrepared } from "../transactions/steps.ts";
+import { isPrepared } from "../transactions/transaction-steps.ts";
 import { DonorChanges } from "./changes.ts";
 import { type MovingTable, noRows, rowMoves } from "./moving-table.ts";
 import { type Ownership, type OwnershipRow, ownershipOf, pastMovesMax } from "./ownership.ts";

@@ -3,7 +3,7 @@ import * as field from "../codec/fields.ts";
 import { arcDescriptions } from "./arc-commands.ts";
 import { describeBatch } from "./batch-command.ts";
 import { choiceDescriptions } from "./choice-command.ts";
-import { closeDescriptions } from "./close-command.ts";
+import { closeDescriptions } from "./close-revision-command.ts";
 import { gateDescriptions } from "./closure.ts";
 import type { Command, CommandOf, Fence } from "./commands.ts";
 import {
@@ -22,7 +22,7 @@ import { largeDescriptions } from "./large-commands.ts";
 import { lockDescriptions } from "./lock-commands.ts";
 import { recoveryDescriptions } from "./recovery.ts";
 import { restoreDescriptions } from "./restore-commands.ts";
-import { stepDescriptions } from "./step-commands.ts";
+import { stepDescriptions } from "./transaction-commands.ts";
 import { timeDescriptions } from "./time-commands.ts";
 
 const table: CommandDescriptions<Command> = {

@@ -2,7 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Revision } from "../../cluster/types.ts";
 import type { ArcCommand, ArcResult, ArcResultTypes } from "./arc-commands.ts";
 import type { ChoiceCommand, ChoiceResult } from "./choice-command.ts";
-import type { CloseCommand } from "./close-command.ts";
+import type { CloseCommand } from "./close-revision-command.ts";
 import type { GateCommand } from "./closure.ts";
 import type {
   Deletion,
@@ -18,7 +18,7 @@ import type { LargeCommand, LargeResultTypes } from "./large-commands.ts";
 import type { LockCommand, LockResult, LockResultTypes } from "./lock-commands.ts";
 import type { ReviveCommand } from "./recovery.ts";
 import type { RestoreCommand, RestoreResult, RestoreResultTypes } from "./restore-commands.ts";
-import type { StepCommand, StepResult, StepResultTypes } from "./step-commands.ts";
+import type { StepCommand, StepResult, StepResultTypes } from "./transaction-commands.ts";
 import type { TimeCommand } from "./time-commands.ts";
 
 export * from "./key-commands.ts";

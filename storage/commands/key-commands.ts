@@ -2,7 +2,7 @@ import type { StoredTail } from "../disk/database.ts";
 import { unreachable } from "../../cluster/assert.ts";
 import type { Revision, ShardId } from "../../cluster/types.ts";
 import type { MaybeJob } from "./job-state.ts";
-import type { MaybeLarge } from "./manifest.ts";
+import type { MaybeLarge } from "./large-manifest.ts";
 
 /** A precondition on one key, checked when the command is applied. */
 export type Condition =

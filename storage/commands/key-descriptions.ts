@@ -35,7 +35,7 @@ import {
   type TtlChange,
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
-import { readManifest, withManifest, writeManifest } from "./manifest.ts";
+import { readManifest, withManifest, writeManifest } from "./large-manifest.ts";
 import {
   featureOfJob,
   isDelayed,

@@ -1,7 +1,7 @@
 import { Buffer } from "node:buffer";
 import * as field from "../codec/fields.ts";
 import { always, type CommandDescriptions, need, ofNodes } from "./description.ts";
-import { uploadIdField } from "./manifest.ts";
+import { uploadIdField } from "./large-manifest.ts";
 
 /** Names an upload, and the large value that it becomes. The shard of `key` is its home. */
 export interface UploadName {

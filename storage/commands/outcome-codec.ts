@@ -29,7 +29,7 @@ import {
   sparedFields,
 } from "./record-codec.ts";
 import { restoreResultForms } from "./restore-commands.ts";
-import { stepResultForms } from "./step-commands.ts";
+import { stepResultForms } from "./transaction-commands.ts";
 
 const { bool, revision, uint } = field;
 

@@ -5,7 +5,7 @@ import type { KeyRecord } from "./key-commands.ts";
 import type { LockView } from "./lock-commands.ts";
 import type { HeldLocks, HeldLocksQuery } from "./moved-locks.ts";
 import type { ShardContents, ContentsQuery, RestoreProgress } from "./restore-commands.ts";
-import type { JudgeQuery, PartVerdict, RecheckQuery } from "./step-commands.ts";
+import type { JudgeQuery, PartVerdict, RecheckQuery } from "./transaction-commands.ts";
 import type { LargeAnswer, LargeQuery } from "./large-commands.ts";
 
 /** A read of one shard. Encoding: query-codec.ts. */

@@ -7,7 +7,7 @@ import { arcQueryForms, arcsAnswerFields, holdingFields } from "./arc-commands.t
 import { gateFields } from "./closure.ts";
 import { largeQueryForms, stageField } from "./large-commands.ts";
 import { lockView } from "./lock-commands.ts";
-import { readManifest, withManifest } from "./manifest.ts";
+import { readManifest, withManifest } from "./large-manifest.ts";
 import { heldLocksFields } from "./moved-locks.ts";
 import type {
   RangeCount,
@@ -20,7 +20,7 @@ import type {
 } from "./queries.ts";
 import { writeRecord } from "./record-codec.ts";
 import { contentsFields, progressFields } from "./restore-commands.ts";
-import { stepQueryForms, verdictField } from "./step-commands.ts";
+import { stepQueryForms, verdictField } from "./transaction-commands.ts";
 import { readJobState, withJob } from "./job-state.ts";
 
 const { bool, bytes, list, optional, uint } = field;

@@ -17,7 +17,7 @@ import type {
 } from "./key-commands.ts";
 import { contentTypeField } from "../codec/content-types.ts";
 import { shardIdField } from "./reconfiguration-codec.ts";
-import { readManifest, withManifest, writeManifest } from "./manifest.ts";
+import { readManifest, withManifest, writeManifest } from "./large-manifest.ts";
 import { readJobState, withJob, writeJobState } from "./job-state.ts";
 
 /*

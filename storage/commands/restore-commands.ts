@@ -14,7 +14,7 @@ import {
   readManifest,
   withManifest,
   writeManifest,
-} from "./manifest.ts";
+} from "./large-manifest.ts";
 import {
   featureOfJob,
   isDelayed,

@@ -1,6 +1,6 @@
 import type { ResultOf } from "../commands/commands.ts";
 import type { LargeAnswer, LargeCommand, LargeQuery } from "../commands/large-commands.ts";
-import type { LargeValue } from "../commands/manifest.ts";
+import type { LargeValue } from "../commands/large-manifest.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { Chunks } from "./chunks.ts";
 import { Uploads } from "./uploads.ts";

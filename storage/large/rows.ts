@@ -2,7 +2,7 @@ import { Buffer } from "node:buffer";
 import * as field from "../codec/fields.ts";
 import { decodeWith, type ByteWriter } from "../codec/wire-codec.ts";
 import { stageField, type UploadName, type UploadStage } from "../commands/large-commands.ts";
-import { uploadIdLength } from "../commands/manifest.ts";
+import { uploadIdLength } from "../commands/large-manifest.ts";
 
 /** The row of an upload that is open, retired or garbage. A live upload has none. */
 export interface UploadRow {

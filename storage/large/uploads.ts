@@ -7,7 +7,7 @@ import type {
   UploadName,
   UploadStage,
 } from "../commands/large-commands.ts";
-import { chunksOf, type LargeValue } from "../commands/manifest.ts";
+import { chunksOf, type LargeValue } from "../commands/large-manifest.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { stateTable } from "../state/state-tables.ts";
 import { uploadOfRow, type UploadRow, uploadRowField, uploadRowKey } from "./rows.ts";

@@ -6,7 +6,7 @@ import type {
 } from "../../cluster/multiraft/interfaces/store.ts";
 import type { ShardId } from "../../cluster/types.ts";
 import type { Database, Databases, KeyRange } from "../disk/database.ts";
-import { RangeDeleter } from "./janitor.ts";
+import { RangeDeleter } from "./range-deleter.ts";
 import type { TurnChanges } from "./journal.ts";
 import { JournalIndex } from "./journal-index.ts";
 import { Generation } from "../disk/keys.ts";

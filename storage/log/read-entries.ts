@@ -2,7 +2,7 @@ import type { EntryRange } from "../../cluster/multiraft/interfaces/long-log.ts"
 import type { OldEntries } from "../../cluster/raft/ready.ts";
 import type { Entry, ShardId, Term } from "../../cluster/types.ts";
 import type { FoundChanges } from "./journal.ts";
-import type { EntryLocations } from "./entry-places.ts";
+import type { EntryLocations } from "./entry-locations.ts";
 import type { TurnSegment, TurnIndex } from "./turn-index.ts";
 
 /** Maximum size of the turns that one call reads, relative to the entries that it should return. */

@@ -1,6 +1,6 @@
 import type { ShardId } from "../../cluster/types.ts";
 import type { FoundChanges } from "./journal.ts";
-import { EntryLocations } from "./entry-places.ts";
+import { EntryLocations } from "./entry-locations.ts";
 
 /** Consecutive turns, which are read together. */
 export interface TurnSegment {

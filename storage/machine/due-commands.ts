@@ -1,6 +1,6 @@
 import { unlessDamaged } from "../../cluster/multiraft/replica/confined-damage.ts";
 import type { DueScope } from "../../cluster/multiraft/interfaces/state-machine.ts";
-import type { ArcSteps } from "../arcs/steps.ts";
+import type { ArcSteps } from "../arcs/move-steps.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
 import { encodeCommandEnvelope } from "../commands/command-codec.ts";
 import type { Command } from "../commands/commands.ts";

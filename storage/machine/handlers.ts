@@ -1,6 +1,6 @@
 import { Revision } from "../../cluster/types.ts";
 import type { ShardArcs } from "../arcs/shard-arcs.ts";
-import type { ArcSteps } from "../arcs/steps.ts";
+import type { ArcSteps } from "../arcs/move-steps.ts";
 import type {
   BatchCommand,
   BatchedWrite,
@@ -18,7 +18,10 @@ import { KeyCommands, type KeyCommandsOptions } from "./keys/key-commands.ts";
 import type { Queues } from "./queues/queues.ts";
 import type { ShardRestore } from "./restore/shard-restore.ts";
 import type { Transactions } from "./keys/transactions.ts";
-import { TransactionSteps, type TransactionStepsOptions } from "../transactions/steps.ts";
+import {
+  TransactionSteps,
+  type TransactionStepsOptions,
+} from "../transactions/transaction-steps.ts";
 
 /** For each type of command, the function that applies it. */
 export type Handlers = {

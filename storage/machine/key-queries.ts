@@ -27,7 +27,7 @@ import {
   type ScanItem,
   type ScanQuery,
 } from "../commands/queries.ts";
-import type { RecheckQuery } from "../commands/step-commands.ts";
+import type { RecheckQuery } from "../commands/transaction-commands.ts";
 import type { StateRow } from "../state/state-scan.ts";
 import type { TtlGroups } from "./keys/ttl-groups.ts";
 import {
@@ -43,7 +43,7 @@ import type { PreparedPart } from "../transactions/rows.ts";
 import { type ChangeHistory, withPrevious } from "./keys/change-history.ts";
 import type { ShardRestore } from "./restore/shard-restore.ts";
 import type { Transactions } from "./keys/transactions.ts";
-import { withManifest } from "../commands/manifest.ts";
+import { withManifest } from "../commands/large-manifest.ts";
 import type { LargeTables } from "../large/large-tables.ts";
 import { sharesLane } from "../commands/lock-commands.ts";
 import type { HeldLocksQuery, MovedLock } from "../commands/moved-locks.ts";

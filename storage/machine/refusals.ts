@@ -1,6 +1,6 @@
 import type { CommandEnvelope, CommandResult } from "../commands/commands.ts";
 import type { LeaderView } from "../commands/description.ts";
-import { lockedOut } from "../transactions/steps.ts";
+import { lockedOut } from "../transactions/transaction-steps.ts";
 import type { ShardTables } from "./shard-tables.ts";
 
 /** A command, without the parts that only its entry needs. */

@@ -1,6 +1,6 @@
 import type { LogIndex, Revision, ShardId } from "../../cluster/types.ts";
 import { ShardArcs } from "../arcs/shard-arcs.ts";
-import { ArcSteps } from "../arcs/steps.ts";
+import { ArcSteps } from "../arcs/move-steps.ts";
 import type { LeaderView } from "../commands/description.ts";
 import { StoredFeed } from "../feed/feed.ts";
 import { LargeTables } from "../large/large-tables.ts";

@@ -33,7 +33,7 @@ import { applyReadable, ShardFeatures } from "../state/shard-features.ts";
 import { stateLimits } from "../state/state-limits.ts";
 import { StateStore } from "../state/state-store.ts";
 import { applyCommand } from "./commands.ts";
-import { type FrozenNamespace, frozenTables } from "./frozen.ts";
+import { type FrozenNamespace, frozenTables } from "./frozen-namespace.ts";
 import { NamespaceHistory } from "./history.ts";
 import type { NamespaceTables } from "./key-requests.ts";
 import { Leases } from "./leases.ts";
@@ -42,7 +42,7 @@ import { envelopeField, messageVersion, outcomeField } from "./message-codec.ts"
 import type { NamespaceAnswer, NamespaceOutcome, NamespaceQuery } from "./messages.ts";
 import { answerQuery, statusOf } from "./queries.ts";
 import type { NamespaceStatus } from "./requests.ts";
-import { idle, NamespaceDueCommands, type NamespaceDueOptions } from "./upkeep.ts";
+import { idle, NamespaceDueCommands, type NamespaceDueOptions } from "./due-commands.ts";
 import { WriteGate } from "../state/write-gate.ts";
 
 /** Dependencies and settings of the state machine of a namespace. */

@@ -13,7 +13,7 @@ import type {
   TransactionLayout,
   BranchResult,
   PartVerdict,
-} from "../commands/step-commands.ts";
+} from "../commands/transaction-commands.ts";
 
 /* Joins the verdicts of parts to the answer that one shard with all keys would give. */
 

@@ -11,7 +11,7 @@ import {
   attemptField,
   type CommitDecision,
   commitField,
-} from "../commands/step-commands.ts";
+} from "../commands/transaction-commands.ts";
 import { deadlineFields, type ExpireCommand } from "../commands/time-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { soleRow, stateTable } from "../state/state-tables.ts";

@@ -12,7 +12,7 @@ import {
 } from "../../storage/backup/records/namespace-records.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { statePrefixBytes } from "../../storage/disk/keys.ts";
-import { frozenRecords } from "../../storage/namespace/frozen.ts";
+import { frozenRecords } from "../../storage/namespace/frozen-namespace.ts";
 import { namespaceLimits, Refused } from "../../storage/namespace/requests.ts";
 import { stateTable } from "../../storage/state/state-tables.ts";
 import { ScriptedCluster } from "../sim/node/scripted-cluster.ts";

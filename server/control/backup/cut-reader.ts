@@ -7,7 +7,7 @@ import { type BackupAnswer, type BackupRequest, leaseMs, travelMs } from "./prot
 import { noRecords } from "../../../storage/backup/records/counts.ts";
 import { blockOf, encodeFailure, frameBytesAt } from "../../../storage/backup/records/records.ts";
 import { chunkKeyOf, type ChunkName } from "../../../storage/commands/large-commands.ts";
-import { chunksOf } from "../../../storage/commands/manifest.ts";
+import { chunksOf } from "../../../storage/commands/large-manifest.ts";
 
 /** Interval at which the holders are told to keep their states. */
 const keepMs = leaseMs / 6;

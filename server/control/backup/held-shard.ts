@@ -13,7 +13,7 @@ import {
   type ShardRecords,
 } from "../../../storage/backup/shards/shard-records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
-import type { CommitDecision } from "../../../storage/commands/step-commands.ts";
+import type { CommitDecision } from "../../../storage/commands/transaction-commands.ts";
 import { KvStateMachine } from "../../../storage/machine/kv-state-machine.ts";
 import { MetaStateMachine } from "../../../storage/meta/meta-state-machine.ts";
 import { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";

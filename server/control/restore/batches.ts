@@ -34,7 +34,7 @@ import {
   type LargeValue,
   uploadIdLength,
   withManifest,
-} from "../../../storage/commands/manifest.ts";
+} from "../../../storage/commands/large-manifest.ts";
 import type { ChunkRecord, UploadRecord } from "../../../storage/backup/records/large-records.ts";
 import type { DropRecord } from "../../../storage/backup/records/segment-records.ts";
 import {

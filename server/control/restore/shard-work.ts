@@ -21,7 +21,7 @@ import { Writes, type WritingContext } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { RestoreBatch, RestoreBatches } from "./batches.ts";
-import { chunksOf, type LargeValue } from "../../../storage/commands/manifest.ts";
+import { chunksOf, type LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { chunkKeyOf } from "../../../storage/commands/large-commands.ts";
 
 /** The part of the router that a restore uses. */

@@ -1,5 +1,5 @@
 import type { IdempotencyKey, PutCommand } from "../../../storage/commands/commands.ts";
-import type { LargeValue } from "../../../storage/commands/manifest.ts";
+import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
 import type { Call } from "./call.ts";
 import type { Executed } from "./results.ts";
 

@@ -7,7 +7,7 @@ import type {
   TransactionCommand,
   TransactionOperation,
 } from "../../../storage/commands/commands.ts";
-import type { StepCommand } from "../../../storage/commands/step-commands.ts";
+import type { StepCommand } from "../../../storage/commands/transaction-commands.ts";
 import type { LargeCommand } from "../../../storage/commands/large-commands.ts";
 
 /** An append as a client asks for it. The keyspace adds the limit of the value. */

@@ -1,4 +1,4 @@
-import { bytesOfChunk } from "../../../storage/commands/manifest.ts";
+import { bytesOfChunk } from "../../../storage/commands/large-manifest.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import { assert } from "../../../cluster/assert.ts";
 import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.ts";
-import { type LargeValue, uploadIdLength } from "../../../storage/commands/manifest.ts";
+import { type LargeValue, uploadIdLength } from "../../../storage/commands/large-manifest.ts";
 import { Slots } from "../../base/runtime/slots.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Gatekeeper } from "../keyspace/gatekeeper.ts";

@@ -2,7 +2,7 @@ import { Buffer } from "node:buffer";
 import { createHash, hash } from "node:crypto";
 import type { CommandOutcome, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import type { LargeCommand } from "../../../storage/commands/large-commands.ts";
-import type { LargeValue } from "../../../storage/commands/manifest.ts";
+import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";

@@ -6,7 +6,7 @@ import type {
   TtlChange,
 } from "../../../storage/commands/commands.ts";
 import type { QueueJobState } from "../../../storage/commands/job-state.ts";
-import type { LargeValue } from "../../../storage/commands/manifest.ts";
+import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
 import type { QueryResultOf } from "../../../storage/commands/queries.ts";
 import type { Consistency, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";

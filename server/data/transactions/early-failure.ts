@@ -1,6 +1,6 @@
 import type { KeyRefusal, TransactionCommand } from "../../../storage/commands/commands.ts";
 import type { QueryResultOf } from "../../../storage/commands/queries.ts";
-import type { PartVerdict } from "../../../storage/commands/step-commands.ts";
+import type { PartVerdict } from "../../../storage/commands/transaction-commands.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { branchOf } from "../../../storage/transactions/answers.ts";
 import { ServiceError } from "../../base/api/errors.ts";

@@ -3,7 +3,7 @@ import type { Command, CommandResult } from "../../../storage/commands/commands.
 import type {
   TransactionAttempt,
   CommitDecision,
-} from "../../../storage/commands/step-commands.ts";
+} from "../../../storage/commands/transaction-commands.ts";
 import type { LedgerRecord, TransactionLedger } from "../../../storage/transactions/ledger.ts";
 import type { PreparedPart } from "../../../storage/transactions/rows.ts";
 import { ServiceError } from "../../base/api/errors.ts";

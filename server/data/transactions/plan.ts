@@ -6,7 +6,10 @@ import {
   type TransactionCommand,
   type TransactionOperation,
 } from "../../../storage/commands/commands.ts";
-import type { TransactionLayout, OperationOwner } from "../../../storage/commands/step-commands.ts";
+import type {
+  TransactionLayout,
+  OperationOwner,
+} from "../../../storage/commands/transaction-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import { judgement } from "../keyspace/operations.ts";
 import { requireOneShard, type ShardMap } from "../keyspace/shard-rules.ts";

@@ -8,7 +8,7 @@ import type {
   OperationOwner,
   BranchResult,
   PartVerdict,
-} from "../../../storage/commands/step-commands.ts";
+} from "../../../storage/commands/transaction-commands.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import { answerOf } from "../../../storage/transactions/answers.ts";
 import { errorDefinitions, ServiceError } from "../../base/api/errors.ts";

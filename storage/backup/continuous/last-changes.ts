@@ -5,7 +5,7 @@ import {
   withJob,
 } from "../../commands/job-state.ts";
 import { groupTtlMs } from "../../commands/key-commands.ts";
-import { withManifest } from "../../commands/manifest.ts";
+import { withManifest } from "../../commands/large-manifest.ts";
 import type { RestoredTime } from "../../commands/restore-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import type { FeedChange, FeedKey, FeedVersion } from "../../feed/changes.ts";

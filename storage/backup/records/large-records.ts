@@ -5,7 +5,7 @@ import {
   chunksOf,
   type LargeValue,
   type MaybeLarge,
-} from "../../commands/manifest.ts";
+} from "../../commands/large-manifest.ts";
 import type { NamespaceHead, NamespaceItem } from "./namespace-records.ts";
 
 /** Begins a large value. A restore decides by this record whether it needs the chunks. */

@@ -17,7 +17,7 @@ import {
   uploadIdField,
   withManifest,
   writeManifest,
-} from "../../commands/manifest.ts";
+} from "../../commands/large-manifest.ts";
 import type { RestoredAnswer } from "../../commands/restore-commands.ts";
 import { beginField, type BeginRecord } from "./begin-record.ts";
 import { countRecord, differingCount, endField, type EndRecord, noRecords } from "./counts.ts";

@@ -1,7 +1,7 @@
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import type { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation } from "../../commands/commands.ts";
-import type { CommitDecision } from "../../commands/step-commands.ts";
+import type { CommitDecision } from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { planDecided } from "../../machine/keys/branch-plan.ts";
 import { type BranchOperation, withHolders } from "../../machine/locks/claims.ts";

@@ -1,6 +1,6 @@
 import { Revision } from "../../../cluster/types.ts";
 import { jobWithRest, withJob } from "../../commands/job-state.ts";
-import { withManifest } from "../../commands/manifest.ts";
+import { withManifest } from "../../commands/large-manifest.ts";
 import { StoreFailure } from "../../disk/failure.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { remainingAt } from "../../machine/deadlines/expiry-clock.ts";

@@ -1,6 +1,6 @@
 import type { AccessState } from "../../access/access.ts";
 import type { FrozenShard } from "../../machine/frozen-shard.ts";
-import { type FrozenNamespace, frozenRecords } from "../../namespace/frozen.ts";
+import { type FrozenNamespace, frozenRecords } from "../../namespace/frozen-namespace.ts";
 import type { NamespaceStatus } from "../../namespace/requests.ts";
 import { answersOfRow } from "../../retries/answer-rows.ts";
 import { IntactRows } from "../../state/intact-rows.ts";

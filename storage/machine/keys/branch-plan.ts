@@ -6,7 +6,7 @@ import { assert } from "../../../cluster/assert.ts";
 import { type FeatureLevel, featureLevels, hasFeature } from "../../../cluster/feature-level.ts";
 import { Revision } from "../../../cluster/types.ts";
 import type { TransactionOperation, TransactionOperationResult } from "../../commands/commands.ts";
-import type { BranchResult } from "../../commands/step-commands.ts";
+import type { BranchResult } from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { type BranchOperation, isSpared, withHolders } from "../locks/claims.ts";
 import { changeOf, type JoinableGroups, spared, updateAnswer, updateOf } from "./key-commands.ts";

@@ -25,7 +25,7 @@ import {
 import type { LockTable } from "../locks/lock-table.ts";
 import type { TtlGroups } from "./ttl-groups.ts";
 import { updated, type ValueRefusal } from "./value-changes.ts";
-import type { MaybeLarge } from "../../commands/manifest.ts";
+import type { MaybeLarge } from "../../commands/large-manifest.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import type { LargeTables } from "../../large/large-tables.ts";
 import { isDelayed, type QueueJobState, unlessNew, withStart } from "../../commands/job-state.ts";

@@ -24,7 +24,7 @@ import {
   readManifest,
   withManifest,
   writeManifest,
-} from "../../commands/manifest.ts";
+} from "../../commands/large-manifest.ts";
 import type { SplitRecord } from "../../disk/database.ts";
 import type { FeedKey } from "../../feed/changes.ts";
 import type { StoredFeed } from "../../feed/feed.ts";

@@ -9,11 +9,15 @@ import {
   type TransactionCommand,
   type TransactionOperation,
 } from "../../commands/commands.ts";
-import type { CommitDecision, CompareResult, BranchResult } from "../../commands/step-commands.ts";
+import type {
+  CommitDecision,
+  CompareResult,
+  BranchResult,
+} from "../../commands/transaction-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import { withRevision } from "../../transactions/answers.ts";
 import { partOf, type PreparedPart } from "../../transactions/rows.ts";
-import type { JudgedPart } from "../../transactions/steps.ts";
+import type { JudgedPart } from "../../transactions/transaction-steps.ts";
 import { type BranchPlan, planBranch, planDecided, refused, write } from "./branch-plan.ts";
 import {
   type BranchOperation,

@@ -20,7 +20,7 @@ import type { Idempotency } from "../../retries/idempotency.ts";
 import { type FoundKey, groupOf, type StoredRecord } from "../keys/key-table.ts";
 import type { ShardFeatures } from "../../state/shard-features.ts";
 import type { TtlGroups } from "../keys/ttl-groups.ts";
-import { chunksOf } from "../../commands/manifest.ts";
+import { chunksOf } from "../../commands/large-manifest.ts";
 import type { LargeTables } from "../../large/large-tables.ts";
 import type { RestoreLocksCommand } from "../../commands/moved-locks.ts";
 import { MovedLocks, type MovedLocksOptions } from "./moved-locks.ts";

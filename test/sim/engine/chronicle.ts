@@ -1,5 +1,5 @@
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
-import type { MaybeLarge } from "../../../storage/commands/manifest.ts";
+import type { MaybeLarge } from "../../../storage/commands/large-manifest.ts";
 import { describeChange, type Place } from "../node/oracle.ts";
 import { text } from "../node/simulated-door.ts";
 import { check } from "../violation.ts";

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import type { ShardChanges } from "../../../server/data/watch/hub.ts";
 import type { Command, KeyRecord } from "../../../storage/commands/commands.ts";
-import { chunksOf, type LargeValue } from "../../../storage/commands/manifest.ts";
+import { chunksOf, type LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { check } from "../violation.ts";
 
 /** A value that a client has tried to store, perhaps several times with one Idempotency-Key. */

@@ -4,7 +4,7 @@ import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { UploadRequest } from "../../../server/data/keyspace/large-values.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
 import { chunkKeyOf } from "../../../storage/commands/large-commands.ts";
-import { chunksOf } from "../../../storage/commands/manifest.ts";
+import { chunksOf } from "../../../storage/commands/large-manifest.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 import { bytes, text } from "../node/simulated-door.ts";
 import type { Protocol } from "../transactions/steps.ts";

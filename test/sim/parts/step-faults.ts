@@ -1,6 +1,6 @@
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { Command } from "../../../storage/commands/commands.ts";
-import { chunksOf } from "../../../storage/commands/manifest.ts";
+import { chunksOf } from "../../../storage/commands/large-manifest.ts";
 import { decodeMetaCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Prng } from "../../support/prng.ts";
 import type { AppliedStep, Part } from "../engine/part.ts";

@@ -7,7 +7,7 @@ import {
   encodeCommandEnvelope,
 } from "../../../storage/commands/command-codec.ts";
 import type { Command, CommandEnvelope } from "../../../storage/commands/commands.ts";
-import type { StepCommand } from "../../../storage/commands/step-commands.ts";
+import type { StepCommand } from "../../../storage/commands/transaction-commands.ts";
 import type { Machine } from "../node/machine.ts";
 import type { ScriptedCluster } from "../node/scripted-cluster.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { featureLevels } from "../../../cluster/feature-level.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
-import { frozenRecords } from "../../../storage/namespace/frozen.ts";
+import { frozenRecords } from "../../../storage/namespace/frozen-namespace.ts";
 import type { KeyRequest, NamespaceEvent } from "../../../storage/namespace/requests.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";

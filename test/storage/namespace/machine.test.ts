@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { Term } from "../../../cluster/types.ts";
 import { plainRange, RangeRead } from "../../../server/data/namespaces/ranges.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
-import { frozenRecords } from "../../../storage/namespace/frozen.ts";
+import { frozenRecords } from "../../../storage/namespace/frozen-namespace.ts";
 import { namespaceLimits } from "../../../storage/namespace/requests.ts";
 import { Prng } from "../../support/prng.ts";
 import { seed } from "../../support/seed.ts";

@@ -14,7 +14,7 @@ import {
   type SegmentRecord,
 } from "../../../../storage/backup/records/segment-records.ts";
 import { chunkKeyOf } from "../../../../storage/commands/large-commands.ts";
-import { chunksOf, type LargeValue } from "../../../../storage/commands/manifest.ts";
+import { chunksOf, type LargeValue } from "../../../../storage/commands/large-manifest.ts";
 import { ownContext } from "../../../base/api/service.ts";
 import { pause } from "../../../base/runtime/timers.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";

@@ -7,7 +7,7 @@ import {
   type KeyRecord,
   type TransactionOperationResult,
 } from "../../../../storage/commands/commands.ts";
-import type { LargeValue } from "../../../../storage/commands/manifest.ts";
+import type { LargeValue } from "../../../../storage/commands/large-manifest.ts";
 import type { LiveRecord, ScanItem } from "../../../../storage/commands/queries.ts";
 
 /** Converts a value to JSON: to text if it is UTF-8, otherwise to base64. */

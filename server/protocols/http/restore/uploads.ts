@@ -1,7 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 import type { BackupRecord } from "../../../../storage/backup/records/records.ts";
-import { uploadIdLength } from "../../../../storage/commands/manifest.ts";
+import { uploadIdLength } from "../../../../storage/commands/large-manifest.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 
 /** The records of a request, and the members that tell the client the id of their upload. */

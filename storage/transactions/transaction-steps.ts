@@ -16,7 +16,7 @@ import type {
   FinishCommand,
   InquireCommand,
   PrepareCommand,
-} from "../commands/step-commands.ts";
+} from "../commands/transaction-commands.ts";
 import type { StateStore } from "../state/state-store.ts";
 import { branchOf, newestOf } from "./answers.ts";
 import { type KeyLock, locksFor } from "./key-locks.ts";
