@@ -2,12 +2,12 @@ import { execFile } from "node:child_process";
 
 /** The state of a program, as `systemctl status` shows it. */
 export interface Activity {
-  readonly type: keyof typeof patienceMs;
+  readonly type: keyof typeof startTimeoutsMs;
   readonly text: string;
 }
 
 /** For each type of activity, the time since the last work after which the start counts as over. */
-const patienceMs = {
+const startTimeoutsMs = {
   /** Checks or copies data, which takes as long as the data needs. */
   working: Infinity,
   /** Has all that it needs, and should serve in a moment. */
@@ -57,7 +57,7 @@ export class ServiceManager {
   constructor(options: ServiceManagerOptions) {
     this.#options = options;
     if (isManaged()) {
-      this.#lookAfter(0);
+      this.#reportAfter(0);
     }
   }
 
@@ -70,15 +70,15 @@ export class ServiceManager {
     return this.#stopping;
   }
 
-  #lookAfter(ms: number): void {
-    setTimeout(() => void (this.#stopping ?? this.#look()), ms).unref();
+  #reportAfter(ms: number): void {
+    setTimeout(() => void (this.#stopping ?? this.#report()), ms).unref();
   }
 
-  async #look(): Promise<void> {
+  async #report(): Promise<void> {
     const { type, text } = this.#options.activity();
     const nowMs = performance.now();
     this.#workedMs = type === "working" ? nowMs : this.#workedMs;
-    if (!this.#isStartOver && nowMs - this.#workedMs >= patienceMs[type]) {
+    if (!this.#isStartOver && nowMs - this.#workedMs >= startTimeoutsMs[type]) {
       this.#isStartOver = true;
       if (type !== "serving") {
         this.#options.onWaiting(text);
@@ -99,7 +99,7 @@ export class ServiceManager {
         this.#isFailing = true;
       }
     }
-    this.#lookAfter(pausesMs[this.#isFailing ? "failed" : isReady ? "started" : "starting"]);
+    this.#reportAfter(pausesMs[this.#isFailing ? "failed" : isReady ? "started" : "starting"]);
   }
 }
 

@@ -39,7 +39,7 @@ export function connectionFault(
   error: unknown,
   settings: ConnectionSettings,
 ): ConnectionFault | null {
-  const text = textOf(error, 0);
+  const text = errorText(error, 0);
   const permanent = [...serverRules(settings), ...clientRules(settings), ...protocolRules];
   for (const rule of [...permanent, ...networkRules(settings)]) {
     const [pattern, cause, advice] = rule;
@@ -65,7 +65,7 @@ export function errorsIn(error: Error): readonly unknown[] | null {
   return "errors" in error && Array.isArray(error.errors) ? error.errors : null;
 }
 
-function textOf(error: unknown, depth: number): string {
+function errorText(error: unknown, depth: number): string {
   if (!isError(error) || depth > 4) {
     return typeof error === "string" ? error : "";
   }
@@ -74,7 +74,7 @@ function textOf(error: unknown, depth: number): string {
   const packet = "rawPacket" in error ? error.rawPacket : null;
   const isAlert = Object(packet)[0] === 0x15 && Object(packet)[1] === 3;
   const own = `${isAlert ? "TLS_RECORD" : code} ${withPlainAlert(String(error.message))}`;
-  return [own, ...inner.map((each) => textOf(each, depth + 1))].join("\n");
+  return [own, ...inner.map((each) => errorText(each, depth + 1))].join("\n");
 }
 
 /** Spells an alert of TLS as OpenSSL does. Bun has `_ALERT_UNKNOWN_CA`, Deno `alert: UnknownCA`. */

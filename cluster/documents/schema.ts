@@ -12,16 +12,16 @@ export interface OptionalSchema<Json> extends Schema<Json> {
 }
 
 /** The schema of an object. */
-export interface ObjectSchema<Of extends Members> extends Schema<Flat<ObjectOf<Of>>> {
+export interface ObjectSchema<Of extends Properties> extends Schema<Flat<ObjectOf<Of>>> {
   readonly properties: Of;
 }
 
-type Members = Readonly<Record<string, Schema>>;
+type Properties = Readonly<Record<string, Schema>>;
 type Flat<Parts> = { readonly [Name in keyof Parts]: Parts[Name] };
 type OptionalNames<Of> = {
   [Name in keyof Of]: Of[Name] extends OptionalSchema<unknown> ? Name : never;
 }[keyof Of];
-type ObjectOf<Of extends Members> = {
+type ObjectOf<Of extends Properties> = {
   [Name in Exclude<keyof Of, OptionalNames<Of>>]: Static<Of[Name]>;
 } & { [Name in OptionalNames<Of>]?: Static<Of[Name]> };
 
@@ -68,7 +68,7 @@ export const Type = {
     typed({ anyOf: [schema, { type: "null" }] }, options),
 
   /** An object that must have all these members, except those that are `Optional`. */
-  Object: <Of extends Members>(properties: Of, options?: Options): ObjectSchema<Of> => {
+  Object: <Of extends Properties>(properties: Of, options?: Options): ObjectSchema<Of> => {
     const required = Object.entries(properties)
       .filter(([, member]) => !(marks.optional in member))
       .map(([name]) => name);
@@ -84,7 +84,7 @@ export const Type = {
     typed({ ...member, [marks.later]: true }),
 
   /** An object with the members of another one, which are all optional. */
-  Partial: <Of extends Members>(
+  Partial: <Of extends Properties>(
     object: ObjectSchema<Of>,
   ): ObjectSchema<{ [Name in keyof Of]: OptionalSchema<Static<Of[Name]>> }> => {
     const members = Object.entries(object.properties);

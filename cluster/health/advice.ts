@@ -8,25 +8,25 @@ import { sizeText } from "./text.ts";
 /* The next steps that depend on the situation, or that several findings share. */
 
 /** One sentence with the figures, and the next step with its command in backticks. */
-export type Words = readonly [detail: string, next: string];
+export type FindingText = readonly [detail: string, next: string];
 
 /** The command that waits until the cluster has repaired itself. */
-export const wait = "`flotilla status --wait healthy`";
+export const waitCommand = "`flotilla status --wait healthy`";
 /** The command that adds a node. */
-export const join = "`flotilla start --join PEER_ADDRESS`";
+export const joinCommand = "`flotilla start --join PEER_ADDRESS`";
 /** The part of its quota from which a namespace is a risk. It equals the limit of the alert. */
 export const quotaShareMax = 0.8;
 
 /** The way to free space in a namespace. Deleted values count until they are compacted. */
-const shrink = "delete keys with `etcdctl del` and then run `etcdctl compact REVISION`";
+const shrinkAdvice = "delete keys with `etcdctl del` and then run `etcdctl compact REVISION`";
 
 /** Returns the command that saves all keys at the feature level of the cluster. */
-export function save({ state }: Situation): string {
+export function backupCommand({ state }: Situation): string {
   return supports(state, "backups") ? "`flotilla backup TARGET`" : "`flotilla export > FILE`";
 }
 
 /** Returns the way to a recovery, as the end of a sentence. */
-export function recover({ state }: Situation): string {
+export function recoveryAdvice({ state }: Situation): string {
   const old = state.nodes
     .filter(({ isUp, featureLevel }) => isUp && (featureLevel ?? Infinity) < featureLevels.recovery)
     .map(({ id }) => id);
@@ -34,16 +34,19 @@ export function recover({ state }: Situation): string {
 }
 
 /** Describes a node that does not know its cluster yet. */
-export function starting({ state: { views = [] }, absentFounders = [] }: Situation): Words {
+export function describeStartingNode({
+  state: { views = [] },
+  absentFounders = [],
+}: Situation): FindingText {
   const [id, absent] = [views[0]?.nodeId, absentFounders.join(", ")];
   return absent === ""
     ? [
         `${id} does not know its cluster yet, so no key can be used through it.`,
-        `Run ${wait}. If this lasts, the log of ${id} says what it waits for.`,
+        `Run ${waitCommand}. If this lasts, the log of ${id} says what it waits for.`,
       ]
     : [
         `The cluster is not founded yet: ${id} waits for ${absent}, because all nodes of --initial-cluster must agree.`,
-        `Start ${absent}, or repair the network, and run ${wait}. The log of ${id} says why there is no answer.`,
+        `Start ${absent}, or repair the network, and run ${waitCommand}. The log of ${id} says why there is no answer.`,
       ];
 }
 
@@ -53,7 +56,7 @@ function awaitsAdmission(id: string, { state }: Situation): boolean {
 }
 
 /** Returns the way to get nodes back. A further process starts only with its process 1. */
-export function bringBack(away: readonly ReportedNode[], situation: Situation): string {
+export function restartAdvice(away: readonly ReportedNode[], situation: Situation): string {
   const [services, held] = [new Set<string>(), new Array<string>()];
   for (const node of away) {
     const first = firstProcessOf(node, situation.state.nodes);
@@ -69,7 +72,7 @@ export function bringBack(away: readonly ReportedNode[], situation: Situation): 
 }
 
 /** Describes a node that is away. */
-export function unreachable(node: ReportedNode, situation: Situation): Words {
+export function describeUnreachableNode(node: ReportedNode, situation: Situation): FindingText {
   const { id, role } = node;
   const { state, gone, waiting } = situation;
   const first = firstProcessOf(node, state.nodes);
@@ -85,7 +88,7 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
   if (first !== null && awaitsAdmission(first, situation)) {
     return [
       `${id} is not reachable. Without data, it starts only after ${first} is admitted, which is process 1 of its machine.`,
-      `If the service of ${first} has the wrong directory or lacks its mount, restart it with its own. Otherwise the log of ${first} says what it waits for. Then run ${wait}.`,
+      `If the service of ${first} has the wrong directory or lacks its mount, restart it with its own. Otherwise the log of ${first} says what it waits for. Then run ${waitCommand}.`,
     ];
   }
   const remove = `\`flotilla remove ${id}\``;
@@ -122,15 +125,18 @@ export function unreachable(node: ReportedNode, situation: Situation): Words {
   const detail = `${id} is not reachable.`;
   // A removal needs a majority of every shard, and so does the admission of an empty directory.
   if (gone.length + waiting.length > 0) {
-    return [detail, `${start} Then run ${wait}.`];
+    return [detail, `${start} Then run ${waitCommand}.`];
   }
   return supports(state, "jobs") && !lacksNodes(situation)
     ? [detail, `${start} ${empty} If it is gone for good, run ${remove}.`]
-    : [detail, `${start} ${empty} Then run ${wait}.`];
+    : [detail, `${start} ${empty} Then run ${waitCommand}.`];
 }
 
 /** Describes a running node that takes no replicas, and that no reconfiguration is about. */
-export function drained(node: ReportedNode, { state }: Pick<Situation, "state">): Words {
+export function describeDrainedNode(
+  node: ReportedNode,
+  { state }: Pick<Situation, "state">,
+): FindingText {
   const { id, machine = id } = node;
   const next = `Run \`flotilla undrain ${id}\`, or \`flotilla remove ${id}\` if it is no longer needed.`;
   if (!isDrained(node, state)) {
@@ -167,36 +173,38 @@ function lacksMachines({ voting, state }: Situation): boolean {
     .filter((it) => it.isUp && it.state === "active")
     .map(({ id }) => NodeId(id));
   const limit = machines.limit(factor);
-  const room = usable.filter((id, at) => machines.crowd(usable.slice(0, at), id) < limit).length;
-  return usable.length >= factor && room < factor;
+  const placeable = usable.filter(
+    (id, at) => machines.countOnMachine(usable.slice(0, at), id) < limit,
+  ).length;
+  return usable.length >= factor && placeable < factor;
 }
 
 /** Returns the ways to make the nodes suffice. It never suggests fewer than three replicas. */
-export function addNodes(situation: Situation): string {
+export function addNodesAdvice(situation: Situation): string {
   if (lacksMachines(situation)) {
-    return `Add a machine with ${join}.`;
+    return `Add a machine with ${joinCommand}.`;
   }
   const usable = usableNodes(situation);
   const missing = (situation.state.replicationFactor ?? 3) - usable;
   const mayLower = usable >= 3 && supports(situation.state, "shard_jobs");
-  return `Add ${missing === 1 ? "a node" : `${missing} nodes`} with ${join}${mayLower ? `, or run \`flotilla replicas set ${usable}\`` : ""}.`;
+  return `Add ${missing === 1 ? "a node" : `${missing} nodes`} with ${joinCommand}${mayLower ? `, or run \`flotilla replicas set ${usable}\`` : ""}.`;
 }
 
 /** Returns the way to get missing replicas back. */
-export function replenish(situation: Situation): string {
+export function missingReplicasAdvice(situation: Situation): string {
   const { away, state } = situation;
   const needed = away.filter((node) => node.role !== "reader" && !isDrained(node, state));
   const step =
     needed.length > 0
       ? `Bring back or replace ${needed.map(({ id }) => id).join(", ")}.`
       : lacksNodes(situation)
-        ? addNodes(situation)
+        ? addNodesAdvice(situation)
         : "The cluster copies them by itself.";
-  return `${step} Stop no other node and delete no data directory until ${wait} succeeds.`;
+  return `${step} Stop no other node and delete no data directory until ${waitCommand} succeeds.`;
 }
 
 /** Says how much space a node with a nearly full disk lacks, rounded up to whole mebibytes. */
-export function shortage({ id, load }: ReportedNode): string {
+export function describeMissingSpace({ id, load }: ReportedNode): string {
   const freeBytes = load?.freeBytes ?? 0;
   if (load?.neededBytes === undefined) {
     return `${id} has ${sizeText(freeBytes)} free (its log names the need)`;
@@ -205,22 +213,22 @@ export function shortage({ id, load }: ReportedNode): string {
 }
 
 /** Returns the ways to get more free space. */
-export function makeRoom({ state }: Situation): string {
+export function freeSpaceAdvice({ state }: Situation): string {
   const native =
     "Enlarge the disk or delete other files on it, or delete keys with `flotilla del --prefix PREFIX`.";
   return state.shards.some(({ namespace }) => namespace !== undefined)
-    ? `${native} In a namespace, ${shrink}, or delete all of it with \`flotilla namespace delete NAME\`. \`flotilla namespace list\` shows their sizes.`
+    ? `${native} In a namespace, ${shrinkAdvice}, or delete all of it with \`flotilla namespace delete NAME\`. \`flotilla namespace list\` shows their sizes.`
     : native;
 }
 
 /** Describes a namespace that is full or nearly so. Returns nothing for any other. */
-export function quotaWords(name: string, usage: NamespaceUsage): readonly Words[] {
+export function describeQuota(name: string, usage: NamespaceUsage): readonly FindingText[] {
   const { usedBytes, quotaBytes, isLoading } = usage;
   const sizes = `${sizeText(usedBytes)} of ${sizeText(quotaBytes)}`;
   const detail =
     usedBytes >= quotaBytes
       ? `The namespace ${name} is full (${sizes}), and refuses puts and new leases.`
       : `The namespace ${name} uses ${Math.floor((100 * usedBytes) / quotaBytes)} % of its quota (${sizes}).`;
-  const next = `Raise the quota with \`flotilla namespace create ${name} --quota SIZE\`, or ${shrink}.`;
+  const next = `Raise the quota with \`flotilla namespace create ${name} --quota SIZE\`, or ${shrinkAdvice}.`;
   return isLoading || usedBytes < quotaShareMax * quotaBytes ? [] : [[detail, next]];
 }

@@ -1,5 +1,5 @@
-import { save } from "./advice.ts";
-import { type Rule, when } from "./rule.ts";
+import { backupCommand } from "./advice.ts";
+import { type FindingRule, when } from "./rule.ts";
 import { supports } from "./state.ts";
 import { timeText } from "./text.ts";
 
@@ -20,7 +20,7 @@ export const backupRules = {
     find: (situation) => {
       const { state, backups } = situation;
       if (!supports(state, "backups")) {
-        return [["No backup yet.", `Until the upgrade ends, run ${save(situation)}.`]];
+        return [["No backup yet.", `Until the upgrade ends, run ${backupCommand(situation)}.`]];
       }
       const { schedule = null, lastBackup = null, lastVerified = null } = backups ?? {};
       const last = schedule === null ? lastBackup : lastVerified;
@@ -31,8 +31,8 @@ export const backupRules = {
         [
           `${last ? `The last ${name} is ${timeText(last.ageMs)} old` : `No ${name} yet`}${schedule?.waiting ? `, and scheduled backups wait: ${schedule.waiting}` : ""}.`,
           schedule === null
-            ? `Run ${save(situation)}, or give the nodes --backup-target.`
-            : `The schedule ends this with its next backup. To have one now, run ${save(situation)}.`,
+            ? `Run ${backupCommand(situation)}, or give the nodes --backup-target.`
+            : `The schedule ends this with its next backup. To have one now, run ${backupCommand(situation)}.`,
         ],
       );
     },
@@ -51,7 +51,7 @@ export const backupRules = {
       const isOpen = last && (failuresInRow > 0 || last.ageMs < (lastBackup?.ageMs ?? 0));
       return when(Boolean(schedule && isOpen), [
         `The schedule of backups failed on ${last?.nodeId}: ${last?.reason}.`,
-        `Repair --backup-target. Until then, run ${save(situation)}.`,
+        `Repair --backup-target. Until then, run ${backupCommand(situation)}.`,
       ]);
     },
   },
@@ -145,4 +145,4 @@ export const backupRules = {
         "Run `flotilla restore TARGET --follow` again. If it runs, its output says what it waits for.",
       ]),
   },
-} as const satisfies Readonly<Record<string, Rule>>;
+} as const satisfies Readonly<Record<string, FindingRule>>;

@@ -1,26 +1,26 @@
 import { awaitedBackupId } from "../sharding/cluster-map.ts";
 import { newestFeatureLevel } from "../feature-level.ts";
 import {
-  addNodes,
-  bringBack,
-  drained,
-  join,
+  addNodesAdvice,
+  restartAdvice,
+  describeDrainedNode,
+  joinCommand,
   lacksNodes,
-  makeRoom,
+  freeSpaceAdvice,
   quotaShareMax,
-  quotaWords,
-  recover,
-  replenish,
-  save,
-  shortage,
-  starting,
-  unreachable,
-  wait,
-  type Words,
+  describeQuota,
+  recoveryAdvice,
+  missingReplicasAdvice,
+  backupCommand,
+  describeMissingSpace,
+  describeStartingNode,
+  describeUnreachableNode,
+  waitCommand,
+  type FindingText,
 } from "./advice.ts";
 import { backupRules } from "./backup-findings.ts";
 import { haltRules } from "./halt-findings.ts";
-import { type Rule, when } from "./rule.ts";
+import { type FindingRule, when } from "./rule.ts";
 import { disagreements, sidesOf, type Situation } from "./situation.ts";
 import { oldCopyAdvice, startedFromCopies } from "./old-copies.ts";
 import { slowRules } from "./slow-findings.ts";
@@ -47,7 +47,7 @@ export const rules = {
     meaning: "Nodes that a recovery has banned still run, with other data. It hides other findings",
     alert: "FlotillaClusterSplit",
     find: (situation) =>
-      listed(sidesOf(situation) ?? [], (sides) => [
+      unlessEmpty(sidesOf(situation) ?? [], (sides) => [
         `A recovery has split the cluster: the sides of ${sides.map((side) => side.join(", ")).join(" and of ")} both run, with different data.`,
         "Choose one side, and send all clients there. Save the keys of the other with `flotilla export --endpoints ADDRESS`, stop all its nodes, and start them with empty data directories.",
       ]),
@@ -56,7 +56,7 @@ export const rules = {
     level: "outage",
     meaning: "The node that answers has yet to found or join a cluster. It hides other findings",
     alert: "FlotillaNodeStarting",
-    find: (situation) => when(situation.state.nodes.length === 0, starting(situation)),
+    find: (situation) => when(situation.state.nodes.length === 0, describeStartingNode(situation)),
   },
   restore_incomplete: {
     level: "outage",
@@ -81,9 +81,9 @@ export const rules = {
     meaning: "Half or more of a shard's voters run without their data",
     alert: "FlotillaShardWithoutLeader",
     find: (situation) =>
-      listed(situation.gone, (shards) => [
+      unlessEmpty(situation.gone, (shards) => [
         `${contentOf(shards)} cannot be used: the data of a majority is gone from ${emptyIn(shards).join(", ")}, so waiting does not help.`,
-        `If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, ${recover(situation)}.`,
+        `If a node was started with the wrong directory or without its mount, start it with its own directory. If the cluster refuses that one, keep it. Then, or if the data is lost, ${recoveryAdvice(situation)}.`,
       ]),
   },
   majority_lost: {
@@ -91,7 +91,7 @@ export const rules = {
     meaning: "Too many voters of a shard are away",
     alert: "FlotillaShardWithoutLeader",
     find: (situation) =>
-      listed(situation.waiting, (shards) => {
+      unlessEmpty(situation.waiting, (shards) => {
         const old = situation.state.nodes
           .filter(({ id, isOldCopy }) => isOldCopy && shards.some((s) => s.voters.includes(id)))
           .map(({ id }) => id);
@@ -103,7 +103,7 @@ export const rules = {
         const away = situation.away.filter(({ id }) => shards.some((s) => s.voters.includes(id)));
         return [
           `${contentOf(shards)} cannot be used until a majority of their nodes is back${empty.length > 0 ? ` (running without data: ${empty.join(", ")})` : ""}.`,
-          `${bringBack(away, situation)} Only if their data is lost for good, ${recover(situation)}.`,
+          `${restartAdvice(away, situation)} Only if their data is lost for good, ${recoveryAdvice(situation)}.`,
         ];
       }),
   },
@@ -112,9 +112,9 @@ export const rules = {
     meaning: "A shard has a majority, but has not elected a leader",
     alert: "FlotillaShardWithoutLeader",
     find: ({ electing }) =>
-      listed(electing, (shards) => [
+      unlessEmpty(electing, (shards) => [
         `${contentOf(shards)} cannot be used until a leader is elected.`,
-        `Run ${wait}. If this lasts, check the network between the nodes.`,
+        `Run ${waitCommand}. If this lasts, check the network between the nodes.`,
       ]),
   },
   ...haltRules,
@@ -148,7 +148,7 @@ export const rules = {
     level: "problem",
     meaning: "A node is down, paused or cut off",
     alert: "FlotillaNodeDown",
-    find: (situation) => situation.away.map((node) => unreachable(node, situation)),
+    find: (situation) => situation.away.map((node) => describeUnreachableNode(node, situation)),
   },
   process_missing: {
     level: "problem",
@@ -157,9 +157,9 @@ export const rules = {
     find: ({ state, facts }) => {
       const wanted = new Set([...facts.values()].flatMap(({ newProcesses = [] }) => newProcesses));
       const missing = [...wanted].filter((id) => !state.nodes.some((node) => node.id === id));
-      return listed(supports(state, "machines") ? missing.sort() : [], (ids) => [
+      return unlessEmpty(supports(state, "machines") ? missing.sort() : [], (ids) => [
         `New processes have not joined the cluster: ${ids.join(", ")}.`,
-        `Run ${wait}. If this lasts, the log of their machine says why, such as a port in use.`,
+        `Run ${waitCommand}. If this lasts, the log of their machine says why, such as a port in use.`,
       ]);
     },
   },
@@ -168,9 +168,9 @@ export const rules = {
     meaning: "Two running nodes have no connection, or a node misses leaders that others know",
     alert: "FlotillaReplicationImpaired",
     find: (situation) =>
-      listed(disagreements(situation), (parts) => [
+      unlessEmpty(disagreements(situation), (parts) => [
         `The nodes disagree: ${parts.slice(0, 8).join(", ")}${parts.length > 8 ? " and more" : ""}.`,
-        `Repair the network between these nodes, and run ${wait}.`,
+        `Repair the network between these nodes, and run ${waitCommand}.`,
       ]),
   },
   foreign_node: {
@@ -187,14 +187,14 @@ export const rules = {
     meaning: "A shard works, but with fewer replicas than it should have",
     alert: "FlotillaReplicasMissing",
     find: (situation) =>
-      listed(situation.short, (shards) => {
+      unlessEmpty(situation.short, (shards) => {
         const { state, wanted } = situation;
         const share = (shard: ShardState): string =>
           `${copiesOf(shard, state.nodes)} of ${wanted(shard)}`;
         const parts = [...new Set(shards.map(share))]
           .sort()
           .map((each) => `${each} for ${shardNames(shards.filter((s) => share(s) === each))}`);
-        return [`Too few replicas work: ${parts.join("; ")}.`, replenish(situation)];
+        return [`Too few replicas work: ${parts.join("; ")}.`, missingReplicasAdvice(situation)];
       }),
   },
   ...slowRules,
@@ -203,16 +203,16 @@ export const rules = {
     meaning: "Nearly full disks leave a shard no majority that can store more",
     alert: "FlotillaWritesRefused",
     find: (situation) =>
-      listed(situation.refusing, (shards) => [
-        `Writes that would store more to ${shardNames(shards)} fail, because disks are nearly full: ${situation.low.map(shortage).join(", ")}.`,
-        makeRoom(situation),
+      unlessEmpty(situation.refusing, (shards) => [
+        `Writes that would store more to ${shardNames(shards)} fail, because disks are nearly full: ${situation.low.map(describeMissingSpace).join(", ")}.`,
+        freeSpaceAdvice(situation),
       ]),
   },
   repair_blocked: {
     level: "problem",
     meaning: "A node has a damaged file, and a shard cannot do without the node during the repair",
     alert: "FlotillaRepairBlocked",
-    find: ofFacts(({ damagedFiles }, id) =>
+    find: forEachNode(({ damagedFiles }, id) =>
       when(damagedFiles > 0, [
         `${id} has damaged files (${damagedFiles}) whose repair has not begun, so it cannot serve some keys.`,
         `The repair begins when \`flotilla can-stop ${id}\` says yes. Bring back the replicas that it names. If ${id} has the only copy, no repair will come, and it takes no writes: save the intact keys as in docs/damaged-disks.md.`,
@@ -223,7 +223,7 @@ export const rules = {
     level: "problem",
     meaning: "The rows of a replica do not match its digest",
     alert: "FlotillaWrongRows",
-    find: ofFacts(({ wrongReplicas = [] }, id) =>
+    find: forEachNode(({ wrongReplicas = [] }, id) =>
       when(wrongReplicas.length > 0, [
         `The rows of ${wrongReplicas.map(({ shard }) => `shard ${shard}`).join(", ")} on ${id} are not what was written: deleted keys or old values may be back.`,
         `If another replica is right, it replaces these rows by itself. Otherwise backups fail: read docs/damaged-disks.md#wrong-rows, and restart ${id} with \`--accept-wrong-rows ${wrongReplicas.map(({ difference }) => difference).join(",")}\`.`,
@@ -234,7 +234,7 @@ export const rules = {
     level: "problem",
     meaning: "A restore or an import into a namespace has not ended",
     alert: "FlotillaNamespaceLoading",
-    find: ofNamespaces((name, { isLoading }) =>
+    find: forEachNamespace((name, { isLoading }) =>
       when(isLoading, [
         `The namespace ${name} refuses clients, and backups leave it out: a restore or an import has not ended.`,
         `If that was interrupted, run the same command again, or give up with \`flotilla namespace delete ${name}\`.`,
@@ -245,15 +245,15 @@ export const rules = {
     level: "problem",
     meaning: "A namespace has reached its quota",
     alert: "FlotillaNamespaceFull",
-    find: ofNamespaces((name, usage) =>
-      usage.usedBytes >= usage.quotaBytes ? quotaWords(name, usage) : [],
+    find: forEachNamespace((name, usage) =>
+      usage.usedBytes >= usage.quotaBytes ? describeQuota(name, usage) : [],
     ),
   },
   certificate_expired: {
     level: "problem",
     meaning: "A certificate of a node has expired",
     alert: "FlotillaCertificateExpiring",
-    find: ofFacts(({ certificateMs: ms }, id) =>
+    find: forEachNode(({ certificateMs: ms }, id) =>
       when(ms !== null && ms <= 0, [`A certificate of ${id} has expired.`, renew]),
     ),
   },
@@ -265,7 +265,7 @@ export const rules = {
       situation.reconfigurations.flatMap(({ id, kind, nodeId, waiting }) =>
         when(waiting !== null, [
           `Job ${id} (${kind}${nodeId === null ? "" : ` ${nodeId}`}) waits: ${waiting}.`,
-          `${nodeId !== null && lacksNodes(situation) ? `${addNodes(situation)} ` : ""}\`flotilla jobs ${id}\` follows the job, and \`flotilla cancel ${id}\` cancels it.`,
+          `${nodeId !== null && lacksNodes(situation) ? `${addNodesAdvice(situation)} ` : ""}\`flotilla jobs ${id}\` follows the job, and \`flotilla cancel ${id}\` cancels it.`,
         ]),
       ),
   },
@@ -284,14 +284,14 @@ export const rules = {
     level: "notice",
     meaning: "A node, such as a new reader, waits for copies of shards",
     alert: "FlotillaReplicaQuarantined",
-    find: ofFacts(({ incompleteShards }, id, { working, state }) => {
+    find: forEachNode(({ incompleteShards }, id, { working, state }) => {
       const incomplete = new Set(incompleteShards);
       // Release 0.1.0 does not tell its factor, so only a learner shows that a voter is missing.
       const awaitsVote = (shard: ShardState): boolean =>
         state.replicationFactor === undefined && shard.id !== 0 && shard.learners.includes(id);
-      return listed(
+      return unlessEmpty(
         working.filter((shard) => incomplete.has(shard.id) || awaitsVote(shard)),
-        (shards) => [`${id} waits for copies of ${shardNames(shards)}.`, `Run ${wait}.`],
+        (shards) => [`${id} waits for copies of ${shardNames(shards)}.`, `Run ${waitCommand}.`],
       );
     }),
   },
@@ -309,9 +309,9 @@ export const rules = {
     meaning: "A disk is nearly full, and writes still succeed",
     alert: "FlotillaDiskFull",
     find: (situation) =>
-      listed(situation.refusing.length > 0 ? [] : situation.low, (nodes) => [
-        `Nearly full disks, which stop a shard once half of its voters have one: ${nodes.map(shortage).join(", ")}.`,
-        makeRoom(situation),
+      unlessEmpty(situation.refusing.length > 0 ? [] : situation.low, (nodes) => [
+        `Nearly full disks, which stop a shard once half of its voters have one: ${nodes.map(describeMissingSpace).join(", ")}.`,
+        freeSpaceAdvice(situation),
       ]),
   },
   disk_filling: {
@@ -324,7 +324,7 @@ export const rules = {
         const size = load?.sizeBytes ?? 0;
         return when(free < freeShareMin * size && !load?.isDiskLow, [
           `The disk of ${id} has only ${sizeText(free)} of ${sizeText(size)} free.`,
-          makeRoom(situation),
+          freeSpaceAdvice(situation),
         ]);
       }),
   },
@@ -335,15 +335,15 @@ export const rules = {
       const { working, wanted, voting, state } = situation;
       const fragile = working.filter((shard) => wanted(shard) < 3);
       const isLow = (state.replicationFactor ?? 3) < 3 && supports(state, "shard_jobs");
-      const steps = [
-        ...(voting.length < 3 ? [`grow to three nodes with ${join}`] : []),
+      const remedies = [
+        ...(voting.length < 3 ? [`grow to three nodes with ${joinCommand}`] : []),
         ...(isLow ? ["run `flotilla replicas set 3`"] : []),
       ];
-      return listed(fragile, (shards) => [
+      return unlessEmpty(fragile, (shards) => [
         shards.every((shard) => wanted(shard) === 1)
           ? `No redundancy: only one copy of ${shardNames(shards)} exists.`
           : `No redundancy: the failure of one node stops ${shardNames(shards)}.`,
-        `Keep all data directories, and ${steps.join(", then ") || `run ${save(situation)}`}.`,
+        `Keep all data directories, and ${remedies.join(", then ") || `run ${backupCommand(situation)}`}.`,
       ]);
     },
   },
@@ -357,9 +357,9 @@ export const rules = {
       return [...new Set(machines.values())].flatMap((machine) => {
         const isOn = (id: string): boolean => machines.get(id) === machine;
         const held = large.filter(({ voters }) => 2 * voters.filter(isOn).length >= voters.length);
-        return listed(held, (shards) => [
+        return unlessEmpty(held, (shards) => [
           `The loss of the machine ${machine} would stop ${shardNames(shards)}.`,
-          `Run equally many nodes on three or more machines: ${join}. The cluster then moves the replicas.`,
+          `Run equally many nodes on three or more machines: ${joinCommand}. The cluster then moves the replicas.`,
         ]);
       });
     },
@@ -373,7 +373,7 @@ export const rules = {
       return (zones.length > 1 ? zones : []).flatMap((zone) => {
         const isIn = (id: string): boolean => voting.some((n) => n.id === id && n.zone === zone);
         const held = whole.filter(({ voters }) => 2 * voters.filter(isIn).length >= voters.length);
-        return listed(held, (shards) => [
+        return unlessEmpty(held, (shards) => [
           `The loss of the zone ${zone} would stop ${shardNames(shards)}.`,
           "Spread the nodes evenly over three zones: `flotilla start --zone ZONE --join PEER_ADDRESS`.",
         ]);
@@ -388,7 +388,7 @@ export const rules = {
         .filter(({ isUp, state, load }) => isUp && state === "active" && load?.isDiskLow !== true)
         .filter(({ zone = "" }) => zones.includes(zone));
       const unmet = working.filter(({ voters }) => !able.some(({ id }) => voters.includes(id)));
-      return listed(zones.length > 0 ? unmet : [], (shards) => [
+      return unlessEmpty(zones.length > 0 ? unmet : [], (shards) => [
         `No voter in ${zones.join(" or ")} can lead ${shardNames(shards)}.`,
         "Bring back or add nodes there, or name further zones with `flotilla leaders set`.",
       ]);
@@ -400,21 +400,21 @@ export const rules = {
     find: ({ state, reconfigurations }) =>
       state.nodes
         .filter(({ id, isUp }) => isUp && !reconfigurations.some(({ nodeId }) => nodeId === id))
-        .flatMap((node) => when(node.state === "draining", drained(node, { state }))),
+        .flatMap((node) => when(node.state === "draining", describeDrainedNode(node, { state }))),
   },
   namespace_filling: {
     level: "risk",
     meaning: `A namespace uses ${100 * quotaShareMax} % of its quota or more`,
     alert: "FlotillaNamespaceFull",
-    find: ofNamespaces((name, usage) =>
-      usage.usedBytes < usage.quotaBytes ? quotaWords(name, usage) : [],
+    find: forEachNamespace((name, usage) =>
+      usage.usedBytes < usage.quotaBytes ? describeQuota(name, usage) : [],
     ),
   },
   certificate_expiring: {
     level: "risk",
     meaning: `A certificate of a node expires within ${certificateMsMin / dayMs} days`,
     alert: "FlotillaCertificateExpiring",
-    find: ofFacts(({ certificateMs: ms }, id) =>
+    find: forEachNode(({ certificateMs: ms }, id) =>
       when(ms !== null && ms > 0 && ms < certificateMsMin, [
         `A certificate of ${id} expires in ${timeText(ms ?? 0)}.`,
         renew,
@@ -424,7 +424,7 @@ export const rules = {
   access_lapsed: {
     level: "risk",
     meaning: "A node serves no client, because it may have missed the revocation of a token",
-    find: ofFacts(({ isAccessLapsed }, id) =>
+    find: forEachNode(({ isAccessLapsed }, id) =>
       when(isAccessLapsed === true, [
         `${id} serves no client, because shard 0 has not confirmed its users within \`--revocation-delay-max\`.`,
         `Check the disk of ${id} and its links to the other nodes, and run \`flotilla status\` again.`,
@@ -438,7 +438,7 @@ export const rules = {
     find: ({ facts }) => {
       const all = [...facts.values()].flatMap(({ exposedKey }) => exposedKey ?? []);
       return [...new Map(all.map((it) => [it.prefix, it])).values()].map(
-        ({ key, role, prefix }): Words => [
+        ({ key, role, prefix }): FindingText => [
           `The grant of the role ${role} for ${JSON.stringify(prefix)} also opens native keys, such as ${JSON.stringify(key)}.`,
           "List the keys of this prefix with `flotilla ls`. Give them other names, or delete them.",
         ],
@@ -448,7 +448,7 @@ export const rules = {
   issuer_unreachable: {
     level: "risk",
     meaning: "A node cannot fetch the keys of an issuer of JWTs",
-    find: ofFacts(({ issuers = [] }, id) =>
+    find: forEachNode(({ issuers = [] }, id) =>
       issuers.flatMap(({ name, failure, hasKeys }) =>
         when(failure !== "", [
           `${id} cannot fetch the keys of the issuer ${name}: ${failure}. It ${hasKeys ? "uses the last ones for up to a day" : "accepts no new JWTs of this issuer"}.`,
@@ -478,7 +478,7 @@ export const rules = {
     level: "risk",
     meaning: "A node could not write lines of its audit log since its start",
     alert: "FlotillaAuditLinesLost",
-    find: ofFacts(({ lostAuditLines = 0 }, id) =>
+    find: forEachNode(({ lostAuditLines = 0 }, id) =>
       when(lostAuditLines > 0, [
         `${id} has lost lines of its audit log (${lostAuditLines}) since its start.`,
         `Check the disk or the reader of its \`--audit-log\`. A restart of ${id} ends this finding.`,
@@ -489,10 +489,10 @@ export const rules = {
     level: "risk",
     meaning: "A node has found replicas with different contents since its start",
     alert: "FlotillaDigestMismatch",
-    find: ofFacts(({ digestMismatches }, id, situation) =>
+    find: forEachNode(({ digestMismatches }, id, situation) =>
       when(digestMismatches > 0, [
         `${id} has found replicas with different contents since its start.`,
-        `Run ${save(situation)}, keep the logs, and report a bug. A restart of ${id} ends this finding.`,
+        `Run ${backupCommand(situation)}, keep the logs, and report a bug. A restart of ${id} ends this finding.`,
       ]),
     ),
   },
@@ -500,7 +500,7 @@ export const rules = {
     level: "risk",
     meaning: "A node has found damaged replicas on its disk",
     alert: "FlotillaDiskDamaged",
-    find: ofFacts(({ damagedReplicas }, id) =>
+    find: forEachNode(({ damagedReplicas }, id) =>
       when(damagedReplicas > 0, [
         `${id} found damaged replicas (${damagedReplicas}) on its disk.`,
         `Check the disk, and replace it when \`flotilla can-stop ${id}\` says yes. A restart ends this finding.`,
@@ -521,7 +521,7 @@ export const rules = {
         isHeld
           ? `The cluster has feature level ${level} instead of ${newestFeatureLevel}, held back by ${names.join(", ")}.`
           : `The nodes run different releases: ${releases.join(", ")}.`,
-        `Start the old nodes with the new release and without --feature-level, one at a time. Run ${wait} after each.`,
+        `Start the old nodes with the new release and without --feature-level, one at a time. Run ${waitCommand} after each.`,
       ]);
     },
   },
@@ -533,13 +533,13 @@ export const rules = {
       advice ? [[advice.detail, `Run \`${advice.command}\`. Clients keep working meanwhile.`]] : [],
   },
   ...backupRules,
-} as const satisfies Readonly<Record<string, Rule>>;
+} as const satisfies Readonly<Record<string, FindingRule>>;
 
 /** Returns one finding for a whole list, unless it is empty. */
-function listed<T>(
+function unlessEmpty<T>(
   items: readonly T[],
-  describe: (items: readonly T[]) => Words,
-): readonly Words[] {
+  describe: (items: readonly T[]) => FindingText,
+): readonly FindingText[] {
   return items.length > 0 ? [describe(items)] : [];
 }
 
@@ -547,9 +547,9 @@ function emptyIn(shards: readonly ShardState[]): readonly string[] {
   return [...new Set(shards.flatMap(({ emptyVoters }) => emptyVoters))].sort();
 }
 
-function ofFacts(
-  find: (facts: NodeFacts, id: string, situation: Situation) => readonly Words[],
-): Rule["find"] {
+function forEachNode(
+  find: (facts: NodeFacts, id: string, situation: Situation) => readonly FindingText[],
+): FindingRule["find"] {
   return (situation) =>
     situation.state.nodes.flatMap(({ id }) => {
       const facts = situation.facts.get(id);
@@ -558,9 +558,9 @@ function ofFacts(
 }
 
 /** Looks at each namespace, unless a restore of the whole cluster explains its state. */
-function ofNamespaces(
-  find: (name: string, usage: NamespaceUsage) => readonly Words[],
-): Rule["find"] {
+function forEachNamespace(
+  find: (name: string, usage: NamespaceUsage) => readonly FindingText[],
+): FindingRule["find"] {
   return ({ state }) =>
     (state.restoringBackupId === undefined ? state.shards : []).flatMap(({ namespace, usage }) =>
       namespace && usage ? find(namespace, usage) : [],

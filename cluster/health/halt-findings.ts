@@ -1,6 +1,6 @@
 import { haltManual, haltText } from "../halt.ts";
-import type { Words } from "./advice.ts";
-import type { Rule } from "./rule.ts";
+import type { FindingText } from "./advice.ts";
+import type { FindingRule } from "./rule.ts";
 import type { Situation } from "./situation.ts";
 import type { HaltedReplica } from "./state.ts";
 import { contentOf } from "./text.ts";
@@ -14,7 +14,7 @@ export const haltRules = {
     find: (situation) =>
       haltsOf(situation)
         .filter(({ haltsShard }) => haltsShard)
-        .map((halt): Words => {
+        .map((halt): FindingText => {
           // A shard that a reconfiguration still fills is not among those in use.
           const shard = situation.state.shards.find(({ id }) => id === halt.shard);
           return [
@@ -32,12 +32,12 @@ export const haltRules = {
         .filter(
           (halt) => !haltsOf(situation).some((it) => it.haltsShard && it.shard === halt.shard),
         )
-        .map((halt): Words => [
+        .map((halt): FindingText => [
           `The replica of shard ${halt.shard} on ${halt.nodeId} has halted at ${haltText(halt)}.`,
           `This is a bug in Flotilla. A replica that has applied the entry replaces this one by itself. \`flotilla status --wait healthy\` waits for that.`,
         ]),
   },
-} as const satisfies Readonly<Record<string, Rule>>;
+} as const satisfies Readonly<Record<string, FindingRule>>;
 
 function haltsOf({ facts }: Situation): readonly (HaltedReplica & { readonly nodeId: string })[] {
   return [...facts].flatMap(([nodeId, { haltedReplicas = [] }]) =>

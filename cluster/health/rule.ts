@@ -1,8 +1,8 @@
-import type { Words } from "./advice.ts";
+import type { FindingText } from "./advice.ts";
 import type { Situation } from "./situation.ts";
 
 /** A row of the table of findings. */
-export interface Rule {
+export interface FindingRule {
   /**
    * - `outage`: keys cannot be used or trusted. Its severity is `problem`.
    * - `problem`: something is wrong now.
@@ -16,10 +16,10 @@ export interface Rule {
   readonly alert?: string;
   /** Whether its findings name keys, which only administrators may see. */
   readonly namesKeys?: true;
-  readonly find: (situation: Situation) => readonly Words[];
+  readonly find: (situation: Situation) => readonly FindingText[];
 }
 
 /** Returns one finding if its condition holds. */
-export function when(isTrue: boolean, words: Words): readonly Words[] {
+export function when(isTrue: boolean, words: FindingText): readonly FindingText[] {
   return isTrue ? [words] : [];
 }

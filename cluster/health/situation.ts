@@ -1,7 +1,7 @@
 import { recoveryJump } from "../types.ts";
 import {
   copiesOf,
-  type Evidence,
+  type HealthEvidence,
   isDown,
   isDrained,
   type ReportedNode,
@@ -9,7 +9,7 @@ import {
 } from "./state.ts";
 
 /** The evidence, and the conclusions that several findings share. */
-export interface Situation extends Evidence {
+export interface Situation extends HealthEvidence {
   /** The nodes that are not readers. */
   readonly voting: readonly ReportedNode[];
   /** Shards that cannot be used, because the data of a majority is gone. */
@@ -36,7 +36,7 @@ export interface Situation extends Evidence {
 }
 
 /** Sorts the nodes and shards by their condition. */
-export function situationOf(evidence: Evidence): Situation {
+export function situationOf(evidence: HealthEvidence): Situation {
   const { state, reconfigurations } = evidence;
   const { nodes, shards } = state;
   const halts = [...evidence.facts.values()].flatMap(({ haltedReplicas = [] }) => haltedReplicas);
@@ -85,7 +85,7 @@ export function situationOf(evidence: Evidence): Situation {
 }
 
 function wantedBy(
-  { state, reconfigurations }: Evidence,
+  { state, reconfigurations }: HealthEvidence,
   voting: readonly ReportedNode[],
 ): Situation["wanted"] {
   const { replicationFactor: factor = 1, epoch } = state;
@@ -99,7 +99,7 @@ function wantedBy(
 }
 
 /** Returns the two sides of a cluster that a recovery has split, or null. */
-export function sidesOf({ state, facts }: Evidence): readonly (readonly string[])[] | null {
+export function sidesOf({ state, facts }: HealthEvidence): readonly (readonly string[])[] | null {
   const { nodes, views = [], epoch } = state;
   // Earlier releases do not report a split. But a banned node that answers has refused its ban.
   const banned = views.filter(
@@ -114,7 +114,7 @@ export function sidesOf({ state, facts }: Evidence): readonly (readonly string[]
 }
 
 /** Says where the connections or leaders of running nodes differ, in parts of a sentence. */
-export function disagreements({ state }: Evidence): readonly string[] {
+export function disagreements({ state }: HealthEvidence): readonly string[] {
   const { nodes, views = [] } = state;
   const isUp = (id: string): boolean => nodes.some((node) => node.id === id && node.isUp);
   const seen = views.filter(({ nodeId }) => isUp(nodeId));

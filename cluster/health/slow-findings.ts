@@ -1,5 +1,5 @@
-import { wait, type Words } from "./advice.ts";
-import { type Rule, when } from "./rule.ts";
+import { waitCommand, type FindingText } from "./advice.ts";
+import { type FindingRule, when } from "./rule.ts";
 import type { Situation } from "./situation.ts";
 import type { ShardState } from "./state.ts";
 import { shardNames, sizeText } from "./text.ts";
@@ -37,7 +37,7 @@ export const slowRules = {
     alert: "FlotillaReplicationImpaired",
     find: (situation) =>
       situation.state.nodes.flatMap(({ id, isUp, role }) =>
-        isUp ? lagWords(id, role === "reader", situation) : [],
+        isUp ? describeLag(id, role === "reader", situation) : [],
       ),
   },
   user_limited: {
@@ -52,10 +52,14 @@ export const slowRules = {
       ]);
     },
   },
-} as const satisfies Readonly<Record<string, Rule>>;
+} as const satisfies Readonly<Record<string, FindingRule>>;
 
-function lagWords(id: string, isReader: boolean, { state, facts }: Situation): readonly Words[] {
-  const next = `Run ${wait}. If it does not catch up, \`flotilla top\` shows its load.`;
+function describeLag(
+  id: string,
+  isReader: boolean,
+  { state, facts }: Situation,
+): readonly FindingText[] {
+  const next = `Run ${waitCommand}. If it does not catch up, \`flotilla top\` shows its load.`;
   // A replica that a reconfiguration is creating has no vote yet, and starts from nothing.
   const held = state.shards.filter(({ voters }) => isReader || voters.includes(id));
   const entriesOf = ({ lag }: ShardState): number => lag.get(id) ?? 0;
@@ -83,7 +87,9 @@ function lagWords(id: string, isReader: boolean, { state, facts }: Situation): r
  * Names the nodes that explain the unstable links: first the one with most of them. Of the two ends
  * of a single link, it names the one that leads less, because a leader cannot work with bad links.
  */
-function unstableLinks({ state: { views = [], nodes, shards } }: Situation): readonly Words[] {
+function unstableLinks({
+  state: { views = [], nodes, shards },
+}: Situation): readonly FindingText[] {
   const left = new Set(nodes.map(({ id }) => id));
   const says = (a: string, b: string): boolean =>
     views.some(({ nodeId, unstable = [] }) => nodeId === a && unstable.includes(b));
@@ -101,7 +107,7 @@ function unstableLinks({ state: { views = [], nodes, shards } }: Situation): rea
     const links = peers.length === 1 ? "an unstable link" : "unstable links";
     return when(peers.length > 0, [
       `${id} has ${links} to ${peers.join(", ")}: packets get lost, or connections keep breaking.`,
-      `Check the network of ${id} and the way between these nodes, also for large packets: \`ping -M do -s 1472 HOST\`. Then run ${wait}.`,
+      `Check the network of ${id} and the way between these nodes, also for large packets: \`ping -M do -s 1472 HOST\`. Then run ${waitCommand}.`,
     ]);
   });
 }

@@ -202,7 +202,7 @@ export interface BackupState {
 }
 
 /** Everything from which the findings follow. */
-export interface Evidence {
+export interface HealthEvidence {
   readonly state: ClusterState;
   /** The facts of each node that has sent them. */
   readonly facts: ReadonlyMap<string, NodeFacts>;

@@ -1,7 +1,7 @@
 import { rules } from "./findings.ts";
-import type { Rule } from "./rule.ts";
+import type { FindingRule } from "./rule.ts";
 import { situationOf } from "./situation.ts";
-import type { Evidence } from "./state.ts";
+import type { HealthEvidence } from "./state.ts";
 
 /** Something that is wrong now (`problem`), is changing (`notice`) or can become wrong (`risk`). */
 export interface Finding {
@@ -33,7 +33,7 @@ export interface ClusterHealth extends Verdict {
   readonly unreported: readonly string[];
 }
 
-const table: ReadonlyMap<string, Rule> = new Map(Object.entries(rules));
+const table: ReadonlyMap<string, FindingRule> = new Map(Object.entries(rules));
 const order = ["problem", "notice", "risk"];
 
 /** Returns a verdict for a client that may not see the names of keys. */
@@ -52,12 +52,12 @@ export function withoutKeys<Whole extends Verdict>(verdict: Whole): Whole {
 }
 
 /** Returns the severity of the findings of a rule. */
-export function severityOf({ level }: Rule): Finding["severity"] {
+export function severityOf({ level }: FindingRule): Finding["severity"] {
   return level === "outage" ? "problem" : level;
 }
 
 /** Applies the table of findings. */
-export function judge(evidence: Evidence): Verdict {
+export function judge(evidence: HealthEvidence): Verdict {
   const situation = situationOf(evidence);
   return verdictOf(
     [...table].flatMap(([code, rule]) =>

@@ -10,7 +10,7 @@ import type {
 } from "./state.ts";
 
 /** The cluster as one node sees it. */
-export interface View {
+export interface ReportedView {
   readonly url: string;
   readonly nodeId: string;
   readonly document: ClusterBody;
@@ -19,7 +19,7 @@ export interface View {
 /** The answers of all nodes. */
 export interface NodeAnswers {
   /** One view for each node of the cluster that has answered. */
-  readonly views: readonly [View, ...View[]];
+  readonly views: readonly [ReportedView, ...ReportedView[]];
   /** Given addresses at which a node of another cluster has answered. */
   readonly foreignUrls: readonly string[];
   /** The reason for each address that has sent no view. */
@@ -74,7 +74,7 @@ export function combine({ views: all, foreignUrls, silences }: NodeAnswers): Clu
 
 /** Returns the largest recommendation, because each node knows only the sizes of its replicas. */
 function recommendationOf(
-  views: readonly View[],
+  views: readonly ReportedView[],
   epoch: string,
 ): Pick<ClusterState, "recommendation"> {
   const [largest] = views
@@ -85,10 +85,10 @@ function recommendationOf(
 }
 
 /** Sorts views: those with the newest cluster map first, and among them by their links. */
-export function bestFirst(views: readonly View[]): readonly View[] {
-  const epochOf = ({ document }: View): number => Number(document.epoch);
+export function bestFirst(views: readonly ReportedView[]): readonly ReportedView[] {
+  const epochOf = ({ document }: ReportedView): number => Number(document.epoch);
   const faults = badLinkCounts(views);
-  const faultsOf = ({ nodeId }: View): number => faults.get(nodeId) ?? 0;
+  const faultsOf = ({ nodeId }: ReportedView): number => faults.get(nodeId) ?? 0;
   return views.toSorted((a, b) => epochOf(b) - epochOf(a) || faultsOf(a) - faultsOf(b));
 }
 
@@ -96,7 +96,7 @@ export function bestFirst(views: readonly View[]): readonly View[] {
  * Counts the bad links of each node. A missing link weighs more than an unstable one. The word of
  * either end counts, because a link can fail in one direction.
  */
-export function badLinkCounts(views: readonly View[]): ReadonlyMap<string, number> {
+export function badLinkCounts(views: readonly ReportedView[]): ReadonlyMap<string, number> {
   const weights = new Map(views.map(({ nodeId }) => [nodeId, new Map<string, number>()]));
   const add = (a: string, b: string, weight: number): void =>
     void weights.get(a)?.set(b, Math.max(weight, weights.get(a)?.get(b) ?? 0));
@@ -116,12 +116,12 @@ export function badLinkCounts(views: readonly View[]): ReadonlyMap<string, numbe
   );
 }
 
-function unstableOf({ document }: View): readonly string[] {
+function unstableOf({ document }: ReportedView): readonly string[] {
   return document.nodes.filter((node) => node.is_link_unstable).map((node) => node.node_id);
 }
 
 /** Returns the nodes to which the node of a view has no connection. */
-export function unreachedBy({ document }: View): readonly string[] {
+export function unreachedBy({ document }: ReportedView): readonly string[] {
   return document.nodes.filter((node) => !node.is_connected).map((node) => node.node_id);
 }
 
@@ -131,7 +131,7 @@ export function unreachedBy({ document }: View): readonly string[] {
  */
 function nodesOf(
   map: ClusterBody,
-  views: readonly View[],
+  views: readonly ReportedView[],
   silences: NodeAnswers["silences"],
 ): readonly ReportedNode[] {
   const unreached = new Map(views.map((view) => [view.nodeId, unreachedBy(view)]));
@@ -157,26 +157,26 @@ function nodesOf(
       role: node.role,
       isCutOff,
       ...(node.is_banned === true && { isBanned: true }),
-      ...(views.some((view) => callsOld(view, id)) && { isOldCopy: true }),
+      ...(views.some((view) => reportsOldCopy(view, id)) && { isOldCopy: true }),
       silence: unreached.has(id) ? null : (silence ?? null),
       featureLevel: levelOf(id, views),
     };
   });
 }
 
-function callsOld({ document }: View, id: string): boolean {
+function reportsOldCopy({ document }: ReportedView, id: string): boolean {
   return document.nodes.some((node) => node.node_id === id && node.is_old_copy);
 }
 
 /** Returns the feature level of a node from its own view, or else from that of a peer. */
-function levelOf(id: string, views: readonly View[]): number | null {
+function levelOf(id: string, views: readonly ReportedView[]): number | null {
   const known = [...views.filter(({ nodeId }) => nodeId === id), ...views]
     .flatMap(({ document }) => document.nodes)
     .find((node) => node.node_id === id && node.feature_level !== null);
   return known?.feature_level ?? null;
 }
 
-function viewStateOf(view: View, shards: readonly ShardState[]): NodeViewState {
+function viewStateOf(view: ReportedView, shards: readonly ShardState[]): NodeViewState {
   const led = new Set(shards.filter(({ leader }) => leader !== null).map(({ id }) => id));
   return {
     nodeId: view.nodeId,
@@ -201,8 +201,8 @@ function shardOf(
     return each ? [{ view, each, local: each.local }] : [];
   });
   // A leader without a majority keeps its role for a moment, while the others may have a new one.
-  const claims = seen.filter(({ local }) => local?.role === "leader");
-  const [led] = claims
+  const selfDeclared = seen.filter(({ local }) => local?.role === "leader");
+  const [led] = selfDeclared
     .filter(({ view, each: { voters } }) => {
       const lost = voters.filter((voter) => view.unreached.includes(voter));
       return 2 * lost.length < voters.length;
@@ -215,7 +215,8 @@ function shardOf(
   const named = seen
     .map(({ each }) => each.leader)
     .find(
-      (node) => isUp(node) && !denies(node) && !claims.some(({ view }) => view.nodeId === node),
+      (node) =>
+        isUp(node) && !denies(node) && !selfDeclared.some(({ view }) => view.nodeId === node),
     );
   const { voters, learners } = led?.each ?? shard;
   return {

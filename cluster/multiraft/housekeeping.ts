@@ -1,7 +1,7 @@
 import { assert } from "../assert.ts";
 import type { Elections } from "./leadership/elections.ts";
 import type { HandOvers } from "./leadership/hand-overs.ts";
-import type { Sleep } from "./leadership/sleep.ts";
+import type { IdleGroups } from "./leadership/sleep.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import type { LogTrimmer } from "./long-log/trimmer.ts";
 import type { MemberChanges } from "./members/member-changes.ts";
@@ -15,7 +15,7 @@ import type { TurnLoop } from "./turn/turn-loop.ts";
 export interface HousekeepingHost extends GroupsHost {
   readonly turn: TurnLoop;
   readonly silence: SilentPeers;
-  readonly sleep: Sleep;
+  readonly sleep: IdleGroups;
   readonly elections: Elections;
   readonly members: MemberChanges;
   readonly handOvers: HandOvers;
@@ -56,7 +56,7 @@ export class Housekeeping {
       this.#supervise();
     }
     trimmer.tick(keeper.isNeeded);
-    this.#letGoWhenStuck();
+    this.#handOverIfDiskFails();
   }
 
   #supervise(): void {
@@ -76,7 +76,7 @@ export class Housekeeping {
     );
     const { raft, reads } = replica;
     const { limits, clock } = this.#host.options;
-    replica.catchUp();
+    replica.applyCommitted();
     raft.tick(elapsedTicks);
     replica.proposals.refuseOverdue(clock(), limits.heavyPatienceMs);
     reads.release();
@@ -86,8 +86,8 @@ export class Housekeeping {
     }
     replica.idleTicks += elapsedTicks;
     replica.leaderlessTicks = raft.leader === null ? replica.leaderlessTicks + elapsedTicks : 0;
-    replica.mayHaveMissed ||= raft.hasHadOutage;
-    this.#giveUpWhenStopping(replica);
+    replica.mayHaveMissedEntries ||= raft.hasHadOutage;
+    this.#failRequestsIfAllStop(replica);
     this.#host.sleep.ticked(replica);
     this.#host.mark(replica);
   }
@@ -96,7 +96,7 @@ export class Housekeeping {
    * Fails the pending requests of a group without a leader if this node is stopping and all other
    * members are stopping or disconnected. No leader can be elected before this process ends.
    */
-  #giveUpWhenStopping(replica: Replica): void {
+  #failRequestsIfAllStop(replica: Replica): void {
     const { state, options, peers } = this.#host;
     if (
       state.isStopping &&
@@ -112,7 +112,7 @@ export class Housekeeping {
    * Hands over leadership while the disk hangs or is nearly full, so that nodes with a working disk
    * lead. (etcd issue 13527 describes the problem.)
    */
-  #letGoWhenStuck(): void {
+  #handOverIfDiskFails(): void {
     const { options, turn, handOvers } = this.#host;
     const { clock, limits, space } = options;
     if (turn.writeAgeMs(clock()) > limits.stuckWriteMs) {

@@ -4,7 +4,7 @@ import type { DigestCheck } from "./digests/digest-check.ts";
 import type { Frame, SnapshotHeader } from "./interfaces/transport.ts";
 import type { Elections } from "./leadership/elections.ts";
 import type { HandOvers } from "./leadership/hand-overs.ts";
-import type { Sleep } from "./leadership/sleep.ts";
+import type { IdleGroups } from "./leadership/sleep.ts";
 import type { LongLogKeeper } from "./long-log/keeper.ts";
 import { type MessageFilterHost, mustDrop } from "./message-filter.ts";
 import type { Distances } from "./peers/distances.ts";
@@ -13,7 +13,7 @@ import type { QuietLinks } from "./peers/quiet-links.ts";
 import type { SilentPeers } from "./peers/silent-peers.ts";
 import type { Freshness } from "./reads/freshness.ts";
 import type { Replica } from "./replica/replica.ts";
-import type { Snapshots } from "./snapshots/transfers.ts";
+import type { SnapshotTransfers } from "./snapshots/transfers.ts";
 import type { TurnLoop } from "./turn/turn-loop.ts";
 
 /** Dependencies of `PeerInbox`. */
@@ -21,7 +21,7 @@ export interface InboxHost extends MessageFilterHost {
   readonly byShard: ReadonlyMap<ShardId, Replica>;
   readonly turn: TurnLoop;
   readonly silence: SilentPeers;
-  readonly sleep: Sleep;
+  readonly sleep: IdleGroups;
   readonly elections: Elections;
   readonly distances: Distances;
   readonly links: QuietLinks;
@@ -30,7 +30,7 @@ export interface InboxHost extends MessageFilterHost {
   readonly keeper: LongLogKeeper;
   readonly digests: DigestCheck;
   readonly freshness: Freshness;
-  readonly snapshots: Snapshots;
+  readonly snapshots: SnapshotTransfers;
 }
 
 /** Receives everything that comes from the transport, and passes it to the parts that need it. */
@@ -81,7 +81,7 @@ export class PeerInbox {
     peers.heardEpoch(from, frame.epoch);
     peers.heardSpace(from, frame.isDiskLow);
     keeper.heard(frame.needsLongLog);
-    if (frame.isStopping && peers.stops(from)) {
+    if (frame.isStopping && peers.markStopping(from)) {
       handOvers.cancel(from);
     }
     if (frame.sentMs > 0) {
@@ -90,7 +90,7 @@ export class PeerInbox {
     const roundTripMs = frame.echoMs > 0 ? Math.max(0, nowMs - frame.echoMs) : null;
     peers.measured(from, roundTripMs);
     if (links.heard(from, frame, roundTripMs)) {
-      heartbeats.greet(from);
+      heartbeats.sendLeaderships(from);
     }
     distances.measured(from, roundTripMs);
     options.events.onPeerFrame(from, roundTripMs, frame.turn);
@@ -126,7 +126,7 @@ export class PeerInbox {
     peers.connected(peer);
     peers.heard(peer, silence.now);
     links.connected(peer);
-    heartbeats.greet(peer);
+    heartbeats.sendLeaderships(peer);
     digests.forget(peer);
     for (const replica of this.#host.replicas()) {
       replica.raft.reportReachable(peer);

@@ -1,6 +1,6 @@
 import type { Message } from "../raft/message.ts";
 import { type ShardId, metaShard } from "../types.ts";
-import { isOverfed } from "./long-log/catch-up.ts";
+import { hasApplyBacklog } from "./long-log/catch-up.ts";
 import type { HostedReplicas } from "./members/hosted-replicas.ts";
 import type { GroupsHost } from "./peers/groups-host.ts";
 import type { PeerView } from "./peers/peer-view.ts";
@@ -41,7 +41,7 @@ export function mustDrop(
   if (message.type === "TimeoutNow") {
     return host.state.isStopping;
   }
-  if (message.type === "AppendEntries" && isOverfed(raft, message)) {
+  if (message.type === "AppendEntries" && hasApplyBacklog(raft, message)) {
     return true;
   }
   if (message.type === "AppendEntries" && message.entries.length > 0 && replica.isFull) {

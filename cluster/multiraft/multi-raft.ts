@@ -14,11 +14,11 @@ import type { Freshness } from "./reads/freshness.ts";
 import type { ProposalDone, ProposalLogged } from "./replica/proposals.ts";
 import type { ReadDone } from "./replica/reads.ts";
 import type { Replica } from "./replica/replica.ts";
-import type { Snapshots } from "./snapshots/transfers.ts";
+import type { SnapshotTransfers } from "./snapshots/transfers.ts";
 import { buildGroupParts, type GroupParts } from "./wiring.ts";
 
 /** Reason why a command or read was refused. Nothing was done. */
-export type Refusal = "no_replica" | "not_leader" | "overloaded" | "stopped";
+export type GroupRefusal = "no_replica" | "not_leader" | "overloaded" | "stopped";
 
 /**
  * All Raft groups of one node. The methods accept input and mark the affected groups, and the turn
@@ -34,7 +34,7 @@ export class MultiRaft {
   /** Sends requests and answers to other nodes. */
   readonly forwarding: Forwarding;
   readonly snapshots: Pick<
-    Snapshots,
+    SnapshotTransfers,
     "sendingCount" | "receivingCount" | "isReceiving" | "progress"
   >;
   readonly freshness: Freshness;
@@ -160,7 +160,7 @@ export class MultiRaft {
     done: ProposalDone,
     logged: ProposalLogged | null = null,
     weight = command.length,
-  ): Refusal | null {
+  ): GroupRefusal | null {
     const replica = this.#replicas.get(shard);
     if (replica === undefined || this.#state.isStopped) {
       return this.#state.isStopped ? "stopped" : "no_replica";
@@ -180,7 +180,7 @@ export class MultiRaft {
    * Queues a linearizable read. Returns the reason if the read was refused. Otherwise returns null,
    * and calls `done` later, when the local state can be read or the read has failed.
    */
-  read(shard: ShardId, done: ReadDone): Refusal | null {
+  read(shard: ShardId, done: ReadDone): GroupRefusal | null {
     const replica = this.#replicas.get(shard);
     if (
       replica === undefined ||
@@ -205,7 +205,7 @@ export class MultiRaft {
       replica.isHeld = isHeld;
       if (isHeld) {
         replica.raft.resign();
-        replica.mayHaveMissed = replica.raft.lastIndex > 0;
+        replica.mayHaveMissedEntries = replica.raft.lastIndex > 0;
       }
       this.#parts.sleep.wake(replica);
     }
@@ -236,7 +236,7 @@ export class MultiRaft {
     digests.tick(elapsedTicks);
     housekeeping.tick(elapsedTicks);
     this.links.tick();
-    turn.outbox.needsLongLog = keeper.leadsLaggard;
+    turn.outbox.needsLongLog = keeper.leadsLaggingMember;
     snapshots.check();
     turn.flushState();
     heartbeats.tick(elapsedTicks);

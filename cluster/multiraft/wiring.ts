@@ -7,7 +7,7 @@ import { PeerInbox, type InboxHost } from "./inbox.ts";
 import type { MultiRaftOptions } from "./interfaces/options.ts";
 import { Elections } from "./leadership/elections.ts";
 import { HandOvers } from "./leadership/hand-overs.ts";
-import { Sleep } from "./leadership/sleep.ts";
+import { IdleGroups } from "./leadership/sleep.ts";
 import { CatchUp } from "./long-log/catch-up.ts";
 import { LongLogKeeper } from "./long-log/keeper.ts";
 import { LogTrimmer } from "./long-log/trimmer.ts";
@@ -24,7 +24,7 @@ import { Freshness } from "./reads/freshness.ts";
 import { NarrowRounds } from "./reads/narrow-rounds.ts";
 import type { Replica } from "./replica/replica.ts";
 import { writtenBytesOf } from "./replica/retention.ts";
-import { Snapshots } from "./snapshots/transfers.ts";
+import { SnapshotTransfers } from "./snapshots/transfers.ts";
 import { TurnLoop } from "./turn/turn-loop.ts";
 
 /** All parts of a `MultiRaft`. */
@@ -50,7 +50,7 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
     replica: (shard) => byShard.get(shard) ?? null,
     created: (replicas) => hosted.written(replicas),
     sendSnapshot: (replica, to) => parts.snapshots.send(replica, to),
-    pumped: (replica) => pumped(parts, replica),
+    afterReady: (replica) => afterReady(parts, replica),
   });
   const hosted = new HostedReplicas(
     {
@@ -77,7 +77,7 @@ export function buildGroupParts(options: MultiRaftOptions, state: GroupsState): 
     mark: turn.mark.bind(turn),
   };
   const silence = new SilentPeers(host);
-  const sleep = new Sleep(host, silence);
+  const sleep = new IdleGroups(host, silence);
   const elections = new Elections(host, sleep);
   const base = { ...host, byShard, turn, hosted, silence, sleep, elections };
   const links = partsForLinks(base);
@@ -138,7 +138,7 @@ function partsForLogs(
     catchUp: new CatchUp(options, mark, writtenBytes),
     trimmer: new LogTrimmer(base),
     keeper: new LongLogKeeper({ ...base, isInContact, isGivenUp: peers.isGivenUp }),
-    snapshots: new Snapshots({
+    snapshots: new SnapshotTransfers({
       ...options,
       get epoch() {
         return state.epoch;
@@ -190,13 +190,13 @@ function closed({ heartbeats, sleep }: GroupParts, replica: Replica): void {
   sleep.forget(replica);
 }
 
-function pumped(parts: GroupParts, replica: Replica): void {
+function afterReady(parts: GroupParts, replica: Replica): void {
   if (!replica.raft.isQuiesced) {
     // A command that was due may have woken an idle group. The group then needs ticks again.
     parts.sleep.resumeTicks(replica);
   }
   parts.options.events.onProgress?.(replica.shard);
-  parts.heartbeats.look(replica);
-  parts.narrowRounds.look(replica);
-  parts.catchUp.look(replica);
+  parts.heartbeats.observe(replica);
+  parts.narrowRounds.observe(replica);
+  parts.catchUp.observe(replica);
 }

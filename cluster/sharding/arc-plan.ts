@@ -18,7 +18,7 @@ export interface PlannedTransfer {
 }
 
 /** The arcs of each shard that has tokens. */
-export type Owners = ReadonlyMap<ShardId, Arcs>;
+export type ArcOwners = ReadonlyMap<ShardId, Arcs>;
 
 /**
  * Maximum number of shards that give to one new shard, or take from one removed shard. Without it,
@@ -26,14 +26,14 @@ export type Owners = ReadonlyMap<ShardId, Arcs>;
  */
 const partnersMax = 64;
 /** A transfer below this fraction of a shard is not worth a move. */
-const sliver = 1e-5;
+const negligibleShare = 1e-5;
 /** The circle is sorted in this many parts, with a pause after each. */
 const sectors = 32;
 /** Above the number of shards, so that a token and the index of its shard fit into one number. */
 const indexRange = 2 ** 16;
 
 /** Returns the arcs of all shards. */
-export function* ownersOf(shards: readonly TokenOwner[]): Sliced<Owners> {
+export function* ownersOf(shards: readonly TokenOwner[]): Sliced<ArcOwners> {
   const parts = Array.from({ length: sectors }, (): number[] => []);
   for (const [index, { tokens }] of shards.entries()) {
     for (const token of tokens) {
@@ -70,10 +70,13 @@ export function idsFrom(first: ShardId, count: number): readonly ShardId[] {
 }
 
 /** Plans how new shards get their equal share of the circle from the largest shards. */
-export function* planAdding(owners: Owners, added: readonly ShardId[]): Sliced<PlannedTransfer[]> {
+export function* planAdding(
+  owners: ArcOwners,
+  added: readonly ShardId[],
+): Sliced<PlannedTransfer[]> {
   const share = Math.floor(circle / (owners.size + added.length));
   const sizes = yield* sizesOf(owners, 1);
-  const offers = skim(sizes, share * added.length, partnersMax * added.length);
+  const offers = takeFromLargest(sizes, share * added.length, partnersMax * added.length);
   const transfers: PlannedTransfer[] = [];
   let [at, need] = [0, share];
   for (const [from, offer] of offers) {
@@ -87,7 +90,7 @@ export function* planAdding(owners: Owners, added: readonly ShardId[]): Sliced<P
     }
     yield;
   }
-  return transfers.filter(({ hashes }) => hashes > sliver * share);
+  return transfers.filter(({ hashes }) => hashes > negligibleShare * share);
 }
 
 /**
@@ -95,19 +98,19 @@ export function* planAdding(owners: Owners, added: readonly ShardId[]): Sliced<P
  * The plan is empty if no shard stays.
  */
 export function* planRemoving(
-  owners: Owners,
+  owners: ArcOwners,
   from: ShardId,
   leaving: ReadonlySet<ShardId>,
 ): Sliced<PlannedTransfer[]> {
   const size = hashCount(owners.get(from) ?? []);
   const staying = (yield* sizesOf(owners, -1)).filter(([id]) => id !== from && !leaving.has(id));
-  const [[first] = [], ...others] = skim(staying, size, partnersMax);
+  const [[first] = [], ...others] = takeFromLargest(staying, size, partnersMax);
   if (first === undefined || size === 0) {
     return [];
   }
   const transfers = others
     .map(([to, hashes]) => ({ from, to, hashes }))
-    .filter(({ hashes }) => hashes > sliver * size);
+    .filter(({ hashes }) => hashes > negligibleShare * size);
   const rest = transfers.reduce((left, { hashes }) => left - hashes, size);
   return [...transfers, { from, to: first, hashes: rest }];
 }
@@ -120,7 +123,7 @@ export function* planRemoving(
  * of the taker. So the map does not grow for ever when shards come and go.
  */
 export function chooseArcs(
-  owners: Owners,
+  owners: ArcOwners,
   { from, to, hashes }: PlannedTransfer,
   how: { readonly tokensPerShard: number; readonly isRemoval: boolean },
 ): Arcs {
@@ -135,7 +138,7 @@ export function chooseArcs(
 
 type Size = readonly [ShardId, number];
 
-function* sizesOf(owners: Owners, sign: 1 | -1): Sliced<Size[]> {
+function* sizesOf(owners: ArcOwners, sign: 1 | -1): Sliced<Size[]> {
   const sizes: Size[] = [];
   for (const [id, arcs] of owners) {
     sizes.push([id, sign * hashCount(arcs)]);
@@ -145,7 +148,7 @@ function* sizesOf(owners: Owners, sign: 1 | -1): Sliced<Size[]> {
 }
 
 /** Takes `amount` from up to `countMax` of the largest sizes, so that these become equal. */
-function skim(sizes: readonly Size[], amount: number, countMax: number): Size[] {
+function takeFromLargest(sizes: readonly Size[], amount: number, countMax: number): Size[] {
   const sorted = sizes.toSorted((a, b) => b[1] - a[1]).slice(0, countMax);
   let [sum, count] = [0, 0];
   for (const [, size] of sorted) {

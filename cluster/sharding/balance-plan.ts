@@ -10,14 +10,14 @@ import { votingNodes } from "./readers.ts";
 export type PlacedMap = Pick<ClusterMap, "nodes" | "shards" | "replicationFactor">;
 
 /** An active node with the replicas that the plan places on it. */
-interface Place {
+interface PlannedNode {
   readonly id: NodeId;
   readonly zone: number;
   readonly machine: string;
   /** Index of its lane if the lanes are whole, and otherwise 0. */
   readonly lane: number;
   /** Data shards that the plan may move away from this node. */
-  readonly items: Set<Item>;
+  readonly items: Set<PlannedShard>;
   /** Number of voters of data shards, including shards that the plan does not change. */
   count: number;
   /** Sum of the weights of the voters that `count` includes. */
@@ -27,10 +27,10 @@ interface Place {
 }
 
 /** A shard with its planned voters on active nodes. */
-interface Item {
+interface PlannedShard {
   readonly shard: ShardRecord;
   readonly weight: number;
-  readonly places: Set<Place>;
+  readonly places: Set<PlannedNode>;
   /** All planned voters, also those on nodes that are not active. */
   readonly voters: NodeId[];
   /** Number of voters in each zone. */
@@ -52,13 +52,13 @@ const toleratedDifference = 0.15;
 /** The planned places of all replicas, while `planBalance` improves them step by step. */
 export class BalancePlan {
   /** Shards that the plan may change. */
-  readonly items: readonly Item[];
-  readonly #places: readonly Place[];
+  readonly items: readonly PlannedShard[];
+  readonly #places: readonly PlannedNode[];
   readonly #factor: number;
   readonly #metaVoters: number;
   readonly #machines: Machines;
   /** The places of each whole lane, by machine. Empty if the lanes are not whole. */
-  readonly #lanes: readonly ReadonlyMap<string, Place>[];
+  readonly #lanes: readonly ReadonlyMap<string, PlannedNode>[];
 
   constructor(map: PlacedMap, weightOf: (shard: ShardId) => number, busy: ReadonlySet<ShardId>) {
     const nodes = votingNodes(map);
@@ -80,7 +80,7 @@ export class BalancePlan {
       return new Map(own.map((place) => [place.machine, place]));
     });
     const byId = new Map(this.#places.map((place) => [place.id, place]));
-    const items = map.shards.map((shard): Item => {
+    const items = map.shards.map((shard): PlannedShard => {
       const weight = Math.max(0, weightOf(shard.id));
       const voters = shard.voters.filter((id) => !byId.has(id));
       const inZones = zones.map(() => 0);
@@ -101,7 +101,7 @@ export class BalancePlan {
   }
 
   /** Adds voters to a group that is smaller than it should be. */
-  grow(item: Item): void {
+  grow(item: PlannedShard): void {
     const { shard } = item;
     const factor = shard.id === metaShard ? this.#metaVoters : this.#factor;
     const possible = Math.min(factor, this.#places.length);
@@ -115,7 +115,7 @@ export class BalancePlan {
   }
 
   /** Moves voters of a shard away from machines that have more of them than they must. */
-  spreadOverMachines(item: Item): void {
+  spreadOverMachines(item: PlannedShard): void {
     while (this.#machines.areShared) {
       const crowded = this.#machines.crowded(item.voters);
       const givers = [...item.places].filter(({ id }) => crowded.includes(id));
@@ -126,7 +126,7 @@ export class BalancePlan {
   }
 
   /** Moves voters of a shard from crowded zones to zones that have fewer of them. */
-  spreadOverZones(item: Item): void {
+  spreadOverZones(item: PlannedShard): void {
     for (;;) {
       const crowded = Math.max(...item.zones);
       const givers = [...item.places].filter(({ zone }) => item.zones[zone] === crowded);
@@ -229,7 +229,7 @@ export class BalancePlan {
       const to = planned.filter((id) => !shard.voters.includes(id));
       // Voters that stay on their machine are paired, so that every order keeps the machine rule.
       for (const id of [...from]) {
-        const at = to.findIndex((other) => this.#machines.crowd([other], id) > 0);
+        const at = to.findIndex((other) => this.#machines.countOnMachine([other], id) > 0);
         if (at >= 0) {
           const own = from.splice(from.indexOf(id), 1);
           moving.push({ shard: shard.id, from: own, to: to.splice(at, 1) });
@@ -250,8 +250,8 @@ export class BalancePlan {
   }
 
   /** Adds all voters that a group lacks for this size, or none. Returns whether it did. */
-  #growTo(item: Item, size: number): boolean {
-    const added: Place[] = [];
+  #growTo(item: PlannedShard, size: number): boolean {
+    const added: PlannedNode[] = [];
     while (item.voters.length < size) {
       const place = this.#emptiest(item, (to) => this.#allows(item, null, to, size));
       if (place === undefined) {
@@ -265,7 +265,11 @@ export class BalancePlan {
   }
 
   /** Moves a voter from the fullest of `givers` that can lose it. Returns false if none can. */
-  #moveAny(item: Item, givers: readonly Place[], isWanted: (to: Place) => boolean): boolean {
+  #moveAny(
+    item: PlannedShard,
+    givers: readonly PlannedNode[],
+    isWanted: (to: PlannedNode) => boolean,
+  ): boolean {
     for (const from of givers.toSorted((a, b) => b.count - a.count)) {
       const place = this.#emptiest(item, (to) => isWanted(to) && this.#allows(item, from, to));
       if (place !== undefined) {
@@ -277,12 +281,17 @@ export class BalancePlan {
     return false;
   }
 
-  #allows({ voters }: Item, from: Place | null, to: Place, size = voters.length): boolean {
+  #allows(
+    { voters }: PlannedShard,
+    from: PlannedNode | null,
+    to: PlannedNode,
+    size = voters.length,
+  ): boolean {
     return this.#machines.allows(voters, { from: from ? [from.id] : [], to: [to.id] }, size);
   }
 
   /** Returns whether a move keeps the machine rule, and the zones and the lane of its shard. */
-  #isMovable(item: Item, from: Place, to: Place): boolean {
+  #isMovable(item: PlannedShard, from: PlannedNode, to: PlannedNode): boolean {
     const { places, zones, isPinned } = item;
     const isEven = from.zone === to.zone || (zones[to.zone] ?? 0) < (zones[from.zone] ?? 0);
     const isFree = !isPinned && !places.has(to);
@@ -290,21 +299,24 @@ export class BalancePlan {
   }
 
   /** Returns how many fewer voters of a shard share the lane of a replica after its move. */
-  #lostMates({ voters }: Item, from: Place, to: Place): number {
+  #lostLaneMates({ voters }: PlannedShard, from: PlannedNode, to: PlannedNode): number {
     const others = voters.filter((id) => id !== from.id);
-    return this.#machines.mates(others, from.id) - this.#machines.mates(others, to.id);
+    return this.#machines.countInLane(others, from.id) - this.#machines.countInLane(others, to.id);
   }
 
   /** Returns the best node for another voter of a shard. */
-  #emptiest(item: Item, isAllowed: (place: Place) => boolean): Place | undefined {
+  #emptiest(
+    item: PlannedShard,
+    isAllowed: (place: PlannedNode) => boolean,
+  ): PlannedNode | undefined {
     const machines = this.#machines;
     const [best] = this.#places
       .filter((place) => !item.places.has(place) && isAllowed(place))
       .map((place) => ({
         place,
-        onMachine: machines.crowd(item.voters, place.id),
+        onMachine: machines.countOnMachine(item.voters, place.id),
         inZone: item.zones[place.zone] ?? 0,
-        inLane: machines.mates(item.voters, place.id),
+        inLane: machines.countInLane(item.voters, place.id),
       }))
       .sort(
         (a, b) =>
@@ -321,8 +333,8 @@ export class BalancePlan {
    * Returns the shortest path to a node with at least two fewer replicas, as pairs of nodes. Each
    * pair can move a replica from the first node to the second. Empty if there is no path.
    */
-  #pathFrom(giver: Place): readonly (readonly [Place, Place])[] {
-    const previous = new Map<Place, Place | null>([[giver, null]]);
+  #pathFrom(giver: PlannedNode): readonly (readonly [PlannedNode, PlannedNode])[] {
+    const previous = new Map<PlannedNode, PlannedNode | null>([[giver, null]]);
     const queue = [giver];
     const takers = [...this.#places].sort((a, b) => a.count - b.count);
     for (const from of queue) {
@@ -346,17 +358,17 @@ export class BalancePlan {
    * shards that the plan has already changed, and replicas of preferred leaders. Returns false if
    * no replica can move.
    */
-  #move(from: Place, to: Place): boolean {
+  #move(from: PlannedNode, to: PlannedNode): boolean {
     const meanCount = this.#places.reduce((sum, { count }) => sum + count, 0) / this.#places.length;
     const missing = Math.max(1, Math.floor(meanCount) - to.count);
     const wanted = (this.#meanWeight - to.weight) / missing;
     const unit = this.#meanWeight / Math.max(1, meanCount) || 1;
-    let best: Item | null = null;
+    let best: PlannedShard | null = null;
     let bestCost = Infinity;
     for (const item of from.items) {
       const { voters } = item.shard;
       const cost =
-        (this.#machines.areShared ? 8 * this.#lostMates(item, from, to) : 0) +
+        (this.#machines.areShared ? 8 * this.#lostLaneMates(item, from, to) : 0) +
         Math.abs(item.weight - wanted) / unit +
         (voters.includes(from.id) ? 0 : 4) +
         (voters[0] === from.id ? 0.1 : 0) +
@@ -422,10 +434,10 @@ function exchangeBetween<T extends { readonly weight: number }>(lanes: readonly 
 }
 
 function pathTo(
-  end: Place,
-  previous: ReadonlyMap<Place, Place | null>,
-): readonly (readonly [Place, Place])[] {
-  const path: (readonly [Place, Place])[] = [];
+  end: PlannedNode,
+  previous: ReadonlyMap<PlannedNode, PlannedNode | null>,
+): readonly (readonly [PlannedNode, PlannedNode])[] {
+  const path: (readonly [PlannedNode, PlannedNode])[] = [];
   let to = end;
   for (let from = previous.get(to) ?? null; from !== null; from = previous.get(to) ?? null) {
     path.push([from, to]);
@@ -435,7 +447,7 @@ function pathTo(
 }
 
 /** Adds a voter. The voters of the meta shard do not count, because they have hardly any load. */
-function put(item: Item, place: Place): void {
+function put(item: PlannedShard, place: PlannedNode): void {
   item.places.add(place);
   item.voters.push(place.id);
   item.zones[place.zone] = (item.zones[place.zone] ?? 0) + 1;
@@ -446,7 +458,7 @@ function put(item: Item, place: Place): void {
   }
 }
 
-function take(item: Item, place: Place): void {
+function take(item: PlannedShard, place: PlannedNode): void {
   item.places.delete(place);
   item.voters.splice(item.voters.indexOf(place.id), 1);
   item.zones[place.zone] = (item.zones[place.zone] ?? 0) - 1;

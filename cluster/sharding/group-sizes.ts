@@ -6,7 +6,7 @@ import type { ReplicaMove } from "./reconfiguration.ts";
 import { Machines } from "./machines.ts";
 import { metaVotersMax } from "./placement.ts";
 import { votingNodes } from "./readers.ts";
-import { Places } from "./replacement.ts";
+import { NodeChooser } from "./replacement.ts";
 import { hasKeys, isUnfilled } from "./shard-changes.ts";
 
 /* Plans the moves that make groups larger or smaller. Each group changes in one move. */
@@ -18,7 +18,7 @@ export interface SizePlan {
 }
 
 /** The state of the nodes, as a plan sees it. */
-export interface Health {
+export interface PlacementHealth {
   /** Returns whether a node can take replicas now. */
   readonly mayTake: (id: NodeId) => boolean;
   /** Returns whether a voter does not take part in its group. */
@@ -35,10 +35,10 @@ export function newGroupSize(map: PlacedMap): number {
 }
 
 /** Chooses the first voter of each of `count` new shards. Empty if no node can take one. */
-export function* planBirths(
+export function* planFirstVoters(
   map: PlacedMap,
   count: number,
-  { mayTake }: Pick<Health, "mayTake">,
+  { mayTake }: Pick<PlacementHealth, "mayTake">,
 ): Sliced<readonly NodeId[]> {
   // Taking turns spreads the preferred leaders. The other voters then go to the emptiest nodes.
   const firsts = Map.groupBy(map.shards.slice(1), ({ voters }) => voters[0]);
@@ -60,10 +60,10 @@ export function* planGrowth(
   map: PlacedMap,
   shards: readonly ShardReplicas[],
   size: number,
-  { mayTake }: Pick<Health, "mayTake">,
+  { mayTake }: Pick<PlacementHealth, "mayTake">,
 ): Sliced<SizePlan> {
   yield;
-  const places = new Places(map, [], mayTake);
+  const places = new NodeChooser(map, [], mayTake);
   yield;
   const moves: ReplicaMove[] = [];
   const stuck: ShardReplicas[] = [];
@@ -89,7 +89,11 @@ export function* planGrowth(
  * The meta shard has up to seven voters at any factor. It grows if it has fewer than the factor.
  * If `isLowering`, it loses its dead voters in pairs, down to the factor or to three.
  */
-export function* planResize(map: PlacedMap, isLowering: boolean, health: Health): Sliced<SizePlan> {
+export function* planResize(
+  map: PlacedMap,
+  isLowering: boolean,
+  health: PlacementHealth,
+): Sliced<SizePlan> {
   const factor = map.replicationFactor;
   const data = map.shards.filter(({ id }) => id !== metaShard);
   // Backups and transactions still need a retired shard. The reconfiguration of a new shard
@@ -97,7 +101,7 @@ export function* planResize(map: PlacedMap, isLowering: boolean, health: Health)
   const used = data.filter((shard) => !isUnfilled(shard));
   const growth = yield* planGrowth(map, used, factor, health);
   const moves = [...growth.moves];
-  const leaving = new Leaving(map, health);
+  const leaving = new LeavingVoterChooser(map, health);
   for (const shard of data.filter(({ voters }) => voters.length > factor)) {
     moves.push(leaving.choose(shard, shard.voters.length - factor));
     yield;
@@ -122,7 +126,7 @@ export function fitsFactor(map: PlacedMap, shard: ShardReplicas, size: number): 
 export function keepsDeadVoter(
   { id: shard, voters }: ShardReplicas,
   { from, to }: ReplicaMove,
-  { isDown }: Pick<Health, "isDown">,
+  { isDown }: Pick<PlacementHealth, "isDown">,
 ): boolean {
   return (
     to.length === 0 &&
@@ -132,14 +136,14 @@ export function keepsDeadVoter(
 }
 
 /** Chooses the voters that leave groups, and counts the voters that remain on each node. */
-class Leaving {
-  readonly #health: Health;
+class LeavingVoterChooser {
+  readonly #health: PlacementHealth;
   readonly #machines: Machines;
   readonly #zones: ReadonlyMap<NodeId, string>;
   readonly #active: ReadonlySet<NodeId>;
   readonly #counts = new Map<NodeId, number>();
 
-  constructor(map: PlacedMap, health: Health) {
+  constructor(map: PlacedMap, health: PlacementHealth) {
     this.#health = health;
     this.#machines = new Machines(map);
     this.#zones = new Map(map.nodes.map(({ id, zone }) => [id, zone]));
@@ -156,7 +160,7 @@ class Leaving {
     const urgency = (id: NodeId): number =>
       this.#health.isDown(shard, id)
         ? 2 * voters.length + 2
-        : 2 * this.#machines.crowd(staying, id) + Number(!this.#active.has(id));
+        : 2 * this.#machines.countOnMachine(staying, id) + Number(!this.#active.has(id));
     const crowd = (id: NodeId): number =>
       staying.filter((other) => this.#zones.get(other) === this.#zones.get(id)).length;
     const lead = (a: NodeId, b: NodeId): number =>

@@ -45,7 +45,7 @@ export function* fillLanes<T extends LaneItem>(
   const share = Math.floor(items.length / count);
   let extras = items.length % count;
   const rest = new Set(items);
-  const hasRoom = ({ items: { size } }: Lane): boolean => size < share + Math.min(1, extras);
+  const canTakeShard = ({ items: { size } }: Lane): boolean => size < share + Math.min(1, extras);
   const put = (item: T, lane: Lane): void => {
     extras -= Number(lane.items.size === share);
     lane.items.add(item);
@@ -56,7 +56,7 @@ export function* fillLanes<T extends LaneItem>(
   const most = Math.max(0, ...items.map(({ voters }) => Math.max(...voters)));
   for (let present = most; present > 0; present--) {
     for (const item of rest) {
-      const lane = lanes.find((each, at) => item.voters[at] === present && hasRoom(each));
+      const lane = lanes.find((each, at) => item.voters[at] === present && canTakeShard(each));
       if (lane !== undefined) {
         put(item, lane);
       }
@@ -66,7 +66,7 @@ export function* fillLanes<T extends LaneItem>(
   for (const item of [...rest].sort((a, b) => b.weight - a.weight)) {
     const led = ({ leaders }: Lane): number => leaders.get(item.leader) ?? 0;
     const isBetter = (a: Lane, b: Lane): boolean => (a.weight - b.weight || led(a) - led(b)) < 0;
-    const best = lanes.filter(hasRoom).reduce((a, b) => (isBetter(b, a) ? b : a));
+    const best = lanes.filter(canTakeShard).reduce((a, b) => (isBetter(b, a) ? b : a));
     put(item, best);
   }
   return lanes.map((lane) => lane.items);

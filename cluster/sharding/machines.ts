@@ -94,13 +94,13 @@ export class Machines {
   }
 
   /** Returns how many of `voters` are on the machine of the node `id`. */
-  crowd(voters: readonly NodeId[], id: NodeId): number {
+  countOnMachine(voters: readonly NodeId[], id: NodeId): number {
     const machine = this.#machines.get(id);
     return voters.reduce((sum, voter) => sum + Number(this.#machines.get(voter) === machine), 0);
   }
 
   /** Returns how many of `voters` are in the lane of the node `id`. */
-  mates(voters: readonly NodeId[], id: NodeId): number {
+  countInLane(voters: readonly NodeId[], id: NodeId): number {
     const lane = this.laneOf(id);
     return voters.reduce((sum, voter) => sum + Number(this.laneOf(voter) === lane), 0);
   }
@@ -111,8 +111,8 @@ export class Machines {
    */
   limit(size: number): number {
     let limit = 0;
-    for (let room = 0; room < size; limit++) {
-      room += this.#rankSizes[limit] ?? Infinity;
+    for (let capacity = 0; capacity < size; limit++) {
+      capacity += this.#rankSizes[limit] ?? Infinity;
     }
     return limit;
   }
@@ -120,7 +120,7 @@ export class Machines {
   /** Returns the voters whose machine has more of them than it must. */
   crowded(voters: readonly NodeId[]): readonly NodeId[] {
     const limit = this.limit(voters.length);
-    return voters.filter((id) => this.crowd(voters, id) > limit);
+    return voters.filter((id) => this.countOnMachine(voters, id) > limit);
   }
 
   /**
@@ -135,8 +135,8 @@ export class Machines {
     return (
       !this.areShared ||
       to.every((id) => {
-        const gain = this.crowd(to, id) - this.crowd(from, id);
-        return gain <= 0 || this.crowd(voters, id) + gain <= this.limit(size);
+        const gain = this.countOnMachine(to, id) - this.countOnMachine(from, id);
+        return gain <= 0 || this.countOnMachine(voters, id) + gain <= this.limit(size);
       })
     );
   }

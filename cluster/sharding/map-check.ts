@@ -187,7 +187,7 @@ function wrongShards(map: ClusterMap): string | null {
     wrongOrder(
       "shard",
       shards.map((shard) => shard.id),
-    ) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLife(shard))
+    ) ?? firstOf(shards, (shard) => wrongShard(shard, nodes) ?? wrongLifecycle(shard))
   );
 }
 
@@ -199,9 +199,9 @@ function wrongShard(shard: ShardRecord, nodes: ReadonlySet<string>): string | nu
   if (shard.voters.length === 0) {
     return `shard ${shard.id} has no voters`;
   }
-  const stranger = replicas.find((id) => !nodes.has(id));
-  if (stranger !== undefined) {
-    return `shard ${shard.id} has a replica on ${stranger}, which is not in the map`;
+  const unknownNode = replicas.find((id) => !nodes.has(id));
+  if (unknownNode !== undefined) {
+    return `shard ${shard.id} has a replica on ${unknownNode}, which is not in the map`;
   }
   if (new Set(replicas).size < replicas.length) {
     return `shard ${shard.id} has two replicas on one node: ${replicas.join(", ")}`;
@@ -263,7 +263,7 @@ function wrongReaders({ nodes, shards, featureLevel }: ClusterMap): string | nul
   });
 }
 
-function wrongLife(shard: ShardRecord): string | null {
+function wrongLifecycle(shard: ShardRecord): string | null {
   const { id, lastMove, retired, bornOn, tokens } = shard;
   if (lastMove !== undefined && !isCount(lastMove, Number.MAX_SAFE_INTEGER)) {
     return `the last move of shard ${id} must be a whole number from 1, not ${lastMove}`;

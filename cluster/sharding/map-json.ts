@@ -34,7 +34,7 @@ export function encodeMap(map: ClusterMap): Uint8Array {
     const { id, voters, learners, weight, lastMove, retired, bornOn } = shard;
     const life = { lastMove, retired, bornOn, namespace: inOrder(shard.namespace) };
     const start = JSON.stringify({ id, voters, learners, weight, ...life });
-    return `${start.slice(0, -1)},"tokens":${textOf(shard.tokens)}}`;
+    return `${start.slice(0, -1)},"tokens":${tokensJson(shard.tokens)}}`;
   });
   const head = {
     version: formatVersion,
@@ -71,7 +71,7 @@ function inOrder(namespace: NamespaceRecord | undefined): NamespaceRecord | unde
  */
 const tokenTexts = new WeakMap<readonly number[], string>();
 
-function textOf(tokens: readonly number[]): string {
+function tokensJson(tokens: readonly number[]): string {
   const text = tokenTexts.get(tokens) ?? JSON.stringify(tokens);
   tokenTexts.set(tokens, text);
   return text;

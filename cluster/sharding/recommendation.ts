@@ -35,8 +35,8 @@ export function recommendShards(
   const median = bytes.toSorted((a, b) => a - b)[(bytes.length - 1) >> 1] ?? 0;
   const forSize = median > bytesMax ? Math.floor((2 * count * median) / bytesMax) : 0;
   const forNodes = count < nodes ? shardsPerNode * nodes : 0;
-  const room = mapLimits.dataShards - map.shards.filter(isDataShard).length;
-  const add = Math.min(room, Math.max(forSize, forNodes) - count);
+  const addMax = mapLimits.dataShards - map.shards.filter(isDataShard).length;
+  const add = Math.min(addMax, Math.max(forSize, forNodes) - count);
   if (
     add <= 0 ||
     !hasFeature(map.featureLevel, "shard_jobs") ||

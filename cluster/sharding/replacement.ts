@@ -29,7 +29,7 @@ export function planLeaving(
   mayTake: (id: NodeId) => boolean,
   failed: readonly ReplicaMove[] = [],
 ): LeavingPlan {
-  const places = new Places(map, begun, mayTake, failed);
+  const places = new NodeChooser(map, begun, mayTake, failed);
   const fit = votingNodes(map).filter(({ id }) => mayTake(id));
   const isFit = (id: NodeId): boolean => fit.some((node) => node.id === id);
   const moves: ReplicaMove[] = [];
@@ -72,7 +72,9 @@ function shrink(
   machines: Machines,
 ): Omit<ReplicaMove, "shard"> | null {
   const others = shard.voters.filter((id) => id !== leaving);
-  const byCrowd = others.toSorted((a, b) => machines.crowd(others, a) - machines.crowd(others, b));
+  const byCrowd = others.toSorted(
+    (a, b) => machines.countOnMachine(others, a) - machines.countOnMachine(others, b),
+  );
   const second = byCrowd.findLast((id) => !isFit(id)) ?? byCrowd.at(-1) ?? leaving;
   const count = spareVoterCount(shard, replicationFactor);
   const from = [leaving, second].slice(0, count);
@@ -96,19 +98,20 @@ export function spareVoterCount({ id, voters }: ShardReplicas, replicationFactor
 }
 
 /** Says what to add so that a group of `size` voters finds a place for another. */
-export function lackOfPlace(
+export function capacityAdvice(
   map: Pick<ClusterMap, "nodes">,
   voters: readonly NodeId[],
   size: number,
 ): "add a node" | "add a machine" {
   const machines = new Machines(map);
   const active = votingNodes(map).map(({ id }) => id);
-  const isFull = (id: NodeId): boolean => machines.crowd(active, id) > machines.limit(size);
+  const isFull = (id: NodeId): boolean =>
+    machines.countOnMachine(active, id) > machines.limit(size);
   return active.some((id) => !voters.includes(id) && isFull(id)) ? "add a machine" : "add a node";
 }
 
 /** Chooses nodes for replicas, and counts the replicas that it has placed. */
-export class Places {
+export class NodeChooser {
   readonly machines: Machines;
   readonly #begun: ReadonlyMap<ShardId, readonly ReplicaMove[]>;
   readonly #nodes: readonly NodeRecord[];
@@ -153,7 +156,10 @@ export class Places {
       .filter(({ id }) => !shard.voters.includes(id))
       .filter(({ id }) => machines.allows(present, { from, to: [id] }, size))
       .map(({ id, zone }) => {
-        const [onMachine, inLane] = [machines.crowd(staying, id), machines.mates(staying, id)];
+        const [onMachine, inLane] = [
+          machines.countOnMachine(staying, id),
+          machines.countInLane(staying, id),
+        ];
         return { id, onMachine, inZone: crowd(zone), inLane };
       })
       .sort(

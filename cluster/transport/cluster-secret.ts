@@ -13,7 +13,7 @@ const secretCharactersMin = 32;
 const secretsMax = 2;
 
 /** Values that a proof covers besides the secret. */
-export interface Proven {
+export interface ProofInput {
   /**
    * Role of the node that makes the proof. The role is part of the proof, so that an attacker
    * cannot send a node's own proof back to that node.
@@ -78,7 +78,7 @@ export class ClusterSecret {
   }
 
   /** Returns one proof for each secret. */
-  prove(proven: Proven): readonly Buffer[] {
+  prove(proven: ProofInput): readonly Buffer[] {
     return this.#keys.map((key) => proofOf(key, proven));
   }
 
@@ -86,7 +86,7 @@ export class ClusterSecret {
    * Checks whether one of `proofs` was made with one of these secrets. Always compares all of them,
    * so that the duration reveals nothing about the secrets.
    */
-  verifies(proven: Proven, proofs: readonly Uint8Array[]): boolean {
+  verifies(proven: ProofInput, proofs: readonly Uint8Array[]): boolean {
     let isKnown = false;
     for (const own of this.prove(proven)) {
       for (const theirs of proofs) {
@@ -97,7 +97,7 @@ export class ClusterSecret {
   }
 }
 
-function proofOf(key: string, proven: Proven): Buffer {
+function proofOf(key: string, proven: ProofInput): Buffer {
   const { role, diallerNonce, acceptorNonce, from, to } = proven;
   // Nonces have a fixed length and node ids contain no line breaks, so different values never
   // produce the same bytes.

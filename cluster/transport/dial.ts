@@ -56,7 +56,10 @@ export function openClient(
 }
 
 /** Returns the reason why this node cannot connect, given the result of a probe. Null if it can. */
-export function obstacle(found: ProbeResult, { secretPolicy }: PeerCredentials): string | null {
+export function connectionProblem(
+  found: ProbeResult,
+  { secretPolicy }: PeerCredentials,
+): string | null {
   if (found === "locked") {
     return secretPolicy === null
       ? "the peer asks for the cluster secret, and this node has none; set --cluster-secret-file"

@@ -13,7 +13,7 @@ import {
   fromShardMessage,
   largeBytesOf,
   toMessage,
-  type Route,
+  type MessageRoute,
   type WireShardMessage,
 } from "./message-codec.ts";
 import { required, toBytes, toNodeId, toNumber, WireError, wireType, type Uint64 } from "./wire.ts";
@@ -29,7 +29,7 @@ export interface Close {
 export type CloseReason = (typeof closeReasons)[number];
 
 /** Message received on a stream: a frame, or the goodbye at its end. */
-export type Received =
+export type StreamMessage =
   | { readonly type: "frame"; readonly frame: Frame }
   | { readonly type: "close"; readonly close: Close };
 
@@ -108,7 +108,7 @@ interface WireDigest extends Omit<ShardDigest, "index"> {
 const frameType = wireType<WireFrame>("Frame");
 
 /** Encodes a frame. All its Raft messages must go from `route.from` to `route.to`. */
-export function encodeFrame(frame: Frame, route: Route): Buffer {
+export function encodeFrame(frame: Frame, route: MessageRoute): Buffer {
   return frameType.encode({
     ...frame,
     messages: frame.messages.map((message) => fromShardMessage(message, route)),
@@ -144,7 +144,7 @@ export function encodeClose({ reason, detail }: Close): Buffer {
  *
  * @throws WireError if `bytes` are not valid; every field is checked
  */
-export function decodeFrame(bytes: Buffer, route: Route): Received {
+export function decodeFrame(bytes: Buffer, route: MessageRoute): StreamMessage {
   const wire = frameType.decode(bytes);
   if (wire.close !== null) {
     const { reason, detail } = wire.close;

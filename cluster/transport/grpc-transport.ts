@@ -23,7 +23,7 @@ import type {
 } from "../multiraft/interfaces/transport.ts";
 import type { NodeId } from "../types.ts";
 import { peerCredentials, type PeerCredentials } from "./credentials.ts";
-import { obstacle, openClient, reasonOf } from "./dial.ts";
+import { connectionProblem, openClient, reasonOf } from "./dial.ts";
 import type { Close } from "./frame-codec.ts";
 import { openMetadata, readOpen, refusal } from "./handshake.ts";
 import { channelOptions, defaultLimits, type TransportLimits } from "./limits.ts";
@@ -44,7 +44,7 @@ import { receiveSnapshot, sendSnapshot, TransportError } from "./snapshot-stream
 export type RefusalReason = "certificate" | "secret" | "crowded" | "identity";
 
 /** Minimum time between two log lines about refused callers. */
-const strangersPauseMs = 1_000;
+const refusalLogIntervalMs = 1_000;
 
 /** Options of the transport. */
 export interface GrpcTransportOptions {
@@ -88,8 +88,8 @@ export class GrpcTransport implements Transport {
   #handlers: TransportHandlers | null = null;
   #port = 0;
   #snapshotReceives = 0;
-  #strangersProblem = "";
-  #strangersProblemMs = Number.NEGATIVE_INFINITY;
+  #lastRefusal = "";
+  #lastRefusalMs = Number.NEGATIVE_INFINITY;
   #stopped: Promise<void> | null = null;
 
   constructor(options: GrpcTransportOptions) {
@@ -117,7 +117,7 @@ export class GrpcTransport implements Transport {
         const { nodeId } = call.request.hello;
         const refused = impersonation(call, nodeId, this.#credentials.tlsPolicy);
         if (refused !== null) {
-          this.#noteStranger("identity", `${nodeId}: ${refused}`);
+          this.#reportRefusal("identity", `${nodeId}: ${refused}`);
           answer({ code: status.FAILED_PRECONDITION, details: refused });
           return;
         }
@@ -141,7 +141,7 @@ export class GrpcTransport implements Transport {
       limits: this.#limits,
       ownId: () => own().nodeId,
       serve: (socket) => injector.injectConnection(socket),
-      onRefused: (reason, address, why) => this.#noteStranger(reason, `${address}: ${why}`),
+      onRefused: (reason, address, why) => this.#reportRefusal(reason, `${address}: ${why}`),
     });
     try {
       this.#port = await this.#listener.listen(listenAddress);
@@ -219,7 +219,7 @@ export class GrpcTransport implements Transport {
     const deadline = Date.now() + timeoutMs;
     const { tlsPolicy } = this.#credentials;
     const found = await this.#finder.find(address, timeoutMs, this.#stopping.signal);
-    const problem = obstacle(found.result, this.#credentials);
+    const problem = connectionProblem(found.result, this.#credentials);
     if (problem !== null) {
       throw new TransportError(`hello to ${address}: ${problem}`);
     }
@@ -351,19 +351,19 @@ export class GrpcTransport implements Transport {
     const objection = reason ?? (open && this.#options.verifyPeer?.(open.hello));
     const problem =
       objection ?? `${open?.hello.nodeId ?? "it"} is not among the peers of this node`;
-    this.#noteStranger("identity", `${open?.hello.nodeId ?? "unknown"}: ${problem}`);
+    this.#reportRefusal("identity", `${open?.hello.nodeId ?? "unknown"}: ${problem}`);
     return { reason: problem, open: null, link: null };
   }
 
-  #noteStranger(reason: RefusalReason, problem: string): void {
+  #reportRefusal(reason: RefusalReason, problem: string): void {
     const nowMs = performance.now();
-    const isNews =
-      problem !== this.#strangersProblem && nowMs - this.#strangersProblemMs >= strangersPauseMs;
-    if (isNews) {
-      this.#strangersProblem = problem;
-      this.#strangersProblemMs = nowMs;
+    const isLogged =
+      problem !== this.#lastRefusal && nowMs - this.#lastRefusalMs >= refusalLogIntervalMs;
+    if (isLogged) {
+      this.#lastRefusal = problem;
+      this.#lastRefusalMs = nowMs;
     }
-    this.#options.onRefused?.(reason, isNews ? problem : null);
+    this.#options.onRefused?.(reason, isLogged ? problem : null);
   }
 }
 

@@ -1,5 +1,5 @@
 import { Metadata } from "@grpc/grpc-js";
-import type { Hello, Start } from "../multiraft/interfaces/transport.ts";
+import type { Hello, ProcessStart } from "../multiraft/interfaces/transport.ts";
 import type { NodeId } from "../types.ts";
 import { decodeOpen, encodeOpen, type Open } from "./peer-proto.ts";
 import { WireError } from "./wire.ts";
@@ -35,12 +35,12 @@ export function readOpen(metadata: Metadata): Open | null {
 }
 
 /** Returns the start of a process from its identity. */
-export function startOf({ instanceId, rewinds = 0, incarnation }: Hello): Start {
+export function startOf({ instanceId, rewinds = 0, incarnation }: Hello): ProcessStart {
   return { instanceId, rewinds, incarnation };
 }
 
 /** Returns why to refuse a process if a later start of its instance has connected, or null. */
-export function outdated(theirs: Hello, latest: Start | undefined): string | null {
+export function outdated(theirs: Hello, latest: ProcessStart | undefined): string | null {
   const { rewinds, incarnation } = startOf(theirs);
   // Fewer rewinds prove nothing, because releases up to 0.4.0 do not send them.
   return latest !== undefined && rewinds <= latest.rewinds && incarnation < latest.incarnation

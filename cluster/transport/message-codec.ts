@@ -15,7 +15,7 @@ import { required, toBytes, toNodeId, toNumber, WireError } from "./wire.ts";
 import type { Decoded, Uint64 } from "./wire.ts";
 
 /** Sender and receiver of all Raft messages on a stream. The messages do not repeat these ids. */
-export interface Route {
+export interface MessageRoute {
   readonly from: NodeId;
   readonly to: NodeId;
 }
@@ -85,7 +85,7 @@ const bodyFields = {
 const entryTypes = ["command", "noop", "config"] as const satisfies readonly EntryType[];
 
 /** Returns the fields of a `ShardMessage`. Most Raft messages are their own body. */
-export function fromShardMessage(sent: ShardMessage, route: Route): object {
+export function fromShardMessage(sent: ShardMessage, route: MessageRoute): object {
   const { shard, message, awaitsCommit } = sent;
   assert(message.from === route.from, "a message leaves the node that it is from");
   assert(message.to === route.to, "a message goes to the node that it is for");
@@ -128,7 +128,7 @@ export function largeBytesOf(wire: WireShardMessage): number {
  */
 export function toMessage(
   wire: WireShardMessage,
-  { from, to }: Route,
+  { from, to }: MessageRoute,
   keepsFrame: boolean,
 ): Message | null {
   const term = toTerm(wire.term);

@@ -11,7 +11,7 @@ export interface PeerSearchResult {
 }
 
 /** The knowledge about one `host:port` whose host is a name. */
-interface Place {
+interface HostEntry {
   /** IP addresses with the port, from the last lookup. Empty if there was none, or if it failed. */
   known: readonly string[];
   /** The one of them that answered last. */
@@ -28,8 +28,8 @@ interface Lookup {
 }
 
 /** Time after which the previous result stands in for a lookup that has not ended. */
-const lookupPatienceMs = 50;
-const placesMax = 1_000;
+const lookupWaitMs = 50;
+const entriesMax = 1_000;
 
 /**
  * Finds the IP address at which a peer answers. See "Host names" in README.md.
@@ -39,7 +39,7 @@ const placesMax = 1_000;
  */
 export class PeerFinder {
   readonly #tlsPolicy: TlsPolicy | null;
-  readonly #places = new Map<string, Place>();
+  readonly #entries = new Map<string, HostEntry>();
 
   constructor(tlsPolicy: TlsPolicy | null) {
     this.#tlsPolicy = tlsPolicy;
@@ -51,19 +51,19 @@ export class PeerFinder {
     if (target === null || isIP(target.host) !== 0 || signal.aborted) {
       return { result: await probe(address, timeoutMs, signal, this.#tlsPolicy), address };
     }
-    const place = this.#placeOf(address);
-    const { ended, usable } = (place.lookup ??= lookUp(target, place));
+    const entry = this.#entryOf(address);
+    const { ended, usable } = (entry.lookup ??= lookUp(target, entry));
     const { promise, resolve } = Promise.withResolvers<PeerSearchResult>();
     const done = new AbortController();
     let isResolved = false;
     const giveUp = () => resolve({ result: isResolved ? "silent" : "unresolved", address });
     const timer = setTimeout(giveUp, timeoutMs);
     signal.addEventListener("abort", giveUp, { signal: done.signal });
-    void ended.then(() => place.known.length === 0 && resolve({ result: "unreachable", address }));
+    void ended.then(() => entry.known.length === 0 && resolve({ result: "unreachable", address }));
     void usable.then(async () => {
       isResolved = true;
       if (!done.signal.aborted) {
-        resolve(await this.#probeAll(address, place, timeoutMs, done.signal));
+        resolve(await this.#probeAll(address, entry, timeoutMs, done.signal));
       }
     });
     const finding = await promise;
@@ -79,29 +79,29 @@ export class PeerFinder {
   async learn(address: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
     const target = parseAddress(address);
     if (target !== null && isIP(target.host) === 0) {
-      const place = this.#placeOf(address);
-      await (place.lookup ??= lookUp(target, place)).ended;
-      if (place.known.length > 1) {
+      const entry = this.#entryOf(address);
+      await (entry.lookup ??= lookUp(target, entry)).ended;
+      if (entry.known.length > 1) {
         await this.find(address, timeoutMs, signal);
       }
     }
   }
 
-  #probeAll(address: string, place: Place, timeoutMs: number, signal: AbortSignal) {
+  #probeAll(address: string, entry: HostEntry, timeoutMs: number, signal: AbortSignal) {
     const { promise, resolve } = Promise.withResolvers<PeerSearchResult>();
-    const probes = place.known.map(async (each) => {
+    const probes = entry.known.map(async (each) => {
       // Each probe has its own signal, because Node.js warns of more than ten listeners on one.
       const result = await probe(each, timeoutMs, AbortSignal.any([signal]), this.#tlsPolicy);
       if (signal.aborted) {
         return result;
       }
       if (result === "answered" || result === "locked") {
-        place.answering = each;
+        entry.answering = each;
         resolve({ result, address: each });
-      } else if (result === "refused" && each === place.answering) {
+      } else if (result === "refused" && each === entry.answering) {
         // The process has ended. The next search waits for all addresses again, because the next
         // process may listen on another one.
-        place.answering = null;
+        entry.answering = null;
         resolve({ result, address });
       }
       return result;
@@ -110,33 +110,33 @@ export class PeerFinder {
     return promise;
   }
 
-  #placeOf(address: string): Place {
-    const place = this.#places.get(address) ?? { known: [], answering: null, lookup: null };
-    this.#places.delete(address);
-    this.#places.set(address, place);
-    const [oldest = ""] = this.#places.keys();
-    if (this.#places.size > placesMax) {
-      this.#places.delete(oldest);
+  #entryOf(address: string): HostEntry {
+    const entry = this.#entries.get(address) ?? { known: [], answering: null, lookup: null };
+    this.#entries.delete(address);
+    this.#entries.set(address, entry);
+    const [oldest = ""] = this.#entries.keys();
+    if (this.#entries.size > entriesMax) {
+      this.#entries.delete(oldest);
     }
-    return place;
+    return entry;
   }
 }
 
-/** Starts a lookup, which stores its result in `place`. */
-function lookUp({ host, port }: { host: string; port: number }, place: Place): Lookup {
+/** Starts a lookup, which stores its result in `entry`. */
+function lookUp({ host, port }: { host: string; port: number }, entry: HostEntry): Lookup {
   const ended = new Promise<readonly dns.LookupAddress[]>((resolve) => {
     dns.lookup(host, { all: true }, (error, found) => resolve(error === null ? found : []));
   })
     .catch(() => [])
     .then((found) => {
-      place.known = [...new Set(found.map(({ address }) => formatAddress(address, port)))];
-      place.lookup = null;
+      entry.known = [...new Set(found.map(({ address }) => formatAddress(address, port)))];
+      entry.lookup = null;
     });
-  if (place.known.length === 0) {
+  if (entry.known.length === 0) {
     return { ended, usable: ended };
   }
   const late = new Promise<void>((resolve) => {
-    setTimeout(resolve, lookupPatienceMs).unref();
+    setTimeout(resolve, lookupWaitMs).unref();
   });
   return { ended, usable: Promise.race([ended, late]) };
 }

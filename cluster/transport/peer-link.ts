@@ -1,11 +1,17 @@
 import type { Socket } from "node:net";
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import { assert } from "../assert.ts";
-import type { Frame, Hello, Peer, PeerStatus, Start } from "../multiraft/interfaces/transport.ts";
+import type {
+  Frame,
+  Hello,
+  Peer,
+  PeerStatus,
+  ProcessStart,
+} from "../multiraft/interfaces/transport.ts";
 import type { UnreachableEvidence } from "../raft/ready.ts";
 import type { NodeId } from "../types.ts";
 import type { PeerCredentials } from "./credentials.ts";
-import { dial, obstacle } from "./dial.ts";
+import { dial, connectionProblem } from "./dial.ts";
 import { encodeFrame, type Close } from "./frame-codec.ts";
 import { outdated, refusal, startOf } from "./handshake.ts";
 import type { TransportLimits } from "./limits.ts";
@@ -80,7 +86,7 @@ export class PeerLink {
   #attempts = 0;
   #outage: Outage | null = null;
   /** Latest start of each instance that has connected, by instance id. */
-  readonly #starts = new Map<string, Start>();
+  readonly #starts = new Map<string, ProcessStart>();
   #problem: string | null = null;
   /**
    * Last problem at each address. Attempts alternate between the addresses, which may have
@@ -411,12 +417,12 @@ export class PeerLink {
     if (abort.signal.aborted) {
       return;
     }
-    this.#weigh(result);
+    this.#reportIfGone(result);
     // Right after a broken connection, only the node with the smaller id dials. This keeps both
     // nodes from dialling at the same moment.
     const isFree = this.#isPreferredDialler() || this.#outage === null;
     const mayDial = isFree || this.#attempts >= quickPausesMs.length;
-    const problem = obstacle(result, credentials);
+    const problem = connectionProblem(result, credentials);
     if (problem !== null) {
       this.#noteProblem(`connecting to ${this.#address}: ${problem}`);
     } else if (mayDial) {
@@ -481,7 +487,7 @@ export class PeerLink {
   }
 
   /** Reports the peer as `gone` if the result of a probe proves it. See "Evidence" in README.md. */
-  #weigh(result: ProbeResult): void {
+  #reportIfGone(result: ProbeResult): void {
     const outage = this.#outage;
     if (outage === null || outage.address !== this.#address) {
       return;

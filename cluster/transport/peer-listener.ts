@@ -34,7 +34,7 @@ export class PeerListener {
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   /** Connections of callers that have not proved who they are yet, oldest first. */
-  readonly #strangers = new Set<Socket>();
+  readonly #unauthenticated = new Set<Socket>();
   readonly #tls: TlsAcceptor | null;
 
   constructor(options: PeerListenerOptions) {
@@ -90,13 +90,13 @@ export class PeerListener {
   async #admit(socket: Socket): Promise<void> {
     const { limits, serve, onRefused } = this.#options;
     const address = socket.remoteAddress ?? "an unknown address";
-    const [oldest] = this.#strangers;
-    if (oldest !== undefined && this.#strangers.size >= limits.strangersMax) {
+    const [oldest] = this.#unauthenticated;
+    if (oldest !== undefined && this.#unauthenticated.size >= limits.strangersMax) {
       onRefused("crowded", oldest.remoteAddress ?? "", "too many callers at a time");
       oldest.destroy();
-      this.#strangers.delete(oldest);
+      this.#unauthenticated.delete(oldest);
     }
-    this.#strangers.add(socket);
+    this.#unauthenticated.add(socket);
     try {
       const proven = await endAfter(limits.handshakeTimeoutMs, socket, () => this.#prove(socket));
       if (!proven.destroyed) {
@@ -110,7 +110,7 @@ export class PeerListener {
         onRefused(error.reason, address, error.message);
       }
     } finally {
-      this.#strangers.delete(socket);
+      this.#unauthenticated.delete(socket);
     }
   }
 

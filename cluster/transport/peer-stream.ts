@@ -1,9 +1,9 @@
 import type { Socket } from "node:net";
 import type { ClientDuplexStream, ServerDuplexStream } from "@grpc/grpc-js";
 import type { Frame, Hello } from "../multiraft/interfaces/transport.ts";
-import { decodeFrame, encodeClose, type Close, type Received } from "./frame-codec.ts";
+import { decodeFrame, encodeClose, type Close, type StreamMessage } from "./frame-codec.ts";
 import type { TransportLimits } from "./limits.ts";
-import type { Route } from "./message-codec.ts";
+import type { MessageRoute } from "./message-codec.ts";
 import { WireError } from "./wire.ts";
 
 /** The client's or the server's end of a Stream call. */
@@ -29,7 +29,7 @@ export interface PeerStreamOptions {
   /** Identity that the peer sent in the handshake. */
   readonly theirs: Hello;
   /** Sender and receiver of the incoming frames: the peer and this node. */
-  readonly route: Route;
+  readonly route: MessageRoute;
   readonly limits: TransportLimits;
   readonly onFrame: (frame: Frame, bytes: number) => void;
   /** Called once when the stream ends, unless `close` was called before. */
@@ -109,7 +109,7 @@ export class PeerStream {
       return;
     }
     this.#heardMs = performance.now();
-    let received: Received;
+    let received: StreamMessage;
     try {
       received = decodeFrame(bytes, this.#options.route);
     } catch (error) {

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
-import { type ClusterSecret, nonceBytes, proofBytes, type Proven } from "./cluster-secret.ts";
+import { type ClusterSecret, nonceBytes, proofBytes, type ProofInput } from "./cluster-secret.ts";
 import { message, peek, receive, send, take } from "./socket-messages.ts";
 
 /**
@@ -154,7 +154,7 @@ function nonceOf(bytes: Buffer): Buffer {
   return bytes;
 }
 
-function verifies(secret: ClusterSecret, proven: Proven, proofs: Buffer): boolean {
+function verifies(secret: ClusterSecret, proven: ProofInput, proofs: Buffer): boolean {
   const each: Buffer[] = [];
   for (let start = 0; start < proofs.length; start += proofBytes) {
     each.push(proofs.subarray(start, start + proofBytes));

@@ -1,5 +1,5 @@
 import { rules } from "../../cluster/health/findings.ts";
-import type { Rule } from "../../cluster/health/rule.ts";
+import type { FindingRule } from "../../cluster/health/rule.ts";
 import { errorDefinitions } from "../../server/base/api/errors.ts";
 import { settingsTable } from "../../server/base/config/config.ts";
 import { flagOf, sectionsOf, variableOf } from "../../server/base/config/setting-kinds.ts";
@@ -44,7 +44,7 @@ export function findingsMarkdown(): string {
     notice: "Notices",
     risk: "Risks",
   };
-  return [...Map.groupBy(Object.entries<Rule>(rules), ([, { level }]) => level)]
+  return [...Map.groupBy(Object.entries<FindingRule>(rules), ([, { level }]) => level)]
     .map(([level, rows]) => {
       const items = rows.map(([code, { meaning, alert }]) => {
         const link = alert && ` Alert: [${alert}](#${alert.toLowerCase()}).`;

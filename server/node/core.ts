@@ -266,8 +266,8 @@ function loadsOf(
   const sizes = new KeyCounter({
     ...env,
     replicas: () =>
-      [...replicas.multiRaft.replicas()].flatMap(({ shard, raft, takesPart }) => {
-        const count = takesPart ? replicas.machine(shard)?.keyCount : undefined;
+      [...replicas.multiRaft.replicas()].flatMap(({ shard, raft, canServe }) => {
+        const count = canServe ? replicas.machine(shard)?.keyCount : undefined;
         return count === undefined ? [] : [{ shard, isLeader: raft.isLeader, count }];
       }),
   });

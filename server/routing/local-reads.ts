@@ -87,7 +87,7 @@ export class LocalReads {
    * and it is a member of its group.
    */
   hosts(shard: ShardId): boolean {
-    return this.#options.multiRaft.replica(shard)?.takesPart ?? false;
+    return this.#options.multiRaft.replica(shard)?.canServe ?? false;
   }
 
   /** Returns whether another replica can take over from a damaged one on this node. */
@@ -133,11 +133,11 @@ export class LocalReads {
   keepsUp(shard: ShardId): boolean {
     const { multiRaft, stalenessMs } = this.#options;
     const replica = multiRaft.replica(shard);
-    if (!replica?.takesPart) {
+    if (!replica?.canServe) {
       return false;
     }
     // Entries that wait to be applied would count as missing.
-    replica.catchUp();
+    replica.applyCommitted();
     const { isLeader, leader } = replica.raft;
     if (isLeader || leader === null) {
       return true;

@@ -1,7 +1,7 @@
 import type { EventEmitter } from "node:events";
 import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { MultiRaft } from "../../cluster/multiraft/multi-raft.ts";
-import type { ForwardRequest, Start } from "../../cluster/multiraft/interfaces/transport.ts";
+import type { ForwardRequest, ProcessStart } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RestoreMark } from "../../storage/commands/restore-commands.ts";
@@ -97,7 +97,7 @@ export interface NodeSignals {
   reconfigurations: [];
   restore: [mark: RestoreMark, before: RestoreMark | null];
   request: [from: NodeId, request: ForwardRequest];
-  connected: [peer: NodeId, start: Start];
+  connected: [peer: NodeId, start: ProcessStart];
   /** Something has arrived from a peer. See `Frame.turn`. */
   heard: [peer: NodeId, turn: number | undefined];
   /** See `MultiRaftEvents.onContradicted`. */

@@ -33,7 +33,7 @@ export function bytesHeldFor(weight: number): number {
 }
 
 /**
- * Returns the weight with which a leader proposes a command of `bytes`; see `TurnShare`.
+ * Returns the weight with which a leader proposes a command of `bytes`; see `TurnBudget`.
  *
  * A batch counts as light, like the small writes that it replaces. Returns null if its writes are
  * not small, because they change large values. The leader then refuses it, and gets each alone.

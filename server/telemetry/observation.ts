@@ -180,7 +180,7 @@ export class Observation {
     const lastMove = lastMoveOf(meta.newestMap);
     const bytes: number[] = [];
     const held = (meta.newestMap?.shards ?? []).filter(
-      (shard) => hasKeys(shard) && multiRaft.replica(shard.id)?.takesPart === true,
+      (shard) => hasKeys(shard) && multiRaft.replica(shard.id)?.canServe === true,
     );
     const step = Math.ceil(held.length / measuredReplicasMax);
     for (const { id } of held.filter((_, at) => at % step === 0)) {
@@ -420,7 +420,7 @@ export class Observation {
     return namespacesOf(meta.newestMap ?? { shards: [] }).flatMap(({ id, namespace }) => {
       const replica = multiRaft.replica(id);
       return namespace.isOpen &&
-        replica?.takesPart === true &&
+        replica?.canServe === true &&
         replica.machine instanceof NamespaceMachine
         ? { ...namespace, ...replica.machine.status }
         : [];

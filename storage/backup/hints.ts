@@ -71,7 +71,7 @@ export async function explainNoFolder(target: Target, signal?: AbortSignal): Pro
   if (basename(name) === manifestFile || isLeftover(basename(name))) {
     return `${name} is a file of a backup: name its folder, ${dirname(name)}`;
   }
-  const head = await headOf(target, signal).catch(() => null);
+  const head = await firstBytesOf(target, signal).catch(() => null);
   if (head === null) {
     return `there is no backup at ${name}: it does not exist`;
   }
@@ -89,7 +89,7 @@ export async function explainNoFolder(target: Target, signal?: AbortSignal): Pro
 }
 
 /** Returns the first bytes of a target that is a file. Rejects if it is none. */
-async function headOf(target: Target, signal?: AbortSignal): Promise<Uint8Array> {
+async function firstBytesOf(target: Target, signal?: AbortSignal): Promise<Uint8Array> {
   if (target.name.startsWith("s3://")) {
     const chunks: Uint8Array[] = [];
     for await (const chunk of target.above()?.read(basename(target.name), signal) ?? []) {

@@ -4,7 +4,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { describe, test, type TestContext } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { storeIn } from "../../server/control/backup/schedule/target-store.ts";
-import { chainIn, readSign } from "../../storage/backup/archive/chains.ts";
+import { chainIn, readSignOfLife } from "../../storage/backup/archive/chains.ts";
 import { BackupError } from "../../storage/backup/targets/backup-error.ts";
 import { takeInventory } from "../../storage/backup/archive/inventory.ts";
 import { decodeManifest, encodeManifest } from "../../storage/backup/files/manifest.ts";
@@ -105,7 +105,7 @@ describe("An idle cluster", () => {
     site.gate = async (_kind, effect) => (requests++, effect());
     for (let hour = 0; hour < 24; hour++) {
       await site.run(60 * minuteMs + 1000);
-      const sign = await readSign(chainIn(site.target, chain) ?? assert.fail(), {});
+      const sign = await readSignOfLife(chainIn(site.target, chain) ?? assert.fail(), {});
       assert.ok(site.now - Number(sign?.untilMs) <= intervalMs);
       assert.equal(sign?.manifest.lineage?.interval_ms, intervalMs);
     }

@@ -5,7 +5,7 @@ import { awaitPoint } from "../../client/cli/restore/point.ts";
 import { StandbySource } from "../../client/cli/standby/source.ts";
 import { Switchover } from "../../client/cli/standby/switchover.ts";
 import { findAncestry } from "../../server/control/backup/continuous/ancestry.ts";
-import { chooseHistory, surveyArchive } from "../../storage/backup/archive/archive.ts";
+import { chooseHistory, scanArchive } from "../../storage/backup/archive/archive.ts";
 import { chainIn, segmentTarget } from "../../storage/backup/archive/chains.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { type ChainPosition, nextStep } from "../../storage/backup/continuous/next-step.ts";
@@ -221,7 +221,7 @@ describe("A copy of the directories", () => {
     assert.equal(await content("latest", cluster), "a=1 original=4");
     assert.equal(await content("latest", clone), "a=1 clone=4");
     await assert.rejects(site.restore("latest"), /-1 .*\n.*--cluster 1c+-2 /);
-    const { chains } = await surveyArchive(site.target);
+    const { chains } = await scanArchive(site.target);
     const position = { chain, applied: chains[0]?.head?.number ?? 0 };
     assert.equal((await nextStep(site.target, position, { keys: [] })).type, "current");
     const standby = { ...position, applying: position.applied } as never;
@@ -440,7 +440,7 @@ test("retention keeps the replacement of a damaged base, and each unread one", a
   site.target.damage(dataOf(/^2026/));
   const terms = { clusterId: cluster.disk.id, branch: 1, keepMs: hourMs, intervalMs };
   const work = { signal: new AbortController().signal, onProgress() {} };
-  const archive = await surveyArchive(site.target);
+  const archive = await scanArchive(site.target);
   assert.deepEqual((await expireSegments(archive, terms, work)).needed.slice(1), ["second"]);
   const problem = new BackupError("target", "access denied");
   const backups = archive.backups.map((backup) => ({ ...backup, problem }));
@@ -454,7 +454,7 @@ test("a promotion needs no --cluster beside a cluster that only shares the targe
   staging.put("s", "0");
   staging.start();
   await store(staging, "s");
-  const { chains, histories } = await surveyArchive(site.target);
+  const { chains, histories } = await scanArchive(site.target);
   assert.equal(histories.length, 2);
   const applied = chains.find((it) => it.chain.name === chain)?.head?.number ?? assert.fail();
   const standby = { chain, applied, applying: applied } as never;
@@ -464,7 +464,7 @@ test("a promotion needs no --cluster beside a cluster that only shares the targe
 
 test("no history is chosen while a backup that may belong to it cannot be read", async () => {
   const { site, cluster } = await begin();
-  const archive = await surveyArchive(site.target);
+  const archive = await scanArchive(site.target);
   const problem = new BackupError("target", "access denied");
   const [own] = archive.backups;
   const choose = (unread: object, given?: string) => {
@@ -560,14 +560,14 @@ describe("Empty folders of expired segments", () => {
 
   test("cost few requests, and are no problem", async () => {
     const { target, counted } = await emptied((number) => number <= 180);
-    const [survey] = (await surveyArchive(target)).chains;
+    const [survey] = (await scanArchive(target)).chains;
     assert.deepEqual([survey?.stretches[0]?.first, survey?.problems.size], [181, 0]);
     assert.ok(counted.requests < 50, `${counted.requests} requests`);
   });
 
   test("hide no segments before a hole", async () => {
     const { target } = await emptied((number) => number <= 20 || (number > 90 && number < 120));
-    assert.equal((await surveyArchive(target)).chains[0]?.stretches[0]?.first, 21);
+    assert.equal((await scanArchive(target)).chains[0]?.stretches[0]?.first, 21);
   });
 
   test("of a whole chain cost few requests, also in retention", async () => {
@@ -576,7 +576,7 @@ describe("Empty folders of expired segments", () => {
     await last.replace("data-0123456789abcdef-000001", Buffer.of(1));
     const terms = { clusterId: id, branch: 1, keepMs: -1, intervalMs };
     const work = { signal: new AbortController().signal, onProgress() {} };
-    await expireSegments(await surveyArchive(target), terms, work);
+    await expireSegments(await scanArchive(target), terms, work);
     assert.equal(await last.list(), null, "an interrupted deletion is completed");
     assert.ok(counted.requests < 120, `${counted.requests} requests`);
   });

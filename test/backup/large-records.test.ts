@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { hash } from "node:crypto";
 import { test } from "node:test";
 import { Revision } from "../../cluster/types.ts";
-import { LargeCheck } from "../../storage/backup/records/large-records.ts";
+import { LargeValueCheck } from "../../storage/backup/records/large-records.ts";
 import { type BackupRecord, blockOf, decodeBlock } from "../../storage/backup/records/records.ts";
 
 const [key, id, revision] = [Buffer.from("k"), "a".repeat(32), Revision(1)];
@@ -25,7 +25,7 @@ const last: BackupRecord = {
 };
 
 function check(...records: BackupRecord[]): void {
-  const checker = new LargeCheck();
+  const checker = new LargeValueCheck();
   decodeBlock(Buffer.concat(records.map(blockOf))).forEach((record) => checker.add(record));
 }
 

@@ -10,7 +10,7 @@ import { test, type TestContext } from "node:test";
 import { setDefaultCACertificates } from "node:tls";
 import { TargetArchive } from "../../server/control/backup/continuous/target-archive.ts";
 import { deleteBackup } from "../../storage/backup/files/catalog.ts";
-import { chainIn, readSign } from "../../storage/backup/archive/chains.ts";
+import { chainIn, readSignOfLife } from "../../storage/backup/archive/chains.ts";
 import { isArchived, isRefusedFile } from "../../storage/backup/targets/backup-error.ts";
 import { takeInventory } from "../../storage/backup/archive/inventory.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
@@ -149,7 +149,7 @@ test("readers do without a sign of life that keeps failing", async (context) => 
   const chain = chainIn(await targetOn(context, server), "changes-c-1") ?? assert.fail();
   const timeout = AbortSignal.timeout.bind(AbortSignal);
   context.mock.method(AbortSignal, "timeout", () => timeout(50));
-  assert.equal(await readSign(chain, {}), null);
+  assert.equal(await readSignOfLife(chain, {}), null);
 });
 
 test("a bucket and a directory read a part of a file", async (context) => {

@@ -10,7 +10,7 @@ import {
 import { Flotilla } from "../../client/index.ts";
 import { deleteBackup, listBackups } from "../../storage/backup/files/catalog.ts";
 import { readKeyFile } from "../../storage/backup/files/encryption.ts";
-import { chainIn, pageOf, segmentTarget } from "../../storage/backup/archive/chains.ts";
+import { chainIn, listSegmentPage, segmentTarget } from "../../storage/backup/archive/chains.ts";
 import { openTarget } from "../../storage/backup/targets/open-target.ts";
 import { verifyBackup } from "../../storage/backup/read.ts";
 import { createS3Client } from "../../storage/backup/targets/s3-client.ts";
@@ -93,7 +93,7 @@ test("Backups in S3", { skip: withoutSeaweed }, async (context) => {
     await chain.target.replace("sign", Buffer.from("old"));
     await chain.target.replace("sign", Buffer.from("newer"));
     assert.equal(await chain.target.sizeOf("sign"), 5);
-    assert.deepEqual(await pageOf(chain, 9), { numbers: [10, 11], isCut: false });
+    assert.deepEqual(await listSegmentPage(chain, 9), { numbers: [10, 11], isCut: false });
     assert.deepEqual((await chain.target.list(undefined, "0000000100"))?.folders, ["000000011"]);
   });
 

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { awaitPoint, withPoint } from "../../client/cli/restore/point.ts";
 import { Revision } from "../../cluster/types.ts";
-import { surveyArchive } from "../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../storage/backup/archive/archive.ts";
 import { expireSegments } from "../../storage/backup/continuous/expiry.ts";
 import { chainName, segmentId } from "../../storage/backup/archive/chains.ts";
 import { noRecords } from "../../storage/backup/records/counts.ts";
@@ -97,7 +97,7 @@ test("retention deletes only what the time of later segments proves to be old", 
       await writeFile(join(segments, name, "manifest.json"), "{");
     }
     const terms = { clusterId: "a", branch: 1, keepMs, intervalMs: 1000 };
-    const { needed } = await expireSegments(await surveyArchive(target), terms, work);
+    const { needed } = await expireSegments(await scanArchive(target), terms, work);
     return [(await readdir(segments).catch(() => [])).length, ...new Set(needed)];
   };
   assert.deepEqual(await left(9000), [3, "base-a"]);

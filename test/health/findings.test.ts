@@ -4,11 +4,17 @@ import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { factsOf } from "../../client/cli/health/earlier-releases.ts";
 import { rules } from "../../cluster/health/findings.ts";
-import type { Rule } from "../../cluster/health/rule.ts";
-import type { Evidence, NodeFacts } from "../../cluster/health/state.ts";
+import type { FindingRule } from "../../cluster/health/rule.ts";
+import type { HealthEvidence, NodeFacts } from "../../cluster/health/state.ts";
 import { judge, severityOf } from "../../cluster/health/verdict.ts";
 import { clusterBodyOf } from "../../cluster/health/cluster-body.ts";
-import { bestFirst, combine, loadsOf, type View, withLoads } from "../../cluster/health/views.ts";
+import {
+  bestFirst,
+  combine,
+  loadsOf,
+  type ReportedView,
+  withLoads,
+} from "../../cluster/health/views.ts";
 import { recoveryJump } from "../../cluster/types.ts";
 import { isReport } from "../../server/telemetry/findings/examiner.ts";
 
@@ -19,7 +25,7 @@ const MiB = 2 ** 20;
 
 /** A cluster with one shard. By default it has three sound nodes, and n1 leads. */
 interface Scene extends Partial<
-  Pick<Evidence, "reconfigurations" | "backups" | "unexamined" | "absentFounders">
+  Pick<HealthEvidence, "reconfigurations" | "backups" | "unexamined" | "absentFounders">
 > {
   readonly ids?: readonly string[];
   /** The nodes that answer, each with the nodes that it reaches. */
@@ -39,7 +45,7 @@ function verdictIn(scene: Scene) {
   const { ids = three, down = [], disks = {}, foreignUrls = [] } = scene;
   const up = ids.filter((id) => !down.includes(id));
   const reach = scene.reach ?? Object.fromEntries(up.map((id) => [id, up]));
-  const [first, ...others] = Object.entries(reach).map(([nodeId, reached]): View => {
+  const [first, ...others] = Object.entries(reach).map(([nodeId, reached]): ReportedView => {
     const nodes = ids.map((id) => ({
       ...{ node_id: id, state: "active", is_connected: id === nodeId || reached.includes(id) },
       ...scene.nodes?.[id],
@@ -579,7 +585,7 @@ test("every finding has a case, and every problem that a node can find has an al
   const tested = Object.values(cases).flatMap(([, expected]) => expected.split(" "));
   const file = new URL("../../deploy/prometheus/rules/alerts.yml", import.meta.url);
   const alerts = readFileSync(file, "utf8");
-  for (const [code, rule] of Object.entries<Rule>(rules)) {
+  for (const [code, rule] of Object.entries<FindingRule>(rules)) {
     assert.ok(tested.includes(code), code);
     if (rule.alert !== undefined || (severityOf(rule) === "problem" && code !== "foreign_node")) {
       assert.ok(alerts.includes(`- alert: ${rule.alert}\n`), code);
@@ -588,7 +594,7 @@ test("every finding has a case, and every problem that a node can find has an al
 });
 
 test("the view of a node with bad links counts last, although it reaches as many nodes", () => {
-  const views = ["n3", "n1", "n2"].map((nodeId): View => {
+  const views = ["n3", "n1", "n2"].map((nodeId): ReportedView => {
     const nodes = three.map((id) => ({
       ...{ node_id: id, state: "active", is_connected: true },
       is_link_unstable: id === "n3" && nodeId !== "n3",

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { CatchUp, isOverfed } from "../../cluster/multiraft/long-log/catch-up.ts";
+import { CatchUp, hasApplyBacklog } from "../../cluster/multiraft/long-log/catch-up.ts";
 import { emptyShard, type MultiRaftOptions } from "../../cluster/multiraft/interfaces/options.ts";
 import type { Replica } from "../../cluster/multiraft/replica/replica.ts";
 import type { AppendEntries } from "../../cluster/raft/message.ts";
@@ -31,13 +31,17 @@ test("a follower takes no more old entries while many wait to be applied", () =>
   const empty = emptyShard({ shard: ShardId(1), configuration, isQuarantined: false });
   const raft = new Raft({ ...smallOptions, id: b, random: () => 0 }, empty);
   let next = 1;
-  for (; next < 100 && !isOverfed(raft, append(next, 100)); next++) {
+  for (; next < 100 && !hasApplyBacklog(raft, append(next, 100)); next++) {
     raft.step(append(next, 100));
   }
   assert.equal(next, 10);
-  assert.equal(isOverfed(raft, append(next, next - 1)), false, "a commit may wait for new entries");
+  assert.equal(
+    hasApplyBacklog(raft, append(next, next - 1)),
+    false,
+    "a commit may wait for new entries",
+  );
   raft.ready();
-  assert.equal(isOverfed(raft, append(next, 100)), false);
+  assert.equal(hasApplyBacklog(raft, append(next, 100)), false);
 });
 
 /** Returns the MiB per second that a saturated leader sends. Each of its reads takes 200 ms. */
@@ -66,7 +70,7 @@ async function rateDuring(writtenPerSecond: number): Promise<number> {
   const written = (): number => (writtenPerSecond * 2 ** 20 * state.nowMs) / 1000;
   const raft = { wantedEntries: () => [{ to: b, first: state.rounds, last: 1000 }] };
   const catchUp = new CatchUp(options as unknown as MultiRaftOptions, () => {}, written);
-  catchUp.look({ shard: ShardId(1), raft } as unknown as Replica);
+  catchUp.observe({ shard: ShardId(1), raft } as unknown as Replica);
   await ended.promise;
   return state.sent / 2 ** 20 / (state.nowMs / 1000);
 }

@@ -85,7 +85,7 @@ function snapshotAt(index: number, term: number): InstallSnapshot {
 
 /** Runs a turn of the replica, including the write to disk. */
 function write(replica: Replica): void {
-  replica.pump(0, true);
+  replica.handleReady(0, true);
   const ignored = (): void => {};
   const batch: Partial<TurnBatch> = { resetLog: ignored, setHardState: ignored };
   replica.fill(batch as TurnBatch);

@@ -79,10 +79,10 @@ test("peers hear of a leadership at once, when they connect, and at each electio
     replicas: () => replicas,
     send: (peer, leads) => sent.push(peer + leads.map((it) => ` ${it.shard}@${it.term}`).join("")),
   });
-  [...replicas, ...replicas].forEach((replica) => heartbeats.look(replica));
+  [...replicas, ...replicas].forEach((replica) => heartbeats.observe(replica));
   replicas[0].raft.term = 8;
-  heartbeats.look(replicas[0]);
-  heartbeats.greet("b");
+  heartbeats.observe(replicas[0]);
+  heartbeats.sendLeaderships("b");
   assert.deepEqual(sent.splice(0), ["a 0@7", "a 0@8", "b 0@8"]);
   assert.deepEqual(changes, ["0,self,7", "1,a,7", "0,self,8"]);
   for (let ticks = 0; ticks < 8; ticks++) {

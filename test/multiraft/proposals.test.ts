@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { Proposals, type ProposalOutcome } from "../../cluster/multiraft/replica/proposals.ts";
-import { TurnShare } from "../../cluster/multiraft/replica/turn-limits.ts";
+import { TurnBudget } from "../../cluster/multiraft/replica/turn-limits.ts";
 import { type Entry, LogIndex, Term } from "../../cluster/types.ts";
 
 const limits = {
@@ -34,7 +34,7 @@ describe("Proposals", () => {
       false,
       "bytes",
     );
-    proposals.takeGroups(new TurnShare(1000));
+    proposals.takeGroups(new TurnBudget(1000));
     for (let count = 0; count < 4; count += 1) {
       assert.equal(
         proposals.enqueue(bytes(1), () => {}),
@@ -64,7 +64,7 @@ describe("Proposals", () => {
     assert.deepEqual(outcomes, [["old", { type: "refused", reason: "overloaded" }]]);
     assert.ok(enqueue("new", 80, 80));
     const commands = proposals
-      .takeGroups(new TurnShare(Infinity))
+      .takeGroups(new TurnBudget(Infinity))
       .flatMap((group) => group.commands);
     assert.deepEqual(
       commands.map(({ length }) => length),
@@ -78,7 +78,7 @@ describe("Proposals", () => {
       proposals.enqueue(bytes(length), () => {});
     }
     const groups = proposals
-      .takeGroups(new TurnShare(1000))
+      .takeGroups(new TurnBudget(1000))
       .map((group) => group.commands.map((c) => c.length));
     assert.deepEqual(groups, [[10, 20, 20], [1, 1, 1], [1], [60], [5]]);
     assert.equal(proposals.queuedCount, 0);
@@ -89,7 +89,7 @@ describe("Proposals", () => {
     const weights = [500, 40_000, 40_000, 20_000, 500];
     weights.forEach((weight, at) => proposals.enqueue(bytes(at + 1), () => {}, null, weight));
     const turns = Array.from({ length: 4 }, () =>
-      proposals.takeGroups(new TurnShare(50_000)).flatMap(({ commands }) => commands),
+      proposals.takeGroups(new TurnBudget(50_000)).flatMap(({ commands }) => commands),
     );
     assert.deepEqual(
       turns.map((commands) => commands.map(({ length }) => length)),

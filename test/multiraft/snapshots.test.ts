@@ -12,8 +12,8 @@ import {
   pauseAfterChunk,
   transferShare,
 } from "../../cluster/multiraft/snapshots/pace.ts";
-import { Receptions } from "../../cluster/multiraft/snapshots/receptions.ts";
-import { Snapshots } from "../../cluster/multiraft/snapshots/transfers.ts";
+import { SnapshotReceptions } from "../../cluster/multiraft/snapshots/receptions.ts";
+import { SnapshotTransfers } from "../../cluster/multiraft/snapshots/transfers.ts";
 import type { SnapshotHeader, Transport } from "../../cluster/multiraft/interfaces/transport.ts";
 import type { ProgressStatus } from "../../cluster/raft/status.ts";
 import { LogIndex, metaShard, NodeId, ShardId, Term } from "../../cluster/types.ts";
@@ -29,7 +29,7 @@ function beginTransfers(transfers: readonly (readonly [shard: number, to: string
       return new Promise(() => {});
     },
   };
-  const snapshots = new Snapshots({
+  const snapshots = new SnapshotTransfers({
     nodeId: NodeId("a"),
     transport: transport as Transport,
     limits: { snapshotSendsMax: 2, snapshotChunkBytes: 100 } as MultiRaftLimits,
@@ -175,11 +175,11 @@ function receiver() {
   const writer = { write: async () => {}, finish: async () => ({}), abort: async () => {} };
   const replica = {
     raft: { term: 2 },
-    terms: { owed: { index: 0, term: 0 }, wouldLoseTo: () => false },
+    terms: { lastToKeep: { index: 0, term: 0 }, wouldLoseTo: () => false },
     machine: { receiveSnapshot: () => writer },
     offerSnapshot: () => (state.offered += 1),
   };
-  const receptions = new Receptions({
+  const receptions = new SnapshotReceptions({
     clock: () => 0,
     epoch: 2,
     events: { onSnapshot: () => {} },

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import {
-  type Conclusion,
+  type ComparisonResult,
   StateComparison,
 } from "../../cluster/multiraft/replica/state-comparison.ts";
 import type { StateDifference } from "../../cluster/multiraft/interfaces/events.ts";
@@ -97,7 +97,7 @@ class Group {
     }
   }
 
-  #follow(member: Member, conclusion: Conclusion, isQuestion = false): void {
+  #follow(member: Member, conclusion: ComparisonResult, isQuestion = false): void {
     const { tell, to, findings } = conclusion;
     member.findings.push(...findings);
     for (const { id } of this.members) {

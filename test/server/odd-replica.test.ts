@@ -38,7 +38,7 @@ async function follow(database = new MemoryDatabase()): Promise<LoneGroups> {
   lone.hear(shard, { ...from, ...before, entries: [entry], commit: LogIndex(1) });
   await lone.settle();
   // Apply the entry now. Otherwise, the follower would apply it at the next tick.
-  lone.groups.multiRaft.replica(shard)?.catchUp();
+  lone.groups.multiRaft.replica(shard)?.applyCommitted();
   assert.equal(lone.groups.multiRaft.replica(shard)?.machine.appliedIndex, 1);
   return lone;
 }
@@ -81,12 +81,12 @@ test("a follower with a wrong state stops serving, and is replaced by a quaranti
   const own = multiRaft.replica(shard)?.machine.digest;
   tellDigest(lone, n2, 1, otherState);
   assert.equal(
-    multiRaft.replica(shard)?.takesPart,
+    multiRaft.replica(shard)?.canServe,
     true,
     "two different digests do not show which of them is wrong",
   );
   tellDigest(lone, n3, 1, otherState);
-  assert.equal(multiRaft.replica(shard)?.takesPart, false);
+  assert.equal(multiRaft.replica(shard)?.canServe, false);
   assert.deepEqual(refusalsOf(lone), ["no_replica", "not_leader"]);
   await lone.settle();
   assert.deepEqual(

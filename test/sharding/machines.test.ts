@@ -10,7 +10,7 @@ import type { ReplicaMove } from "../../cluster/sharding/reconfiguration.ts";
 import { machineOf } from "../../cluster/sharding/machines.ts";
 import { changeMap, foundingMap } from "../../cluster/sharding/map-change.ts";
 import { decodeMap, encodeMap } from "../../cluster/sharding/map-json.ts";
-import { afterMove, Places, planLeaving } from "../../cluster/sharding/replacement.ts";
+import { afterMove, NodeChooser, planLeaving } from "../../cluster/sharding/replacement.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { decodeMetaCommand, encodeMetaCommand } from "../../storage/commands/meta-commands.ts";
 import { breachesOf, crowdedMachines } from "../support/machine-rule.ts";
@@ -136,7 +136,7 @@ describe("the machine rule", () => {
     const map = foundOn([2, 1, 1, 1], 1);
     const [shard, voters] = [ShardId(1), ["m2", "m3", "m4"].map(NodeId)];
     const begun = [{ shard, from: [NodeId("m1")], to: [NodeId("m4")] }];
-    const places = new Places(map, begun, (id) => id === "m1.2");
+    const places = new NodeChooser(map, begun, (id) => id === "m1.2");
     assert.equal(places.take({ id: shard, voters, learners: [] }, NodeId("m2")), null);
   });
 

@@ -6,7 +6,7 @@ import type {
   Peer,
   PeerStatus,
   SnapshotHeader,
-  Start,
+  ProcessStart,
   Transport,
   TransportHandlers,
 } from "../../cluster/multiraft/interfaces/transport.ts";
@@ -62,7 +62,7 @@ export class MemoryTransport implements Transport {
   readonly #network: MemoryNetwork;
   readonly #connections = new Map<NodeId, Connection>();
   readonly #counters = new Map<NodeId, Counters>();
-  readonly #starts = new Map<string, Start>();
+  readonly #starts = new Map<string, ProcessStart>();
   /**
    * For each snapshot transfer of this node, a function that ends the transfer for the other node.
    * Called when this node is killed.

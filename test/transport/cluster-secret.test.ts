@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect as connectSocket, createServer, type AddressInfo, type Socket } from "node:net";
 import { describe, test, type TestContext } from "node:test";
-import { ClusterSecret, type Proven } from "../../cluster/transport/cluster-secret.ts";
+import { ClusterSecret, type ProofInput } from "../../cluster/transport/cluster-secret.ts";
 import { peerCredentials, type PeerCredentials } from "../../cluster/transport/credentials.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { limits } from "../support/limits.ts";
@@ -58,7 +58,7 @@ describe("the file of the cluster secret", () => {
 test("a proof is valid for one role, two nonces, two nodes and a common secret only", () => {
   const secretOf = (...names: string[]) =>
     ClusterSecret.parse(names.map((name) => name.repeat(32)).join("\n"), "this test");
-  const proven: Proven = {
+  const proven: ProofInput = {
     role: "dialler",
     diallerNonce: Buffer.alloc(32, 1),
     acceptorNonce: Buffer.alloc(32, 2),
@@ -71,7 +71,7 @@ test("a proof is valid for one role, two nonces, two nodes and a common secret o
   assert.equal(secretOf("b").verifies(proven, proofs), false);
   assert.equal(secretOf("a").verifies(proven, []), false);
   assert.equal(secretOf("a").verifies(proven, [Buffer.alloc(32), Buffer.alloc(3)]), false);
-  const others: Partial<Proven>[] = [
+  const others: Partial<ProofInput>[] = [
     { role: "acceptor" },
     { diallerNonce: proven.acceptorNonce, acceptorNonce: proven.diallerNonce },
     { from: "n2", to: "n1" },

@@ -1,5 +1,5 @@
 import { basename } from "node:path";
-import { clusterCharacters } from "../../../storage/backup/archive/chains.ts";
+import { shortIdLength } from "../../../storage/backup/archive/chains.ts";
 import {
   contentHint,
   explainNoFolder,
@@ -59,7 +59,7 @@ type Period = NonNullable<Inventory["continuous"]>["periods"][number];
 
 /** A node of release 0.3.0 names only the cluster. */
 function historyOf({ cluster_id: id, history = id }: Period): string {
-  return history === id ? id.slice(0, clusterCharacters) : history;
+  return history === id ? id.slice(0, shortIdLength) : history;
 }
 
 /** Returns a row for each period, and for each gap between two periods of a history. */
@@ -106,7 +106,7 @@ function rowOf(item: InventoryItem): string[] {
   const state = item.state === "complete" && keys === 0 ? "empty" : item.state;
   return [
     takenAt?.replace(/\.\d+Z$/, "Z") ?? "-",
-    item.cluster_id?.slice(0, clusterCharacters) ?? "-",
+    item.cluster_id?.slice(0, shortIdLength) ?? "-",
     String(keys ?? "-"),
     bytes === null ? "-" : sizeText(bytes),
     item.encrypted === true ? `${state}, encrypted` : state,

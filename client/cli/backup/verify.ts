@@ -1,11 +1,11 @@
 import { basename } from "node:path";
 import { counted } from "../../../cluster/plural.ts";
-import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../storage/backup/archive/archive.ts";
 import {
   type Chain,
   chainIn,
-  firstFilled,
-  pageOf,
+  firstNonEmptyFolder,
+  listSegmentPage,
   readHead,
 } from "../../../storage/backup/archive/chains.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
@@ -18,7 +18,7 @@ import {
 import { BackupError, hasCode } from "../../../storage/backup/targets/backup-error.ts";
 import { type Manifest, storedBytesOf } from "../../../storage/backup/files/manifest.ts";
 import type { Target } from "../../../storage/backup/targets/target.ts";
-import { lostStartOf } from "../../../storage/backup/archive/timeline.ts";
+import { explainMissingStart } from "../../../storage/backup/archive/timeline.ts";
 import type { Input } from "../base/input.ts";
 import { note, report } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
@@ -51,10 +51,10 @@ export async function verify(input: Input): Promise<void> {
 
 /** Checks every segment of a chain, and names all that are missing, damaged or out of place. */
 async function verifyChain(input: Input, parent: Target, chain: Chain): Promise<void> {
-  const [key, { numbers }] = [await keyOf(input), await pageOf(chain, 0)];
+  const [key, { numbers }] = [await keyOf(input), await listSegmentPage(chain, 0)];
   const known = (await readHead(chain, {}))?.number ?? 0;
-  const first = await firstFilled(chain, numbers[0] ?? 1, known - 1);
-  const last = (await pageOf(chain, known)).numbers.at(-1) ?? known;
+  const first = await firstNonEmptyFolder(chain, numbers[0] ?? 1, known - 1);
+  const last = (await listSegmentPage(chain, known)).numbers.at(-1) ?? known;
   const problems = first > 1 ? await lostStart(parent, chain) : [];
   const progress = startProgress("Verifying", last - first + 1);
   let [before, count]: [Manifest | null, number] = [null, 0];
@@ -87,8 +87,8 @@ async function verifyChain(input: Input, parent: Target, chain: Chain): Promise<
 /** Only the bases beside a chain tell whether its oldest segments have expired or are lost. */
 async function lostStart(parent: Target, { name, cluster }: Chain): Promise<string[]> {
   try {
-    const { chains, backups } = await surveyArchive(parent, { cluster });
-    return chains.flatMap((it) => (it.chain.name === name ? lostStartOf(it, backups) : []));
+    const { chains, backups } = await scanArchive(parent, { cluster });
+    return chains.flatMap((it) => (it.chain.name === name ? explainMissingStart(it, backups) : []));
   } catch (error) {
     if (!hasCode(error, "target")) {
       throw error;

@@ -5,8 +5,8 @@ import {
   readSegments,
 } from "../../../storage/backup/continuous/read-segments.ts";
 import {
-  type Base,
-  type ChainSurvey,
+  type BaseBackup,
+  type ScannedChain,
   firstSegmentAfter,
   periodsOf,
   type Stretch,
@@ -21,7 +21,7 @@ import {
   type ClusterHistory,
   parentOf,
   revisionOf,
-  surveyArchive,
+  scanArchive,
 } from "../../../storage/backup/archive/archive.ts";
 import { segmentsOf } from "../../../storage/backup/continuous/open-segment.ts";
 import { openTarget } from "../../../storage/backup/targets/open-target.ts";
@@ -75,7 +75,7 @@ export async function history(input: Input): Promise<void> {
   const backupKey = await keyOf(input);
   const query = { key, namespace: input.text("namespace"), keys: backupKey ? [backupKey] : [] };
   const cluster = input.text("cluster");
-  const archive = await surveyArchive(await openTarget(from, note), { keys: query.keys, cluster });
+  const archive = await scanArchive(await openTarget(from, note), { keys: query.keys, cluster });
   if (archive.chains.length === 0) {
     const whose = cluster === undefined ? "" : ` of the cluster ${cluster}`;
     const why = `${from} has no continuous backup${whose}`;
@@ -185,7 +185,7 @@ interface ChainPart {
   readonly warnings: readonly string[];
 }
 
-function partOf(survey: ChainSurvey, last: number): ChainPart {
+function partOf(survey: ScannedChain, last: number): ChainPart {
   const periods = periodsOf(survey);
   const stretches = survey.stretches
     .filter(({ first, bases }) => first <= last && bases.length > 0)
@@ -277,7 +277,10 @@ async function* versionsIn(
   }
 }
 
-async function versionInBase(base: Base, { key, namespace, keys }: KeyQuery): Promise<Version> {
+async function versionInBase(
+  base: BaseBackup,
+  { key, namespace, keys }: KeyQuery,
+): Promise<Version> {
   let section: string | undefined;
   const isWanted = (record: BackupRecord): boolean =>
     section === namespace && "key" in record && key.equals(record.key);

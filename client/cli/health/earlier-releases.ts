@@ -1,6 +1,6 @@
 import {
   type ClusterState,
-  type Evidence,
+  type HealthEvidence,
   type NodeFacts,
   supports,
 } from "../../../cluster/health/state.ts";
@@ -24,7 +24,7 @@ export async function readEvidence(
   options: CallOptions,
   state: ClusterState,
   answer?: ClusterHealth,
-): Promise<Evidence> {
+): Promise<HealthEvidence> {
   const { nodes, views = [] } = state;
   const [reconfigurations, backups, metrics] = await Promise.all([
     supports(state, "jobs") ? new ClusterAdmin(caller).jobs(options) : [],

@@ -1,6 +1,6 @@
-import type { ClusterState, Evidence } from "../../../cluster/health/state.ts";
+import type { ClusterState, HealthEvidence } from "../../../cluster/health/state.ts";
 import { type Finding, judge, type Verdict, verdictOf } from "../../../cluster/health/verdict.ts";
-import { badLinkCounts, unreachedBy, type View } from "../../../cluster/health/views.ts";
+import { badLinkCounts, unreachedBy, type ReportedView } from "../../../cluster/health/views.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { type ClusterHealth, healthOf, healthPath } from "../../calls/admin/health.ts";
 import { mark } from "../base/output.ts";
@@ -25,7 +25,7 @@ export async function examine(caller: Caller, options: CallOptions = {}): Promis
   const { state, views } = await readCluster(caller, options);
   const answer = await askBest(caller, views);
   const notes = notesOf(state, views);
-  const nothing: Evidence = {
+  const nothing: HealthEvidence = {
     state,
     facts: new Map(),
     unexamined: [],
@@ -56,11 +56,14 @@ export async function examine(caller: Caller, options: CallOptions = {}): Promis
  * Asks the nodes that are as well informed as the first one, until one has the route. If that node
  * lacks reports, its own links may be the reason, so the next two are asked, too.
  */
-async function askBest(caller: Caller, views: readonly View[]): Promise<ClusterHealth | null> {
+async function askBest(
+  caller: Caller,
+  views: readonly ReportedView[],
+): Promise<ClusterHealth | null> {
   const faults = badLinkCounts(views);
   const ranks = views.map(({ document, nodeId }) => `${document.epoch} ${faults.get(nodeId)}`);
   const best = views.filter((_, at) => ranks[at] === ranks[0]);
-  const ask = ({ url }: View): Promise<ClusterHealth | null> =>
+  const ask = ({ url }: ReportedView): Promise<ClusterHealth | null> =>
     caller.askDocument(url, healthPath, answerMs).then(healthOf, () => null);
   for (const [at, view] of best.entries()) {
     const first = await ask(view);
@@ -75,7 +78,7 @@ async function askBest(caller: Caller, views: readonly View[]): Promise<ClusterH
   return null;
 }
 
-function notesOf({ nodes }: ClusterState, views: readonly View[]): readonly string[] {
+function notesOf({ nodes }: ClusterState, views: readonly ReportedView[]): readonly string[] {
   const [best] = views;
   const unreached = best === undefined ? [] : unreachedBy(best);
   return nodes.flatMap(({ id, isUp, silence }) => {

@@ -3,7 +3,7 @@ import {
   bestFirst,
   combine,
   loadsOf,
-  type View,
+  type ReportedView,
   withLoads,
 } from "../../../cluster/health/views.ts";
 import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
@@ -18,9 +18,9 @@ import { survey } from "./survey.ts";
 export async function readCluster(
   caller: Caller,
   options: CallOptions = {},
-): Promise<{ readonly state: ClusterState; readonly views: readonly View[] }> {
+): Promise<{ readonly state: ClusterState; readonly views: readonly ReportedView[] }> {
   const early = new Map<string, Promise<Loads>>();
-  const loadsFrom = ({ url, document }: View): Promise<Loads> => {
+  const loadsFrom = ({ url, document }: ReportedView): Promise<Loads> => {
     caller.endpoints.prefer(url, document);
     const loads = early.get(url) ?? readLoads(caller, options);
     // The rejection is handled below, after the survey.

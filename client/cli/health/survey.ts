@@ -1,6 +1,6 @@
 import { messageOf } from "../../../cluster/errors.ts";
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
-import type { NodeAnswers, View } from "../../../cluster/health/views.ts";
+import type { NodeAnswers, ReportedView } from "../../../cluster/health/views.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { askAnyNode } from "../../calls/admin/cluster-view.ts";
 import { paths } from "../../connection/http/wire.ts";
@@ -18,7 +18,7 @@ const answerMs = 1500;
 export async function survey(
   caller: Caller,
   options: CallOptions,
-  onFirst: (view: View) => void,
+  onFirst: (view: ReportedView) => void,
 ): Promise<NodeAnswers> {
   const given = caller.endpoints.urls;
   const round = new Round(caller, onFirst);
@@ -39,7 +39,8 @@ export async function survey(
   if (first === undefined) {
     throw new Error("no node has described the cluster");
   }
-  const isOwn = ({ document }: View): boolean => document.cluster_id === first.document.cluster_id;
+  const isOwn = ({ document }: ReportedView): boolean =>
+    document.cluster_id === first.document.cluster_id;
   const others = all
     .filter(isOwn)
     .filter((view, at, own) => at > 0 && own.findIndex((v) => v.nodeId === view.nodeId) === at);
@@ -56,13 +57,13 @@ export async function survey(
 
 /** The requests of one survey. Each address is asked once. */
 class Round {
-  readonly views = new Map<string, View>();
+  readonly views = new Map<string, ReportedView>();
   readonly silences = new Map<string, string>();
   readonly #asked: Set<string>;
   readonly #caller: Caller;
-  readonly #onFirst: (view: View) => void;
+  readonly #onFirst: (view: ReportedView) => void;
 
-  constructor(caller: Caller, onFirst: (view: View) => void) {
+  constructor(caller: Caller, onFirst: (view: ReportedView) => void) {
     this.#caller = caller;
     this.#onFirst = onFirst;
     this.#asked = new Set(caller.endpoints.urls);

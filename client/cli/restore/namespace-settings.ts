@@ -1,5 +1,5 @@
 import type { NamedSettings } from "../../../storage/backup/records/namespace-records.ts";
-import { quotaWords } from "../../../cluster/health/advice.ts";
+import { describeQuota } from "../../../cluster/health/advice.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { NamespaceAdmin, type NamespaceInfo } from "../../calls/admin/namespaces.ts";
 import { settingsText } from "../changes/namespaces.ts";
@@ -34,7 +34,7 @@ export async function noteKeptSettings(caller: Caller, head: NamedSettings): Pro
     );
   }
   const usage = { quotaBytes, usedBytes: usedBytes ?? 0, isLoading: false };
-  quotaWords(name, usage).forEach((words) => note(words.join(" ")));
+  describeQuota(name, usage).forEach((words) => note(words.join(" ")));
 }
 
 /** A failure is only noted, because the restore does not depend on the list. */

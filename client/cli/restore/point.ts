@@ -6,8 +6,8 @@ import type { HistoryChoice } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
-  type Point,
-  surveyFor,
+  type RestorePoint,
+  scanForPoint,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
 import { DirectoryTarget } from "../../../storage/backup/targets/directory-target.ts";
@@ -35,13 +35,13 @@ export async function awaitPoint(
   text: string,
   choice: HistoryChoice,
   keys: readonly BackupKey[],
-): Promise<Point> {
+): Promise<RestorePoint> {
   const wanted = wantedBy(text.trim());
   if ((await listFolder(target)) === null) {
     throw new Exit(exitCodes.notFound, await explainNoFolder(target));
   }
   for (let polls = 0; ; polls++) {
-    const archive = await surveyFor(target, wanted, choice, { keys });
+    const archive = await scanForPoint(target, wanted, choice, { keys });
     try {
       const point = await findPoint(archive, wanted, choice, { keys, showTime: momentText });
       point.warnings.forEach((warning) => note(`Warning: ${warning}`));
@@ -74,7 +74,7 @@ function wantedBy(text: string): WantedPoint {
  * those that end the command.
  */
 export async function withPoint<T>(
-  point: Point,
+  point: RestorePoint,
   keys: readonly BackupKey[],
   use: (backup: Backup) => Promise<T>,
   signals: readonly NodeJS.Signals[] = restoreSignals,

@@ -1,7 +1,7 @@
-import { headOf } from "../../../storage/backup/continuous/fold.ts";
+import { namespaceHeadOf } from "../../../storage/backup/continuous/fold.ts";
 import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
 import { LastChanges } from "../../../storage/backup/continuous/last-changes.ts";
-import type { Segments } from "../../../storage/backup/continuous/open-segment.ts";
+import type { SegmentRange } from "../../../storage/backup/continuous/open-segment.ts";
 import type { SegmentOutline } from "../../../storage/backup/continuous/read-segments.ts";
 import { noRecords } from "../../../storage/backup/records/counts.ts";
 import { digestOfRecord } from "../../../storage/backup/records/digests.ts";
@@ -40,12 +40,12 @@ export type ListContents = (what: {
 
 /** Returns the outline of the state at the end of a segment. */
 export function outlineAfter({ head, state }: SegmentOutline): BackupRecord[] {
-  const namespaces = state.namespaces.map((each) => headOf(each, each.revision));
+  const namespaces = state.namespaces.map((each) => namespaceHeadOf(each, each.revision));
   return [...head, ...namespaces, { type: "end", ...noRecords }];
 }
 
 /** Reads segments, and returns their change: the last version of each key that they have. */
-export async function changeOfSegments(segments: Segments): Promise<StandbyChange> {
+export async function changeOfSegments(segments: SegmentRange): Promise<StandbyChange> {
   const { manifest } = await segments.open(segments.last);
   const foldOptions = { atMs: takenAtMs(manifest), baseRevision: -1, isWhole: true } as const;
   const storedBytes = new Map<number, number>();
@@ -72,7 +72,7 @@ export async function changeOfSegments(segments: Segments): Promise<StandbyChang
     for (const each of part === "namespaces"
       ? kept.filter((it) => changes.keys.has(it.shard))
       : []) {
-      yield [headOf(each, each.revision)];
+      yield [namespaceHeadOf(each, each.revision)];
       yield* dropsIn(each.shard);
     }
   }
@@ -83,7 +83,7 @@ export async function changeOfSegments(segments: Segments): Promise<StandbyChang
       yield* changes.answers();
     }
     for (const each of part === "namespaces" ? namespaces : []) {
-      yield [headOf(each, each.revision)];
+      yield [namespaceHeadOf(each, each.revision)];
       yield* changes.recordsOf(each.shard);
     }
   }

@@ -1,5 +1,5 @@
 import { counted } from "../../../cluster/plural.ts";
-import type { Point } from "../../../storage/backup/continuous/points.ts";
+import type { RestorePoint } from "../../../storage/backup/continuous/points.ts";
 import { allKeysOf } from "../../../storage/backup/records/counts.ts";
 import { hasCode as hasFault } from "../../../storage/backup/targets/backup-error.ts";
 import type { Backup } from "../../../storage/backup/read.ts";
@@ -34,7 +34,7 @@ import { asExit } from "../backup/arguments.ts";
 /** All that the commands of a standby need of the world, so that a simulator can run them. */
 export interface ReplicatorOptions extends StandbyClientOptions {
   /** Calls `use` with a backup of the point. */
-  readonly withPoint: <T>(point: Point, use: (backup: Backup) => Promise<T>) => Promise<T>;
+  readonly withPoint: <T>(point: RestorePoint, use: (backup: Backup) => Promise<T>) => Promise<T>;
   readonly sleep: (ms: number) => Promise<void>;
   readonly note: (text: string) => void;
   /** Receives the standby whenever this command has brought it to a whole state. */
@@ -254,7 +254,7 @@ export class Replicator {
    * The successor was empty before it became a standby, and may have had higher revisions then.
    * That history has ended, so an empty state counts only if it gives a new sign of life.
    */
-  #requireNewSignOfLife({ atMs }: Point): void {
+  #requireNewSignOfLife({ atMs }: RestorePoint): void {
     if ((this.#emptyAtMs ??= atMs) === atMs) {
       const text =
         "the newest state of the successor has no keys, and may be from before its promotion.";

@@ -3,23 +3,23 @@ import {
   chooseHistory,
   type ClusterHistory,
   isNamed,
-  refuseSeveral,
+  ambiguousHistory,
   succeeds,
-  surveyArchive,
+  scanArchive,
 } from "../../../storage/backup/archive/archive.ts";
 import {
   type Chain,
   chainIn,
-  readSign,
+  readSignOfLife,
   segmentManifest,
   segmentTarget,
 } from "../../../storage/backup/archive/chains.ts";
-import { nextStep, type Step } from "../../../storage/backup/continuous/next-step.ts";
+import { nextStep, type ReplicationStep } from "../../../storage/backup/continuous/next-step.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
-  doubtfulBackups,
+  backupsOfUnknownDescent,
   newestPoint,
-  type Point,
+  type RestorePoint,
 } from "../../../storage/backup/continuous/points.ts";
 import {
   batchesOf,
@@ -32,7 +32,7 @@ import {
   BackupError,
   hasCode,
 } from "../../../storage/backup/targets/backup-error.ts";
-import { slackMs } from "../../../storage/backup/files/lineage.ts";
+import { clockSlackMs } from "../../../storage/backup/files/lineage.ts";
 import type { Manifest } from "../../../storage/backup/files/manifest.ts";
 import { type Backup, type RecordBatch, verifyBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
@@ -43,7 +43,7 @@ import { type Closing, isWhole, type StandbyPosition, type Standby } from "./sta
 
 /** A step whose segments have been read. */
 export type PreparedStep =
-  | Exclude<Step, { type: "segments" }>
+  | Exclude<ReplicationStep, { type: "segments" }>
   | {
       readonly type: "segments";
       readonly last: number;
@@ -115,7 +115,7 @@ export class StandbySource {
   }
 
   /** Resolves to the newest point with segments of the history that an empty cluster wants. */
-  async newest(ownId?: string): Promise<Point> {
+  async newest(ownId?: string): Promise<RestorePoint> {
     const choice = { given: this.#given, ownId, isWhole: true };
     const history = chooseHistory(await this.#survey(), choice);
     // A standby may share the target, and store its first backup before its source does.
@@ -127,7 +127,7 @@ export class StandbySource {
   }
 
   /** Resolves to the newest point of the cluster that has taken over in a switchover. */
-  async newestAfter({ standby_id: id, final }: Closing): Promise<Point> {
+  async newestAfter({ standby_id: id, final }: Closing): Promise<RestorePoint> {
     const archive = await this.#survey();
     const given = this.#given ?? id;
     const isKnown = this.#given !== undefined || archive.histories.some((it) => isNamed(it, id));
@@ -145,17 +145,17 @@ export class StandbySource {
   /** Resolves to the age of the source's last sign of life, or to null if the next is overdue. */
   async signAgeMs(standby: Standby, nowMs: number): Promise<number | null> {
     const chain = this.#chainOf(standby);
-    const sign = chain && (await readSign(chain, this.#options));
+    const sign = chain && (await readSignOfLife(chain, this.#options));
     const ageMs = Math.max(0, nowMs - (sign?.untilMs ?? 0));
     return sign && ageMs <= quietPolls(sign.manifest) * pollMs ? ageMs : null;
   }
 
   #survey(): Promise<Archive> {
     const options = { ...this.#options, damaged: this.#damaged, cluster: this.#given };
-    return surveyArchive(this.#target, options);
+    return scanArchive(this.#target, options);
   }
 
-  #newestOf(history: ClusterHistory, needsChain: boolean): Point {
+  #newestOf(history: ClusterHistory, needsChain: boolean): RestorePoint {
     const point = newestPoint(history, { needsChain });
     if (point === null) {
       const why = `${this.#target.name} has no continuous backup with a base`;
@@ -192,7 +192,7 @@ export class StandbySource {
     if (chain === null || idle.plan.type !== "current") {
       return false;
     }
-    const sign = await readSign(chain, this.#options);
+    const sign = await readSignOfLife(chain, this.#options);
     const isOwn =
       sign?.number === standby.applied &&
       [0, sign.manifest.revision].includes(standby.revision ?? 0) &&
@@ -271,9 +271,9 @@ export class StandbySource {
       const history = chooseHistory({ ...archive, histories }, { given, isWhole: true });
       if (!isOther && !isSameCluster(history)) {
         const why = `the newest history of ${this.#target.name} is not that of the standby, which is in ${standby.chain}`;
-        throw refuseSeveral(why, histories);
+        throw ambiguousHistory(why, histories);
       }
-      const doubtful = wantsLatest ? doubtfulBackups(history) : [];
+      const doubtful = wantsLatest ? backupsOfUnknownDescent(history) : [];
       if (doubtful.length > 0) {
         const lines = [
           "a backup that may be of another branch has a higher revision than the segments. Move it out of the target, or add --allow-older to apply only the segments that follow the standby's state:",
@@ -317,7 +317,7 @@ export class StandbySource {
   }
 
   /** Returns whether a point is certain not to precede the last whole state of a standby. */
-  async #isLater(point: Point, standby: Standby): Promise<boolean> {
+  async #isLater(point: RestorePoint, standby: Standby): Promise<boolean> {
     const { applied, revision = 0, point_at: at } = standby;
     const order = point.chain && point.chain.number - (this.#chainOf(standby)?.number ?? 0);
     if (applied === 0 || (order !== null && order !== 0)) {
@@ -332,7 +332,7 @@ export class StandbySource {
     }
     // A past that the source has left may have higher revisions.
     const { revision: reached = 0 } = await this.positionOf(point);
-    return reached >= revision && point.atMs >= Date.parse(at) - slackMs;
+    return reached >= revision && point.atMs >= Date.parse(at) - clockSlackMs;
   }
 
   #chainOf({ chain }: StandbyPosition): Chain | null {
@@ -340,7 +340,10 @@ export class StandbySource {
   }
 
   /** Resolves to the place of a point. `from` is the chain from which a standby comes. */
-  async positionOf({ chain, last, bases: [base] }: Point, from = ""): Promise<StandbyPosition> {
+  async positionOf(
+    { chain, last, bases: [base] }: RestorePoint,
+    from = "",
+  ): Promise<StandbyPosition> {
     if (chain === null) {
       const name = backupChain + from.replace(backupChain, "");
       return { chain: name, applied: 1, applying: 1, revision: base?.manifest.revision ?? 0 };
@@ -478,7 +481,7 @@ export class StandbySource {
   }
 
   /** Checks the segments that a point needs. Resolves to whether it finds new damage. */
-  async findsDamage({ chain, first, last, bases: [base] }: Point): Promise<boolean> {
+  async findsDamage({ chain, first, last, bases: [base] }: RestorePoint): Promise<boolean> {
     const count = this.#damaged.length;
     for (let number = last; chain !== null && number >= first; number--) {
       const found = await verifyBackup(segmentTarget(chain, number), this.#options).catch(

@@ -8,7 +8,7 @@ import { bestSuccessor } from "../leadership/successors.ts";
 import type { Peers } from "../peers/peers.ts";
 import type { HaltedEntry } from "../replica/halted-entry.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { Conclusion, StateClaim } from "../replica/state-comparison.ts";
+import type { ComparisonResult, DigestAtIndex } from "../replica/state-comparison.ts";
 import {
   followingVoters,
   haltIn,
@@ -34,7 +34,7 @@ export interface DigestCheckHost {
 }
 
 /** Number of election timeouts for which a wrong replica leaves its shard to the others in vain. */
-const reliefTimeouts = 3;
+const takeoverTimeouts = 3;
 
 /**
  * Compares the states of replicas. If a replica on this node differs from the majority, it stops
@@ -49,9 +49,9 @@ export class DigestCheck {
   /**
    * Replicas that are being taken out of service, with the number of ticks since this has begun.
    */
-  readonly #leaving = new Map<Replica, number>();
+  readonly #retiring = new Map<Replica, number>();
   /** For each wrong replica, the number of ticks since another one could last serve instead. */
-  readonly #unrelieved = new WeakMap<Replica, number>();
+  readonly #ticksWithoutTakeover = new WeakMap<Replica, number>();
   #compareIn: number;
 
   constructor(host: DigestCheckHost) {
@@ -64,20 +64,20 @@ export class DigestCheck {
    * quarantine. Called between turns.
    */
   tick(elapsedTicks: number): void {
-    this.#leave(elapsedTicks);
+    this.#retireWrongReplicas(elapsedTicks);
     for (const replica of this.#host.replicas()) {
       const isWrong = hasWrongRows(replica);
       if (replica.halt !== null) {
-        this.#relieveHalted(replica, replica.halt);
+        this.#handleHalted(replica, replica.halt);
       } else if (isWrong && isLearner(replica.raft.configuration, replica.raft.id)) {
         this.#replace(replica);
       } else if (
         replica.isDamaged
           ? replica.hasOtherVoters
-          : isWrong && this.#expectsRelief(replica, elapsedTicks)
+          : isWrong && this.#expectsTakeover(replica, elapsedTicks)
       ) {
-        this.#standBack(replica);
-      } else if (replica.standsBack) {
+        this.#suspend(replica);
+      } else if (replica.isSuspended) {
         // No other voter is better, as after a recovery.
         replica.returnToService();
       }
@@ -94,13 +94,13 @@ export class DigestCheck {
         this.#host.wake(replica);
       }
       replica.wrongMembers.age();
-      this.#ask(replica);
+      this.#startComparison(replica);
     }
   }
 
   /** Tells the members at once that a replica has halted, or has fallen too far behind since. */
   halted(replica: Replica): void {
-    this.#tell(replica, { tell: reportOf(replica), to: null });
+    this.#sendDigest(replica, { tell: reportOf(replica), to: null });
     this.#host.wake(replica);
   }
 
@@ -108,7 +108,7 @@ export class DigestCheck {
    * Replaces a halted replica, but only if another one has applied its entry. A halted leader hands
    * over to a voter that may have. If there is none, it announces that the shard has halted.
    */
-  #relieveHalted(replica: Replica, halt: HaltedEntry): void {
+  #handleHalted(replica: Replica, halt: HaltedEntry): void {
     const { raft, wrongMembers } = replica;
     if (halt.isOvertaken && isLearner(raft.configuration, raft.id)) {
       this.#replace(replica);
@@ -118,17 +118,17 @@ export class DigestCheck {
       return;
     }
     const { configuration, progress } = raft.status();
-    const mayGoOn = (id: NodeId): boolean =>
+    const mayTakeOver = (id: NodeId): boolean =>
       this.#host.isReachable(id) &&
       wrongMembers.haltOf(id) === null &&
       progress.get(id)?.isQuarantined === false;
-    const haltsShard = !configuration.voters.some((id) => id !== raft.id && mayGoOn(id));
+    const haltsShard = !configuration.voters.some((id) => id !== raft.id && mayTakeOver(id));
     if (haltsShard !== halt.haltsShard) {
       halt.haltsShard = haltsShard;
       this.#host.announce(replica);
     }
     if (!haltsShard) {
-      this.#handOver(replica, mayGoOn);
+      this.#handOver(replica, mayTakeOver);
     }
   }
 
@@ -136,23 +136,23 @@ export class DigestCheck {
    * Returns whether a voter that is not known to be wrong leads, or may soon. One that needs a
    * snapshot never will, so the wait for it ends.
    */
-  #expectsRelief(replica: Replica, elapsedTicks: number): boolean {
+  #expectsTakeover(replica: Replica, elapsedTicks: number): boolean {
     const { raft, wrongMembers } = replica;
     const { peers, options } = this.#host;
     const mayBeRight = (id: NodeId | null): boolean =>
       id !== null && id !== raft.id && !wrongMembers.has(id) && peers.isConnected(id);
-    const isRelieved = raft.isLeader
+    const hasTakeover = raft.isLeader
       ? followingVoters(raft.status()).some((id) => mayBeRight(id) && peers.mayLead(id))
       : mayBeRight(raft.leader);
-    const ticks = isRelieved ? 0 : (this.#unrelieved.get(replica) ?? 0) + elapsedTicks;
-    this.#unrelieved.set(replica, ticks);
-    const isPatient = ticks <= reliefTimeouts * options.raft.electionTicks;
-    return isPatient && raft.configuration.voters.some(mayBeRight);
+    const ticks = hasTakeover ? 0 : (this.#ticksWithoutTakeover.get(replica) ?? 0) + elapsedTicks;
+    this.#ticksWithoutTakeover.set(replica, ticks);
+    const isWithinTimeout = ticks <= takeoverTimeouts * options.raft.electionTicks;
+    return isWithinTimeout && raft.configuration.voters.some(mayBeRight);
   }
 
   #replace(replica: Replica): void {
-    if (!this.#leaving.has(replica)) {
-      this.#leaving.set(replica, 0);
+    if (!this.#retiring.has(replica)) {
+      this.#retiring.set(replica, 0);
       replica.leaveService();
     }
   }
@@ -174,7 +174,7 @@ export class DigestCheck {
     if (!replica.isSuperseded) {
       replica.halt?.heardApplied(claim.index);
     }
-    if (!replica.takesPart) {
+    if (!replica.canServe) {
       return;
     }
     if (claim.index === 0) {
@@ -195,7 +195,10 @@ export class DigestCheck {
       this.reached(replica);
     }
     const { voters } = raft.configuration;
-    this.#follow(replica, comparison.heard({ from, claim, isQuestion }, appliedIndex, voters));
+    this.#handleResult(
+      replica,
+      comparison.heard({ from, claim, isQuestion }, appliedIndex, voters),
+    );
   }
 
   /**
@@ -205,7 +208,7 @@ export class DigestCheck {
   asked({ shard, raft }: Replica, { type, from, term }: Message): void {
     const isQuestion = type === "RequestPreVote" || type === "Heartbeat";
     if (raft.isQuarantined && isQuestion && eraOf(term) >= eraOf(raft.term)) {
-      this.#host.tell(from, { shard, ...holdsNothing, isQuestion: false });
+      this.#host.tell(from, { shard, ...emptyDigest, isQuestion: false });
     }
   }
 
@@ -213,7 +216,7 @@ export class DigestCheck {
   reached(replica: Replica): void {
     if (replica.flush()) {
       const { voters } = replica.raft.configuration;
-      this.#follow(replica, replica.comparison.reached(claimOf(replica), voters));
+      this.#handleResult(replica, replica.comparison.reached(digestOf(replica), voters));
     }
   }
 
@@ -225,33 +228,33 @@ export class DigestCheck {
     }
   }
 
-  #ask(replica: Replica): void {
+  #startComparison(replica: Replica): void {
     const { raft, machine, comparison } = replica;
     if (raft.isQuarantined) {
       // The leader may be idle. Then it does not notice that this replica is in quarantine, until
       // this message wakes it.
       if (raft.leader === null) {
-        this.#tell(replica, { tell: holdsNothing, to: null });
+        this.#sendDigest(replica, { tell: emptyDigest, to: null });
       }
       return;
     }
     if (hasWrongRows(replica) || replica.halt !== null) {
-      this.#tell(replica, { tell: reportOf(replica), to: null });
+      this.#sendDigest(replica, { tell: reportOf(replica), to: null });
       return;
     }
     const members = replica.otherMembers();
     const isDue =
-      raft.isLeader && replica.takesPart && comparison.isDue(machine.appliedIndex, members);
+      raft.isLeader && replica.canServe && comparison.isDue(machine.appliedIndex, members);
     if (isDue && replica.flush()) {
       const { voters } = raft.configuration;
-      this.#follow(replica, comparison.ask(claimOf(replica), voters), true);
+      this.#handleResult(replica, comparison.ask(digestOf(replica), voters), true);
     }
   }
 
-  #follow(replica: Replica, conclusion: Conclusion, isQuestion = false): void {
+  #handleResult(replica: Replica, result: ComparisonResult, isQuestion = false): void {
     const { nodeId, events } = this.#host.options;
-    this.#tell(replica, conclusion, isQuestion);
-    const { findings } = conclusion;
+    this.#sendDigest(replica, result, isQuestion);
+    const { findings } = result;
     for (const finding of findings) {
       if (finding.odd.includes(nodeId)) {
         if (isAcceptedDifference(replica, finding)) {
@@ -263,7 +266,11 @@ export class DigestCheck {
     }
   }
 
-  #tell(replica: Replica, word: Pick<Conclusion, "tell" | "to">, isQuestion = false): void {
+  #sendDigest(
+    replica: Replica,
+    word: Pick<ComparisonResult, "tell" | "to">,
+    isQuestion = false,
+  ): void {
     const { tell, to } = word;
     if (tell !== null) {
       for (const member of to === null ? replica.otherMembers() : [to]) {
@@ -272,30 +279,30 @@ export class DigestCheck {
     }
   }
 
-  #leave(elapsedTicks: number): void {
+  #retireWrongReplicas(elapsedTicks: number): void {
     const { electionTicks } = this.#host.options.raft;
-    for (const [replica, ticks] of this.#leaving) {
+    for (const [replica, ticks] of this.#retiring) {
       const isHere = this.#host.replica(replica.shard) === replica;
       if (isHere && replica.raft.isLeader && ticks <= electionTicks) {
-        this.#leaving.set(replica, ticks + elapsedTicks);
+        this.#retiring.set(replica, ticks + elapsedTicks);
         this.#handOver(replica);
         continue;
       }
       // Until the logs have been compared, the others may differ because they have lost entries.
-      if (isHere && !replica.isInStep) {
+      if (isHere && !replica.hasCommittedInTerm) {
         continue;
       }
-      this.#leaving.delete(replica);
+      this.#retiring.delete(replica);
       if (isHere) {
         this.#host.quarantine(replica);
       }
     }
   }
 
-  #standBack(replica: Replica): void {
+  #suspend(replica: Replica): void {
     if (!replica.isOutOfService) {
       replica.leaveService();
-      replica.standsBack = true;
+      replica.isSuspended = true;
     }
     if (replica.raft.isLeader) {
       this.#handOver(replica);
@@ -319,8 +326,8 @@ export class DigestCheck {
   }
 }
 
-const holdsNothing: StateClaim = { index: LogIndex(0), digest: "" };
+const emptyDigest: DigestAtIndex = { index: LogIndex(0), digest: "" };
 
-function claimOf({ machine }: Replica): StateClaim {
+function digestOf({ machine }: Replica): DigestAtIndex {
   return { index: machine.appliedIndex, digest: machine.digest };
 }

@@ -3,7 +3,7 @@ import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 import type { StateDifference } from "../interfaces/events.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { StateClaim } from "../replica/state-comparison.ts";
+import type { DigestAtIndex } from "../replica/state-comparison.ts";
 import type { MemberHalt } from "../replica/wrong-members.ts";
 
 /*
@@ -30,7 +30,7 @@ export function hasWrongRows({ machine }: Replica): boolean {
  * Returns the report of a wrong or halted replica. Releases up to 0.5.0 take it for a digest that
  * nobody shares, and release 0.6.0 takes a halt for wrong rows.
  */
-export function reportOf(replica: Replica): StateClaim {
+export function reportOf(replica: Replica): DigestAtIndex {
   const { machine, raft } = replica;
   if (replica.halt === null) {
     return { index: machine.appliedIndex, digest: reportPrefix + raft.id };
@@ -42,7 +42,7 @@ export function reportOf(replica: Replica): StateClaim {
 }
 
 /** Returns the halt in a report, or null if it is about wrong rows. */
-export function haltIn({ index, digest }: StateClaim): MemberHalt | null {
+export function haltIn({ index, digest }: DigestAtIndex): MemberHalt | null {
   if (!digest.includes(mark.halted)) {
     return null;
   }
@@ -63,7 +63,7 @@ export function isUnanswered({ raft, wrongMembers, halt }: Replica): boolean {
 }
 
 /** Returns whether a claim is such a report. */
-export function isReport({ digest }: StateClaim): boolean {
+export function isReport({ digest }: DigestAtIndex): boolean {
   return digest.startsWith(reportPrefix);
 }
 

@@ -29,7 +29,7 @@ export interface MultiRaftOptions {
   /** Without it, a restarted replica knows only the terms of the entries that it still has. */
   readonly terms?: TermStore | undefined;
   /** Returns how the leader of a shard raises its revisions after an outage; see ../README.md. */
-  readonly raiseOf?: (shard: ShardId) => Raise;
+  readonly revisionJumpOf?: (shard: ShardId) => RevisionJump;
   readonly openStateMachine: OpenStateMachine;
   readonly transport: Transport;
   /**
@@ -74,7 +74,7 @@ export interface MultiRaftOptions {
 }
 
 /** The floor of a leader's entries, and the commands that must precede all others of its term. */
-export interface Raise {
+export interface RevisionJump {
   readonly floor: Revision;
   readonly commands: readonly Uint8Array[];
 }

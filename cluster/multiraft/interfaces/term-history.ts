@@ -103,7 +103,7 @@ export class TermHistory {
    * The last entry that this replica knows as committed, and that may have a client's write. The
    * replica must not give way to a log that lacks it.
    */
-  get owed(): EntryId {
+  get lastToKeep(): EntryId {
     const raft = this.#raft;
     let index = raft.commitIndex;
     while (index > raft.compactedIndex && raft.entriesBetween(index, index)[0]?.type === "noop") {
@@ -117,8 +117,8 @@ export class TermHistory {
    * later era does not count, because an operator has begun it.
    */
   wouldLoseTo(outline: LogOutline): boolean {
-    const { owed } = this;
-    return eraOf(outline.last.term) <= eraOf(owed.term) && lacks(outline, owed);
+    const { lastToKeep } = this;
+    return eraOf(outline.last.term) <= eraOf(lastToKeep.term) && lacks(outline, lastToKeep);
   }
 
   /** Returns whether `noteUnapplied` has named this entry, perhaps before a restart. */

@@ -153,7 +153,7 @@ export interface Hello {
 }
 
 /** One start of a process on a data directory. */
-export interface Start {
+export interface ProcessStart {
   readonly instanceId: string;
   /** Grows each time that the directory returns to its cluster as an old copy. */
   readonly rewinds: number;
@@ -161,7 +161,7 @@ export interface Start {
 }
 
 /** A state of a data directory: the number of the turn that was durable during one start. */
-export interface Watermark extends Start {
+export interface Watermark extends ProcessStart {
   readonly turn: number;
 }
 
@@ -459,7 +459,7 @@ export interface PeerStatus {
   /** See `Hello.loyaltyMs`. Null while the peer is not connected. */
   readonly loyaltyMs: number | null;
   /** The start of the peer that is connected. Undefined while there is none. */
-  readonly start?: Start | undefined;
+  readonly start?: ProcessStart | undefined;
   /** Reason why there is no connection, as a sentence for operators. Null while there is one. */
   readonly problem: string | null;
 }

@@ -2,7 +2,7 @@ import type { NodeId } from "../../types.ts";
 import type { DesiredReplicas } from "../interfaces/desired-replicas.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
 import type { Replica } from "../replica/replica.ts";
-import type { Sleep } from "./sleep.ts";
+import type { IdleGroups } from "./sleep.ts";
 
 /**
  * Decides when the replicas of this node campaign. The voters of a group do so in a fixed order,
@@ -10,11 +10,11 @@ import type { Sleep } from "./sleep.ts";
  */
 export class Elections {
   readonly #host: GroupsHost;
-  readonly #sleep: Sleep;
+  readonly #sleep: IdleGroups;
   /** Round trip on which the current election timeouts are based, in ticks. */
   #roundTripTicks = 0;
 
-  constructor(host: GroupsHost, sleep: Sleep) {
+  constructor(host: GroupsHost, sleep: IdleGroups) {
     this.#host = host;
     this.#sleep = sleep;
   }

@@ -18,7 +18,7 @@ export interface HandOversHost {
 }
 
 /** Each check multiplies the request counts by this factor, so that recent requests count most. */
-const remembered = 0.9;
+const requestDecay = 0.9;
 
 /** A leader that an operator has chosen, and the terms in which this node handed over to it. */
 interface Choice {
@@ -101,7 +101,7 @@ export class HandOvers {
     this.#followChoices();
     const plan = planLeaderships(this.#view());
     for (const replica of this.#host.replicas()) {
-      replica.requests *= remembered;
+      replica.requests *= requestDecay;
     }
     const reason = plan?.reason ?? null;
     if (reason !== this.#reason) {

@@ -31,13 +31,13 @@ export interface LeadershipView {
 
 /**
  * Leaderships gather while the utilizations of all leaders' event loops add up to less than this.
- * It is far below `saturated`, so gathered leaderships do not spread at once.
+ * It is far below `saturatedLoad`, so gathered leaderships do not spread at once.
  */
-const calm = 0.5;
+const gatherLoadMax = 0.5;
 /** Utilization of the event loop from which a node hands over leaderships. */
-const saturated = 0.85;
+const saturatedLoad = 0.85;
 /** Utilization of the event loop up to which a node can take over any group. */
-const roomy = 0.6;
+const takeOverLoadMax = 0.6;
 /** Part of a leader's work for a group that a follower does not have, as an estimate. */
 const leadingShare = 0.5;
 /** A busier node takes over a group if it then stays this far below the present leader's load. */
@@ -85,7 +85,7 @@ export function planLeaderships(view: LeadershipView): LeadershipPlan | null {
     return null;
   }
   const isStrained =
-    hasSaturatedLoop(own) || (own.idleProcessors < crowded && own.eventLoop > roomy);
+    hasSaturatedLoop(own) || (own.idleProcessors < crowded && own.eventLoop > takeOverLoadMax);
   return near(view, own) ?? (isStrained ? spread(view, own) : gather(view, own));
 }
 
@@ -95,13 +95,13 @@ export function waitMsOf(load: LeaderLoad | null): number {
     return 0;
   }
   // A node that waits for a processor looks idle.
-  const isSlowed = load.eventLoop > roomy || load.idleProcessors < spareProcessors;
+  const isSlowed = load.eventLoop > takeOverLoadMax || load.idleProcessors < spareProcessors;
   return hasSaturatedLoop(load) ? Infinity : isSlowed ? busyWaitMs : 0;
 }
 
 /** Returns whether the event loop of a node has no time left. False if the load is not known. */
 function hasSaturatedLoop(load: LeaderLoad | null): boolean {
-  return load !== null && load.eventLoop >= saturated;
+  return load !== null && load.eventLoop >= saturatedLoad;
 }
 
 /**
@@ -179,7 +179,7 @@ function gather(view: LeadershipView, own: LeaderLoad): LeadershipPlan | null {
   const others = [...leaders].filter((id) => id !== nodeId);
   // If the load of a leader is not known, leaderships do not gather.
   const busy = others.reduce((sum, id) => sum + (loadOf(id)?.eventLoop ?? Infinity), own.eventLoop);
-  if (others.length === 0 || busy > calm) {
+  if (others.length === 0 || busy > gatherLoadMax) {
     return null;
   }
   const order = byLeaderships([...leaders], view);
@@ -217,7 +217,7 @@ function spread(view: LeadershipView, own: LeaderLoad): LeadershipPlan | null {
       }
       const busyness = load.eventLoop + (taken.get(id) ?? 0);
       const staysCalmer = busyness + costOf(group) + loadMargin <= own.eventLoop;
-      return load.eventLoop <= roomy || staysCalmer ? [{ id, busyness }] : [];
+      return load.eventLoop <= takeOverLoadMax || staysCalmer ? [{ id, busyness }] : [];
     });
     return candidates.toSorted((a, b) => a.busyness - b.busyness)[0]?.id;
   };

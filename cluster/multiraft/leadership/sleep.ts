@@ -1,14 +1,14 @@
 import type { NodeId } from "../../types.ts";
 import { isSettled } from "../interfaces/desired-replicas.ts";
 import type { GroupsHost } from "../peers/groups-host.ts";
-import type { SilentPeers, SilenceNews } from "../peers/silent-peers.ts";
+import type { SilentPeers, SilenceChanges } from "../peers/silent-peers.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /**
  * Decides which replicas get ticks. A group without work becomes idle, and then costs nothing. New
  * input wakes it, and so does the silence of a member's node.
  */
-export class Sleep {
+export class IdleGroups {
   readonly #host: GroupsHost;
   readonly #silence: SilentPeers;
   readonly #awake = new Set<Replica>();
@@ -43,8 +43,8 @@ export class Sleep {
   ticked(replica: Replica): void {
     const { raft, reads } = replica;
     const { limits } = this.#host.options;
-    this.#remindLeader(replica);
-    if (raft.isLeader && replica.idleTicks > limits.quiesceTicks && this.#maySleep(replica)) {
+    this.#wakeLeaderOfReader(replica);
+    if (raft.isLeader && replica.idleTicks > limits.quiesceTicks && this.#mayQuiesce(replica)) {
       raft.quiesce((id) => this.#isAbsentReader(id));
     }
     // The leader does not know of a read whose question was lost. Only ticks repeat that question.
@@ -54,9 +54,9 @@ export class Sleep {
   }
 
   /** Wakes the groups that are affected by a peer that has fallen silent or has returned. */
-  follow({ fallen, isReaderBack }: SilenceNews): void {
+  follow({ fallen, isReaderBack }: SilenceChanges): void {
     if (isReaderBack) {
-      this.#welcomeReader();
+      this.#wakeLedGroups();
     }
     if (fallen.length > 0) {
       this.#wakeGroupsOn(fallen);
@@ -84,7 +84,7 @@ export class Sleep {
    * pending, and that the nodes of all members are sending frames. Heartbeats between nodes then
    * replace those of the group. An absent reader does not keep a group awake.
    */
-  #maySleep(replica: Replica): boolean {
+  #mayQuiesce(replica: Replica): boolean {
     if (replica.proposals.queuedCount > 0 || replica.reads.pendingCount > 0) {
       return false;
     }
@@ -102,7 +102,7 @@ export class Sleep {
   }
 
   /** Wakes the groups that this node leads, because they may have become idle without a reader. */
-  #welcomeReader(): void {
+  #wakeLedGroups(): void {
     for (const replica of this.#host.replicas()) {
       if (replica.raft.isLeader) {
         replica.raft.wake();
@@ -115,7 +115,7 @@ export class Sleep {
    * Makes an idle leader send heartbeats to a reader that is awake, by asking it for a read. A
    * voter would wake the leader with a campaign, but a reader would wait and grow stale.
    */
-  #remindLeader(replica: Replica): void {
+  #wakeLeaderOfReader(replica: Replica): void {
     const { raft, reads } = replica;
     const { peers, options } = this.#host;
     if (

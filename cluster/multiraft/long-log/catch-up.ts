@@ -28,7 +28,7 @@ type CatchUpOptions = Pick<
 >;
 
 /** The replicas that wait for entries for the same peer, and are served together. */
-interface Lane {
+interface PeerQueue {
   readonly to: NodeId;
   readonly replicas: Set<Replica>;
   isRunning: boolean;
@@ -50,7 +50,7 @@ export class CatchUp {
   readonly #options: CatchUpOptions;
   readonly #mark: (replica: Replica) => void;
   readonly #writtenBytes: () => number;
-  readonly #lanes = new Map<string, Lane>();
+  readonly #queues = new Map<string, PeerQueue>();
   #isStopped = false;
 
   /** `mark` makes a turn handle a replica soon. `writtenBytes` counts all applied entries. */
@@ -65,19 +65,19 @@ export class CatchUp {
   }
 
   /** Starts to read the entries that members of a replica want. Call it after each `Ready`. */
-  look(replica: Replica): void {
+  observe(replica: Replica): void {
     const { longLog } = this.#options;
     if (longLog === undefined) {
       return;
     }
     for (const { to } of replica.raft.wantedEntries()) {
       const key = replica.shard === metaShard ? `${to}/meta` : to;
-      const lane = this.#lanes.get(key) ?? newLane(to);
-      this.#lanes.set(key, lane);
-      lane.replicas.add(replica);
-      if (!lane.isRunning) {
-        lane.isRunning = true;
-        this.#run(longLog, lane).catch((error: unknown) => {
+      const queue = this.#queues.get(key) ?? newQueue(to);
+      this.#queues.set(key, queue);
+      queue.replicas.add(replica);
+      if (!queue.isRunning) {
+        queue.isRunning = true;
+        this.#run(longLog, queue).catch((error: unknown) => {
           this.#options.events.onFatal(asError(error));
         });
       }
@@ -89,31 +89,33 @@ export class CatchUp {
     this.#isStopped = true;
   }
 
-  async #run(longLog: LongLog, lane: Lane): Promise<void> {
+  async #run(longLog: LongLog, queue: PeerQueue): Promise<void> {
     const { nodeId, transport, clock, loadOf } = this.#options;
     // The other replicas of this turn join the first round.
     await this.#pause(0);
-    while (!this.#isStopped && wantedBy(lane).size > 0) {
-      if (transport.queuedBytes(lane.to) > roundBytes) {
+    while (!this.#isStopped && wantedBy(queue).size > 0) {
+      if (transport.queuedBytes(queue.to) > roundBytes) {
         await this.#pause(queueWaitMs);
         continue;
       }
-      const round = [...wantedBy(lane)].map(([{ shard }, { first }]) => `${shard}/${first}`).sort();
-      if (round.join() === lane.lastRound) {
-        lane.lastRound = "";
+      const round = [...wantedBy(queue)]
+        .map(([{ shard }, { first }]) => `${shard}/${first}`)
+        .sort();
+      if (round.join() === queue.lastRound) {
+        queue.lastRound = "";
         await this.#pause(repeatWaitMs);
       }
-      lane.lastRound = round.join();
+      queue.lastRound = round.join();
       const startedMs = clock();
       const written = this.#writtenBytes();
-      const neededBytes = catchUpGain * (written - (lane.writtenBytes ?? written));
-      lane.writtenBytes = written;
+      const neededBytes = catchUpGain * (written - (queue.writtenBytes ?? written));
+      queue.writtenBytes = written;
       const bytes = Math.min(roundBytesMax, Math.max(roundBytes, neededBytes));
-      await this.#round(longLog, wantedBy(lane), bytes);
-      const loads = neededBytes > roundBytes ? [] : [loadOf(nodeId), loadOf(lane.to)];
+      await this.#round(longLog, wantedBy(queue), bytes);
+      const loads = neededBytes > roundBytes ? [] : [loadOf(nodeId), loadOf(queue.to)];
       await this.#pause(pauseAfterChunk(clock() - startedMs, loads, readShare));
     }
-    lane.isRunning = false;
+    queue.isRunning = false;
   }
 
   async #round(
@@ -139,12 +141,12 @@ export class CatchUp {
   }
 }
 
-function newLane(to: NodeId): Lane {
+function newQueue(to: NodeId): PeerQueue {
   return { to, replicas: new Set(), isRunning: false, lastRound: "", writtenBytes: null };
 }
 
 /** Returns the entries that each replica of a lane waits for, and removes the other replicas. */
-function wantedBy({ to, replicas }: Lane): ReadonlyMap<Replica, WantedEntries> {
+function wantedBy({ to, replicas }: PeerQueue): ReadonlyMap<Replica, WantedEntries> {
   const found = new Map<Replica, WantedEntries>();
   for (const replica of replicas) {
     const wanted = replica.raft.wantedEntries().find((each) => each.to === to);
@@ -162,7 +164,7 @@ function wantedBy({ to, replicas }: Lane): ReadonlyMap<Replica, WantedEntries> {
  * It acknowledges entries before they are applied, so a long log could otherwise fill its memory.
  * The leader sends dropped entries again.
  */
-export function isOverfed(raft: Raft, { entries, commit }: AppendEntries): boolean {
+export function hasApplyBacklog(raft: Raft, { entries, commit }: AppendEntries): boolean {
   const last = entries.at(-1);
   if (last === undefined || last.index > commit) {
     return false;

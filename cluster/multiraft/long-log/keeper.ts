@@ -27,23 +27,23 @@ export interface KeeperHost {
  */
 export class LongLogKeeper {
   readonly #host: KeeperHost;
-  #leadsLaggard = false;
+  #leadsLaggingMember = false;
   #isNeededByPeer = false;
   /** Start of the present period in which no member has needed the long log. */
-  #calm: { readonly sinceMs: number; readonly position: number } | null = null;
+  #unneeded: { readonly sinceMs: number; readonly position: number } | null = null;
 
   constructor(host: KeeperHost) {
     this.#host = host;
   }
 
   /** Whether this node led a member that lacked compacted entries, at the last check. */
-  get leadsLaggard(): boolean {
-    return this.#leadsLaggard;
+  get leadsLaggingMember(): boolean {
+    return this.#leadsLaggingMember;
   }
 
   /** Whether a member was away or behind, at the last check. */
   get isNeeded(): boolean {
-    return this.#calm === null;
+    return this.#unneeded === null;
   }
 
   /** Records `Frame.needsLongLog` of a peer. */
@@ -59,31 +59,31 @@ export class LongLogKeeper {
     }
     const replicas = [...this.#host.replicas()];
     const counts = (id: NodeId): boolean => this.#host.isGivenUp?.(id) !== true;
-    this.#leadsLaggard = replicas.some((replica) => hasLaggard(replica, counts));
+    this.#leadsLaggingMember = replicas.some((replica) => hasLaggingMember(replica, counts));
     const isNeeded =
-      this.#leadsLaggard ||
+      this.#leadsLaggingMember ||
       this.#isNeededByPeer ||
       replicas.some(
         (replica) => !replica.otherMembers().filter(counts).every(this.#host.isInContact),
       );
     this.#isNeededByPeer = false;
     const now = { sinceMs: clock(), position: longLog.position };
-    const calmMs = longLog.bytes >= large.bytes ? large.periodMs : periodMs;
+    const keptMs = longLog.bytes >= large.bytes ? large.periodMs : periodMs;
     if (space() !== "ok") {
       longLog.release(now.position);
     } else if (isNeeded) {
-      this.#calm = null;
-    } else if (this.#calm === null) {
-      this.#calm = now;
-    } else if (now.sinceMs - this.#calm.sinceMs >= calmMs) {
-      longLog.release(this.#calm.position);
-      this.#calm = now;
+      this.#unneeded = null;
+    } else if (this.#unneeded === null) {
+      this.#unneeded = now;
+    } else if (now.sinceMs - this.#unneeded.sinceMs >= keptMs) {
+      longLog.release(this.#unneeded.position);
+      this.#unneeded = now;
     }
   }
 }
 
 /** Returns whether a replica leads a member that lacks compacted entries or needs a snapshot. */
-function hasLaggard({ raft }: Replica, counts: (id: NodeId) => boolean): boolean {
+function hasLaggingMember({ raft }: Replica, counts: (id: NodeId) => boolean): boolean {
   if (!raft.isLeader || raft.isQuiesced) {
     return false;
   }

@@ -6,14 +6,14 @@ import type { Replica } from "../replica/replica.ts";
 /** Time with few writes after which the logs are trimmed: usually, and on a nearly full disk. */
 const quietMs = { ok: 10_000, low: 2000 };
 /** Share of `retainedBytes` that must have been applied since the last trimming. */
-const worthShare = 1 / 4;
+const thresholdShare = 1 / 4;
 
 /**
  * The number of turns that are left at each step of a trimming. At `choose`, the segment of the
  * burst is full. The entries so far are compacted a segment later, when active followers have them,
  * too. One more turn then records that the older turns are not needed.
  */
-const step = { begin: 2 * segmentTurns + 2, choose: segmentTurns + 2, compact: 2 };
+const turnsLeftAt = { begin: 2 * segmentTurns + 2, choose: segmentTurns + 2, compact: 2 };
 
 /** Dependencies of `LogTrimmer`. */
 export interface TrimmerHost {
@@ -36,7 +36,7 @@ export class LogTrimmer {
   #appliedBytes = 0;
   /** For each replica, the index up to which the current trimming compacts. */
   #chosen = new WeakMap<Replica, LogIndex>();
-  #lookedMs: number | null = null;
+  #checkedMs: number | null = null;
   /** Number of tiny turns that are still to be written. Null while no trimming is in progress. */
   #turnsLeft: number | null = null;
 
@@ -56,17 +56,21 @@ export class LogTrimmer {
       return;
     }
     const isLow = space() !== "ok";
-    this.#lookedMs ??= clock();
-    if (clock() - this.#lookedMs < (isLow ? quietMs.low : quietMs.ok)) {
+    this.#checkedMs ??= clock();
+    if (clock() - this.#checkedMs < (isLow ? quietMs.low : quietMs.ok)) {
       return;
     }
-    this.#lookedMs = clock();
+    this.#checkedMs = clock();
     const newBytes = this.#takeNewBytes();
     this.#appliedBytes += newBytes;
-    const worthBytes = worthShare * limits.retainedBytes;
-    if (this.#appliedBytes >= worthBytes && newBytes < worthBytes && (isLow || !isLogNeeded)) {
+    const thresholdBytes = thresholdShare * limits.retainedBytes;
+    if (
+      this.#appliedBytes >= thresholdBytes &&
+      newBytes < thresholdBytes &&
+      (isLow || !isLogNeeded)
+    ) {
       this.#appliedBytes = 0;
-      this.#turnsLeft = step.begin;
+      this.#turnsLeft = turnsLeftAt.begin;
     }
   }
 
@@ -86,11 +90,11 @@ export class LogTrimmer {
       return;
     }
     this.#turnsLeft = turnsLeft > 1 ? turnsLeft - 1 : null;
-    if (turnsLeft === step.choose) {
+    if (turnsLeft === turnsLeftAt.choose) {
       this.#chosen = new WeakMap(replicas.map((replica) => [replica, replica.state.durableIndex]));
     }
-    for (const replica of turnsLeft === step.compact ? replicas : replicas.slice(0, 1)) {
-      if (turnsLeft === step.compact) {
+    for (const replica of turnsLeft === turnsLeftAt.compact ? replicas : replicas.slice(0, 1)) {
+      if (turnsLeft === turnsLeftAt.compact) {
         replica.retention.release(this.#chosen.get(replica) ?? LogIndex(0));
       }
       replica.isHeadDue = true;

@@ -30,7 +30,7 @@ export class MemberChanges {
   check(replica: Replica): void {
     const desired = this.#host.desired(replica);
     if (desired === null || !replica.raft.isLeader) {
-      this.#letGoWhenDone(replica, desired);
+      this.#deleteIfRemoved(replica, desired);
       return;
     }
     if (replica.halt !== null) {
@@ -38,7 +38,7 @@ export class MemberChanges {
       return;
     }
     const change = nextConfiguration(replica.raft.status(), desired);
-    if (change !== null && this.#haveMap(replica)) {
+    if (change !== null && this.#majorityHasMap(replica)) {
       this.#changeMembers(replica, change);
     }
   }
@@ -70,7 +70,7 @@ export class MemberChanges {
    * With an older map, this leader would undo changes of members. Voters with an older map ignore
    * changes of members. If a majority ignored a change, the writes behind it would be blocked.
    */
-  #haveMap({ shard, raft }: Replica): boolean {
+  #majorityHasMap({ shard, raft }: Replica): boolean {
     const { voters } = raft.configuration;
     const { peers } = this.#host;
     const { epoch } = this.#host.state;
@@ -85,7 +85,7 @@ export class MemberChanges {
    * at once: it has no log and does not vote. It may not know that it has left, because nobody
    * sends to it.
    */
-  #letGoWhenDone(replica: Replica, desired: DesiredReplicas | null): void {
+  #deleteIfRemoved(replica: Replica, desired: DesiredReplicas | null): void {
     const { raft, successors } = replica;
     if (desired === null || replica.isWanted) {
       replica.successors = null;

@@ -67,12 +67,12 @@ export class Heartbeats {
   }
 
   /** Must be called when a peer has connected, or has ended the quiet of its link. */
-  greet(peer: NodeId): void {
+  sendLeaderships(peer: NodeId): void {
     this.#host.send(peer, this.#leads());
   }
 
   /** Must be called after each change of a replica. Reports a new leader or a new term. */
-  look(replica: Replica): void {
+  observe(replica: Replica): void {
     const { shard, raft, reads } = replica;
     const { leader, term } = raft;
     const known = this.#leaders.get(shard);

@@ -9,7 +9,7 @@ const roundTripSamples = 32;
 /** Weight of a new measurement in the usual round trip. */
 const usualWeight = 1 / 8;
 /** An answer is overdue after this many usual round trips, plus the time for the peer's turn. */
-const patientRoundTrips = 3;
+const timeoutRoundTrips = 3;
 const turnMs = 5;
 /** Longer measurements come from a pause, and would hide the next one. */
 const usualMsMax = 250;
@@ -18,7 +18,7 @@ const usualMsMax = 250;
  * Shortest round trips to a peer, in the last complete series of measurements and in the current
  * one.
  */
-interface RoundTrips {
+interface RoundTripSeries {
   count: number;
   presentMs: number;
   lastMs: number | null;
@@ -34,7 +34,7 @@ export class Peers {
   /** Epoch of the newest cluster map that each peer is known to have. */
   readonly #epochs = new Map<NodeId, number>();
   readonly #stopping = new Set<NodeId>();
-  readonly #roundTrips = new Map<NodeId, RoundTrips>();
+  readonly #roundTrips = new Map<NodeId, RoundTripSeries>();
   /** Moving average of the round trips to each peer, including the delays of its load. */
   readonly #usualMs = new Map<NodeId, number>();
   /** Peers whose disks are nearly full. */
@@ -105,7 +105,7 @@ export class Peers {
 
   /** Returns the time after which a peer's answer is overdue, and another peer should be asked. */
   readonly patienceMs = (peer: NodeId): number =>
-    turnMs + patientRoundTrips * (this.#usualMs.get(peer) ?? 0);
+    turnMs + timeoutRoundTrips * (this.#usualMs.get(peer) ?? 0);
 
   /**
    * Returns the round trip to the farthest connected peer that is not a reader. Busy nodes answer
@@ -155,7 +155,7 @@ export class Peers {
   }
 
   /** Records that the peer's process is stopping. Returns true if this was not known. */
-  stops(peer: NodeId): boolean {
+  markStopping(peer: NodeId): boolean {
     const isNews = this.#lastHeardTick.has(peer) && !this.#stopping.has(peer);
     if (isNews) {
       this.#stopping.add(peer);

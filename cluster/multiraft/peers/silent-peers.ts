@@ -2,7 +2,7 @@ import type { NodeId } from "../../types.ts";
 import type { GroupsHost } from "./groups-host.ts";
 
 /** The changes that a tick has found. */
-export interface SilenceNews {
+export interface SilenceChanges {
   /** The peers that have fallen silent since the last tick. */
   readonly fallen: readonly NodeId[];
   /** Whether a reader that was silent has been heard again. */
@@ -37,7 +37,7 @@ export class SilentPeers {
   }
 
   /** Advances time, and reports silent peers to the transport and as events. */
-  tick(elapsedTicks: number): SilenceNews {
+  tick(elapsedTicks: number): SilenceChanges {
     const { peers, options } = this.#host;
     // A pause of this process says nothing about its peers: their frames have not been handled yet.
     this.#now += elapsedTicks > 2 ? 1 : elapsedTicks;

@@ -13,7 +13,7 @@ interface CommitMark {
 }
 
 /** The evidence about the state of one replica. */
-interface Evidence {
+interface FreshnessEvidence {
   /** Latest time at which no committed entry was missing from the present state. */
   completeMs: number;
   /** Marks that the state has not reached yet, the oldest first. */
@@ -37,7 +37,7 @@ interface Evidence {
 export class Freshness {
   readonly #options: MultiRaftOptions;
   readonly #replicas: ReadonlyMap<ShardId, Replica>;
-  readonly #evidence = new WeakMap<Replica, Evidence>();
+  readonly #evidence = new WeakMap<Replica, FreshnessEvidence>();
   /** For each peer, the time on this node's clock at which it sent its newest frame. */
   readonly #sentMs = new Map<NodeId, number>();
   /** For each peer, a time at which a majority still followed it in all groups that it leads. */
@@ -68,7 +68,7 @@ export class Freshness {
     for (const { shard, message } of frame.messages) {
       const replica = this.#replicas.get(shard);
       if (replica?.raft.term === message.term) {
-        note(this.#evidenceOf(replica), message, atMs, this.#trustedMs(replica, from));
+        recordMessage(this.#evidenceOf(replica), message, atMs, this.#trustedMs(replica, from));
       }
     }
   }
@@ -140,7 +140,7 @@ export class Freshness {
   }
 
   /** Returns the latest time at which a majority followed this leader. */
-  #confirmedMs({ raft }: Replica, { followedMs }: Evidence, nowMs: number): number {
+  #confirmedMs({ raft }: Replica, { followedMs }: FreshnessEvidence, nowMs: number): number {
     const heardMs = raft.isQuiesced ? this.#sentMs : followedMs;
     return quorumReached(raft.configuration, (id) =>
       id === raft.id ? nowMs : (heardMs.get(id) ?? -Infinity),
@@ -151,7 +151,7 @@ export class Freshness {
    * Returns the latest time at which the group of a follower was known to be idle. Frames of the
    * leader's node prove this only while that node repeats that it leads.
    */
-  #idleMs(replica: Replica, { ledMs }: Evidence): number {
+  #idleMs(replica: Replica, { ledMs }: FreshnessEvidence): number {
     const { raft } = replica;
     if (!raft.isQuiesced || raft.leader === null) {
       return -Infinity;
@@ -161,7 +161,7 @@ export class Freshness {
     return Math.min(this.#trustedMs(replica, raft.leader), ledMs + repeatMs);
   }
 
-  #evidenceOf(replica: Replica): Evidence {
+  #evidenceOf(replica: Replica): FreshnessEvidence {
     let evidence = this.#evidence.get(replica);
     if (evidence === undefined) {
       evidence = { completeMs: -Infinity, marks: [], ledMs: -Infinity, followedMs: new Map() };
@@ -172,7 +172,12 @@ export class Freshness {
 }
 
 /** Records a message of the current term, which was sent at `atMs`. See also `#trustedMs`. */
-function note(evidence: Evidence, message: Message, atMs: number, trustedMs: number): void {
+function recordMessage(
+  evidence: FreshnessEvidence,
+  message: Message,
+  atMs: number,
+  trustedMs: number,
+): void {
   if (message.type === "AppendEntries" || message.type === "Heartbeat") {
     const index = message.commit + (message.type === "Heartbeat" ? message.ahead : 0);
     evidence.ledMs = atMs;

@@ -27,7 +27,7 @@ export class NarrowRounds {
   }
 
   /** Must be called after each change of a replica. */
-  look(replica: Replica): void {
+  observe(replica: Replica): void {
     const round = replica.raft.narrowRound;
     if (round === null || this.#open.get(replica)?.round === round) {
       return;

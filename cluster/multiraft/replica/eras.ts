@@ -43,7 +43,7 @@ export function leaveOlderEra(replica: Replica, snapshot: SnapshotMetadata): voi
   if (!isLearner(snapshot.configuration, raft.id)) {
     throw new Error("the snapshot is older than the membership of its receiver");
   }
-  replica.catchUp();
+  replica.applyCommitted();
   if (replica.hasWrite) {
     throw new Error("the receiver still writes to its replica from before the recovery");
   }

@@ -2,7 +2,7 @@ import { InFlight } from "../../in-flight.ts";
 import type { Entry, LogIndex, Term } from "../../types.ts";
 import type { ProposalLimits } from "../interfaces/options.ts";
 import type { AppliedResult } from "../interfaces/state-machine.ts";
-import { isHeavy, type TurnShare } from "./turn-limits.ts";
+import { isHeavy, type TurnBudget } from "./turn-limits.ts";
 
 /**
  * Outcome of a command.
@@ -34,7 +34,7 @@ interface Waiting {
 interface Queued {
   readonly command: Uint8Array;
   readonly done: ProposalDone;
-  /** Cost of applying the command, in bytes. See `TurnShare`. */
+  /** Cost of applying the command, in bytes. See `TurnBudget`. */
   readonly weight: number;
   /** When `refuseOverdue` first found the command in the queue, or null. */
   sinceMs: number | null;
@@ -120,7 +120,7 @@ export class Proposals {
    * Removes as many commands from the queue as the turn has room for. Returns them in groups. Each
    * group becomes one log entry and is limited in number and size of commands.
    */
-  takeGroups(share: TurnShare): CommandGroup[] {
+  takeGroups(share: TurnBudget): CommandGroup[] {
     const { entryCommandsMax, entryBytesMax } = this.#limits;
     const groups: OpenGroup[] = [];
     const postponed: Queued[] = [];

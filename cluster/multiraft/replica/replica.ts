@@ -23,12 +23,12 @@ import { type ProposalDone, type ProposalLogged, Proposals } from "./proposals.t
 import { type ReadDone, Reads } from "./reads.ts";
 import { LogRetention } from "./retention.ts";
 import { StateComparison } from "./state-comparison.ts";
-import { StateProgress } from "./state-progress.ts";
-import { ApplyAhead, ApplyPace, TurnShare } from "./turn-limits.ts";
+import { StatePersistence } from "./state-progress.ts";
+import { ApplyAhead, ApplyPace, TurnBudget } from "./turn-limits.ts";
 import { WrongMembers } from "./wrong-members.ts";
 
-/** Result of `Replica.pump`. */
-export interface PumpResult {
+/** Result of `Replica.handleReady`. */
+export interface ReadyResult {
   readonly messages: readonly Message[];
   /** Whether Raft had anything to handle. */
   readonly didWork: boolean;
@@ -65,7 +65,7 @@ export interface ReplicaOptions {
   readonly onTooFarBehind: (replica: Replica) => void;
   /**
    * Called when the store has failed while an entry was applied. The node must then stop.
-   * `catchUp` also throws the error, but its caller may handle it and continue.
+   * `applyCommitted` also throws the error, but its caller may handle it and continue.
    */
   readonly onFailed: (error: unknown) => void;
 }
@@ -74,7 +74,7 @@ export interface ReplicaOptions {
  * The voters of a group after a replica was removed, and a commit index at which they were the
  * voters.
  */
-export interface Successors {
+export interface VotersAfterRemoval {
   readonly voters: readonly NodeId[];
   readonly commitIndex: LogIndex;
 }
@@ -104,7 +104,7 @@ export class Replica {
   ahead: ApplyAhead;
   /** Whether the next turn must write this replica's head, even if it has not changed. */
   isHeadDue = false;
-  state: StateProgress;
+  state: StatePersistence;
   readonly #openMachine: ReplicaOptions["openMachine"];
   readonly #onHalted: ReplicaOptions["onHalted"];
   readonly #onTooFarBehind: ReplicaOptions["onTooFarBehind"];
@@ -114,15 +114,15 @@ export class Replica {
   readonly #isWatched: ReplicaOptions["isWatched"];
   readonly #encodePayload: ReplicaOptions["encodePayload"];
   #configuration: Configuration;
-  #derived: Members | null = null;
+  #derived: MembershipView | null = null;
   #compacting: LogIndex | null = null;
   #staged: StagedSnapshot | null = null;
   /** The term starts of the snapshot that is being installed. */
   #installedStarts: readonly TermStart[] = [];
   #write: Write | null = null;
   /** Committed entries that are not applied yet, and the total size of their payloads. */
-  #held: Entry[] = [];
-  #heldBytes = 0;
+  #unapplied: Entry[] = [];
+  #unappliedBytes = 0;
   readonly #limits: MultiRaftLimits;
   readonly #pace = new ApplyPace();
   /** Size of the committed entries that could not be applied. They stay in the log. */
@@ -138,13 +138,13 @@ export class Replica {
    * The current voters of the group, if this replica was removed but has not received its removal.
    * Otherwise null.
    */
-  successors: Successors | null = null;
+  successors: VotersAfterRemoval | null = null;
   /** Whether stored rows of the state are damaged. Reads of these rows fail. */
   isDamaged = false;
   /**
    * Whether it is out of service only because of such damage or of wrong rows. Its log is complete.
    */
-  standsBack = false;
+  isSuspended = false;
   /** Whether the cluster map wants this replica. True as long as there is no map. */
   isWanted = true;
   /** Whether a leader of a newer era has appeared, whose snapshot will replace this replica. */
@@ -163,7 +163,7 @@ export class Replica {
    * Whether the group may have gone on without this replica, unseen: since its start, or since an
    * outage, it has not caught up with a leader.
    */
-  mayHaveMissed: boolean;
+  mayHaveMissedEntries: boolean;
 
   constructor(options: ReplicaOptions) {
     const { recovered } = options;
@@ -171,7 +171,7 @@ export class Replica {
     this.machine = options.openMachine();
     this.raft = new Raft(options.raft, recovered);
     this.terms = new TermHistory(this.raft, recovered, options.terms);
-    this.mayHaveMissed = this.raft.lastIndex > 0;
+    this.mayHaveMissedEntries = this.raft.lastIndex > 0;
     this.#maybeAppliedIndex = this.raft.lastIndex;
     this.ahead = new ApplyAhead(this.raft, this.machine.ahead);
     this.proposals = new Proposals(options.limits);
@@ -201,7 +201,7 @@ export class Replica {
     }
     this.#limits = options.limits;
     this.#configuration = recovered.configuration;
-    this.state = new StateProgress(this.shard, this.machine, recovered.appliedIndex);
+    this.state = new StatePersistence(this.shard, this.machine, recovered.appliedIndex);
   }
 
   /**
@@ -216,8 +216,8 @@ export class Replica {
     weight = command.length,
   ): boolean {
     this.#countRequest();
-    const hasRoom = !this.wrongMembers.isAnyTooFarBehind(this.raft.configuration.voters);
-    return hasRoom && this.proposals.enqueue(command, done, logged, weight);
+    const mayQueue = !this.wrongMembers.isAnyTooFarBehind(this.raft.configuration.voters);
+    return mayQueue && this.proposals.enqueue(command, done, logged, weight);
   }
 
   /** Queues a command of `dueCommands`. It enters the log in the present term, or never. */
@@ -252,13 +252,13 @@ export class Replica {
    * write is in flight. Commands that arrive during a write share the next entry, so entries get
    * larger under load. A replica that does not lead refuses all commands at once.
    */
-  proposeQueued(floor: Revision, share: TurnShare): void {
+  proposeQueued(floor: Revision, share: TurnBudget): void {
     this.#withdrawOutdated();
     if (!this.proposals.hasDue) {
       return;
     }
     if (!this.raft.isLeader) {
-      for (const { done } of this.proposals.takeGroups(new TurnShare(Infinity))) {
+      for (const { done } of this.proposals.takeGroups(new TurnBudget(Infinity))) {
         this.proposals.refuse("not_leader", done);
       }
       return;
@@ -280,7 +280,7 @@ export class Replica {
    * batch follows in this turn. Then the write is taken from Raft, too, and `fill` adds it to the
    * batch.
    */
-  pump(nowMs: number, mayWrite: boolean, entriesMax = Infinity): PumpResult {
+  handleReady(nowMs: number, mayWrite: boolean, entriesMax = Infinity): ReadyResult {
     if (this.#halt !== null && this.state.isTorn && !this.state.isWriting) {
       this.#rebuildState(this.#halt);
     }
@@ -289,7 +289,7 @@ export class Replica {
       this.raft.readIndex(question);
     }
     if (!this.raft.hasReady) {
-      this.#catchUpWhenDue();
+      this.#applyIfDue();
       return nothing;
     }
     const { unstagedStateMax } = this.#limits;
@@ -299,7 +299,7 @@ export class Replica {
     if (ready.write !== null) {
       this.#write = ready.write;
     }
-    this.#apply(ready);
+    this.#queueCommitted(ready);
     if (this.machine.isBusy === true && this.raft.isLeader) {
       this.machine.dueCommands(1, this.raft.term).forEach((command) => this.proposeDue(command));
     }
@@ -308,15 +308,15 @@ export class Replica {
     return { messages: ready.messages, didWork: true };
   }
 
-  #apply({ committed, write }: Ready): void {
+  #queueCommitted({ committed, write }: Ready): void {
     for (const entry of committed) {
-      this.#held.push(entry);
-      this.#heldBytes += entry.payload.length;
+      this.#unapplied.push(entry);
+      this.#unappliedBytes += entry.payload.length;
     }
     if (committed.at(-1)?.type === "config" || write?.snapshot) {
-      this.catchUp();
+      this.applyCommitted();
     } else {
-      this.#catchUpWhenDue();
+      this.#applyIfDue();
     }
   }
 
@@ -325,10 +325,10 @@ export class Replica {
    * wait for the next tick or until `heldBytesMax` have come together. Applying many entries at a
    * time needs less processor time than applying each when it arrives.
    */
-  #catchUpWhenDue(): void {
+  #applyIfDue(): void {
     const { raft, reads, proposals } = this;
     const mayWait =
-      this.#heldBytes < this.#limits.heldBytesMax &&
+      this.#unappliedBytes < this.#limits.heldBytesMax &&
       !raft.isLeader &&
       !raft.isQuiesced &&
       this.machine.isBusy !== true &&
@@ -336,7 +336,7 @@ export class Replica {
       proposals.waitingCount === 0 &&
       !this.#isWatched();
     if (!mayWait) {
-      this.catchUp();
+      this.applyCommitted();
     }
   }
 
@@ -344,13 +344,13 @@ export class Replica {
    * Applies all committed entries that have waited. Must be called before the state machine is
    * read, except for reads that may return a slightly older state.
    */
-  catchUp(): void {
-    if (this.#held.length === 0) {
+  applyCommitted(): void {
+    if (this.#unapplied.length === 0) {
       return;
     }
-    const held = this.#held;
-    this.#held = [];
-    this.#heldBytes = 0;
+    const held = this.#unapplied;
+    this.#unapplied = [];
+    this.#unappliedBytes = 0;
     const bytesBefore = this.machine.unstagedBytes;
     try {
       for (const entry of held) {
@@ -392,7 +392,7 @@ export class Replica {
 
   #applyEntry(entry: Entry): void {
     const configuration = entry.type === "config" ? this.raft.configuration : this.#configuration;
-    const results = this.#attempt(entry, configuration);
+    const results = this.#tryApply(entry, configuration);
     if (results === null) {
       return;
     }
@@ -410,7 +410,7 @@ export class Replica {
    * Returns the results of an entry, or null if it has met damage or a bug. The log is intact in
    * both cases, so the replica still votes and acknowledges. Throws a failure of the store.
    */
-  #attempt(entry: Entry, configuration: Configuration): readonly AppliedResult[] | null {
+  #tryApply(entry: Entry, configuration: Configuration): readonly AppliedResult[] | null {
     try {
       const results = this.machine.apply(entry, configuration);
       if (entry.index <= this.#maybeAppliedIndex) {
@@ -477,9 +477,9 @@ export class Replica {
     const { durableIndex } = this.state;
     this.machine = this.#openMachine();
     this.ahead = new ApplyAhead(this.raft);
-    this.state = new StateProgress(this.shard, this.machine, durableIndex);
+    this.state = new StatePersistence(this.shard, this.machine, durableIndex);
     for (const entry of this.raft.entriesBetween(LogIndex(durableIndex + 1), LogIndex(index - 1))) {
-      const results = this.#attempt(entry, this.#configuration);
+      const results = this.#tryApply(entry, this.#configuration);
       if (results === null) {
         return;
       }
@@ -522,8 +522,8 @@ export class Replica {
   #endHalt(appliedIndex: LogIndex): void {
     this.#halt = null;
     this.#maybeAppliedIndex = appliedIndex;
-    this.#held = [];
-    this.#heldBytes = 0;
+    this.#unapplied = [];
+    this.#unappliedBytes = 0;
     this.#skippedBytes = 0;
     this.ahead = new ApplyAhead(this.raft, this.machine.ahead);
     this.state.isTorn = false;
@@ -665,7 +665,7 @@ export class Replica {
    */
   leaveService(): void {
     this.#isOutOfService = true;
-    this.standsBack = false;
+    this.isSuspended = false;
     this.proposals.stop();
     this.reads.stop();
   }
@@ -677,7 +677,7 @@ export class Replica {
   /** Lets a replica that stands back serve its intact keys again. */
   returnToService(): void {
     this.#isOutOfService = false;
-    this.standsBack = false;
+    this.isSuspended = false;
   }
 
   /** Whether `stop` was called. After that, the end of a write has no effect on this replica. */
@@ -701,11 +701,11 @@ export class Replica {
    * The group may have replaced this replica while its node was away. So a replica without a leader
    * does not serve clients if the cluster map does not want it.
    */
-  get takesPart(): boolean {
+  get canServe(): boolean {
     return this.followsGroup && this.#halt === null;
   }
 
-  /** Like `takesPart`, but also true for a halted replica, which still hears of each new leader. */
+  /** Like `canServe`, but also true for a halted replica, which still hears of each new leader. */
   get followsGroup(): boolean {
     const mayBeReplaced = this.isSuperseded || (!this.isWanted && this.raft.leader === null);
     const isOff = this.#isOutOfService || this.isHeld;
@@ -713,7 +713,7 @@ export class Replica {
   }
 
   /** Whether this replica has a leader, and has committed an entry of that leader's term. */
-  get isInStep(): boolean {
+  get hasCommittedInTerm(): boolean {
     const { raft } = this;
     return raft.leader !== null && raft.termAt(raft.commitIndex) === raft.term;
   }
@@ -723,7 +723,7 @@ export class Replica {
    * before it deletes the replica.
    */
   get needsSuccessors(): boolean {
-    return this.isMember || this.mayHaveMissed;
+    return this.isMember || this.mayHaveMissedEntries;
   }
 
   /** Whether this replica is a member of its group, as far as it knows. */
@@ -742,24 +742,24 @@ export class Replica {
   }
 
   /** Every request and every tick asks for these, so they are derived once for a configuration. */
-  get #members(): Members {
+  get #members(): MembershipView {
     const { configuration, id } = this.raft;
     if (this.#derived?.configuration !== configuration) {
-      this.#derived = membersOf(configuration, id);
+      this.#derived = membershipViewOf(configuration, id);
     }
     return this.#derived;
   }
 }
 
 /** A configuration as one of its replicas sees it. */
-interface Members {
+interface MembershipView {
   readonly configuration: Configuration;
   readonly isMember: boolean;
   readonly hasOtherVoters: boolean;
   readonly others: readonly NodeId[];
 }
 
-function membersOf(configuration: Configuration, own: NodeId): Members {
+function membershipViewOf(configuration: Configuration, own: NodeId): MembershipView {
   const { voters, votersOutgoing, learners } = configuration;
   const all = new Set([...voters, ...votersOutgoing, ...learners]);
   const isMember = all.delete(own);
@@ -783,4 +783,4 @@ const skippedBytesMax = 64 * 1024 * 1024;
 const ignoreOutcome: ProposalDone = () => {};
 /** The callbacks by which `#withdrawOutdated` finds the commands of `proposeDue`. */
 const dueCallbacks = new WeakSet<ProposalDone>();
-const nothing: PumpResult = { messages: [], didWork: false };
+const nothing: ReadyResult = { messages: [], didWork: false };

@@ -2,23 +2,23 @@ import { LogIndex, type NodeId } from "../../types.ts";
 import type { StateDifference } from "../interfaces/events.ts";
 
 /** Digest of a replica's state right after the entry at `index` was applied. */
-export interface StateClaim {
+export interface DigestAtIndex {
   readonly index: LogIndex;
   readonly digest: string;
 }
 
 /** Digest that another member has sent. */
-export interface HeardClaim {
+export interface ReceivedDigest {
   readonly from: NodeId;
-  readonly claim: StateClaim;
+  readonly claim: DigestAtIndex;
   /** Whether the member also asks for this replica's digest. */
   readonly isQuestion: boolean;
 }
 
 /** Result of handling a digest: an answer to send, and differences to report. */
-export interface Conclusion {
+export interface ComparisonResult {
   /** Digest that this replica has to send now, or null. */
-  readonly tell: StateClaim | null;
+  readonly tell: DigestAtIndex | null;
   /** Receiver of `tell`, or null for all members. */
   readonly to: NodeId | null;
   readonly findings: readonly StateDifference[];
@@ -31,8 +31,8 @@ interface Round {
   /** Member that has asked for this replica's digest and has no answer yet, or null. */
   asker: NodeId | null;
   /** Whether this replica's digest was sent to all members. */
-  isTold: boolean;
-  isSeen: boolean;
+  isBroadcast: boolean;
+  isReported: boolean;
   /** Last verdict about this index as text, so that the same verdict is not reported twice. */
   verdict: string;
 }
@@ -90,16 +90,16 @@ export class StateComparison {
   }
 
   /** Starts a comparison as the leader. Returns the digest to send to all members. */
-  ask(claim: StateClaim, voters: readonly NodeId[]): Conclusion {
+  ask(claim: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
     const round = this.#round(claim.index);
     if (round !== null) {
-      round.isTold = true;
+      round.isBroadcast = true;
     }
     return { ...this.reached(claim, voters), tell: claim, to: null };
   }
 
   /** Handles the digest that this replica has computed. */
-  reached(claim: StateClaim, voters: readonly NodeId[]): Conclusion {
+  reached(claim: DigestAtIndex, voters: readonly NodeId[]): ComparisonResult {
     return this.#add(this.#id, claim, voters);
   }
 
@@ -107,7 +107,7 @@ export class StateComparison {
    * Handles the digest of another member. Ignores it if this replica has already passed its index
    * without computing a digest there.
    */
-  heard(word: HeardClaim, appliedIndex: LogIndex, voters: readonly NodeId[]): Conclusion {
+  heard(word: ReceivedDigest, appliedIndex: LogIndex, voters: readonly NodeId[]): ComparisonResult {
     const { from, claim, isQuestion } = word;
     const isComparable = claim.index >= appliedIndex || this.#rounds.has(claim.index);
     const round = isComparable ? this.#round(claim.index) : null;
@@ -117,7 +117,11 @@ export class StateComparison {
     return isComparable ? this.#add(from, claim, voters) : nothing;
   }
 
-  #add(from: NodeId, { index, digest }: StateClaim, voters: readonly NodeId[]): Conclusion {
+  #add(
+    from: NodeId,
+    { index, digest }: DigestAtIndex,
+    voters: readonly NodeId[],
+  ): ComparisonResult {
     const round = this.#round(index);
     if (round === null) {
       return nothing;
@@ -132,15 +136,15 @@ export class StateComparison {
    * Returns this replica's digest if it has to be sent: to a member that has asked for it, or to
    * all members if digests differ.
    */
-  #answer(round: Round): Omit<Conclusion, "findings"> {
+  #answer(round: Round): Omit<ComparisonResult, "findings"> {
     const { index, digests, asker } = round;
     const own = digests.get(this.#id);
     const isForAll = differ(digests);
-    if (own === undefined || (asker === null && (!isForAll || round.isTold))) {
+    if (own === undefined || (asker === null && (!isForAll || round.isBroadcast))) {
       return nothing;
     }
     round.asker = null;
-    round.isTold ||= isForAll;
+    round.isBroadcast ||= isForAll;
     return { tell: { index, digest: own }, to: isForAll ? null : asker };
   }
 
@@ -165,8 +169,8 @@ export class StateComparison {
       index,
       digests: new Map(),
       asker: null,
-      isTold: false,
-      isSeen: false,
+      isBroadcast: false,
+      isReported: false,
       verdict: "",
     };
     this.#rounds.set(index, round);
@@ -181,7 +185,7 @@ export class StateComparison {
   }
 }
 
-const nothing: Conclusion = { tell: null, to: null, findings: [] };
+const nothing: ComparisonResult = { tell: null, to: null, findings: [] };
 
 function differ(digests: ReadonlyMap<NodeId, string>): boolean {
   return new Set(digests.values()).size > 1;
@@ -192,13 +196,13 @@ function find(round: Round, voters: readonly NodeId[]): readonly StateDifference
   const { index } = round;
   const digests = new Map(round.digests);
   const findings: StateDifference[] = [];
-  if (!round.isSeen) {
-    round.isSeen = true;
+  if (!round.isReported) {
+    round.isReported = true;
     findings.push({ type: "differ", index, digests, odd: [] });
   }
   const verdict = judge(digests, voters);
-  if (verdict !== null && textOf(verdict) !== round.verdict) {
-    round.verdict = textOf(verdict);
+  if (verdict !== null && verdictKey(verdict) !== round.verdict) {
+    round.verdict = verdictKey(verdict);
     findings.push({ ...verdict, index, digests });
   }
   return findings;
@@ -227,6 +231,6 @@ function judge(digests: ReadonlyMap<NodeId, string>, voters: readonly NodeId[]):
   return voters.every((voter) => digests.has(voter)) ? { type: "split", odd: [] } : null;
 }
 
-function textOf({ type, odd }: Verdict): string {
+function verdictKey({ type, odd }: Verdict): string {
   return `${type} ${odd.join()}`;
 }

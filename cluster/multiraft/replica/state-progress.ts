@@ -8,7 +8,7 @@ const largeCommandBytes = 2 * 1024;
 const largeShare = 1 / 8;
 
 /** Tracks how much of one replica's applied state is on disk. */
-export class StateProgress {
+export class StatePersistence {
   readonly #shard: ShardId;
   readonly #machine: StateMachine;
   #durableIndex: LogIndex;

@@ -14,7 +14,7 @@ export function isHeavy(weight: number): boolean {
  * The room for heavy commands in one turn, which all replicas of a node share. A turn takes heavy
  * commands until their total weight reaches the room. The others wait for a later turn.
  */
-export class TurnShare {
+export class TurnBudget {
   #bytesLeft: number;
 
   constructor(bytes: number) {
@@ -31,9 +31,9 @@ export class TurnShare {
     if (!isHeavy(weight)) {
       return true;
     }
-    const hasRoom = this.#bytesLeft > 0;
-    this.#bytesLeft -= hasRoom ? weight : 0;
-    return hasRoom;
+    const fits = this.#bytesLeft > 0;
+    this.#bytesLeft -= fits ? weight : 0;
+    return fits;
   }
 }
 
@@ -65,8 +65,8 @@ interface Proposed {
 /** Heavy commands that take this much longer than light ones delay the light ones noticeably. */
 const delayMinMs = 20;
 /** Ratio of the pause to a delay of `delayMinMs`. The ratio grows in proportion to the delay. */
-const restRatio = 4;
-const restMaxMs = 1500;
+const pauseRatio = 4;
+const pauseMaxMs = 1500;
 /** Time after a light command in which further ones are expected. */
 const lightExpectedMs = 250;
 /** Part of a turn's room that heavy commands must fill to count as the cause of a delay. */
@@ -93,7 +93,7 @@ export class HeavyCommands {
   #lightAtMs = -Infinity;
   /** Usual time from the start of a turn to the commit. It rises slowly, and falls at once. */
   #usualMs: number | null = null;
-  #restEndMs = -Infinity;
+  #pauseEndMs = -Infinity;
 
   /** @param turnBytesMax maximum total weight of the heavy commands of one turn */
   constructor(turnBytesMax: number, clock: () => number) {
@@ -108,12 +108,12 @@ export class HeavyCommands {
   waitMs(): number | null {
     const nowMs = this.#clock();
     this.#removeCommitted(nowMs);
-    const restMs = this.#restEndMs - nowMs;
-    return restMs > 0 ? restMs : this.#room > 0 ? 0 : null;
+    const pauseMs = this.#pauseEndMs - nowMs;
+    return pauseMs > 0 ? pauseMs : this.#budget > 0 ? 0 : null;
   }
 
   /** Starts a turn that proposes commands of these replicas. Returns its room for heavy ones. */
-  nextTurn(replicas: readonly Proposer[]): TurnShare {
+  nextTurn(replicas: readonly Proposer[]): TurnBudget {
     this.#turnStartMs = this.#clock();
     // The meta shard only does housekeeping, for which bulk work need not pause.
     const hasLight = replicas.some((each) => each.shard !== metaShard && each.proposals.hasLight);
@@ -122,7 +122,7 @@ export class HeavyCommands {
     }
     const mayPropose = this.waitMs() === 0 && !(this.#isInLastTurn && hasLight);
     this.#isInLastTurn = false;
-    return new TurnShare(mayPropose ? Math.min(this.#turnBytesMax, this.#room) : 0);
+    return new TurnBudget(mayPropose ? Math.min(this.#turnBytesMax, this.#budget) : 0);
   }
 
   /** Records that a replica has proposed commands. `bytes` is the weight of the heavy ones. */
@@ -143,7 +143,7 @@ export class HeavyCommands {
     return this.#uncommitted.reduce((sum, { bytes }) => sum + bytes, 0);
   }
 
-  get #room(): number {
+  get #budget(): number {
     return (this.#expectsLight ? 1 : 2) * this.#turnBytesMax - this.#uncommittedBytes;
   }
 
@@ -160,8 +160,8 @@ export class HeavyCommands {
     if (!wasDelaying) {
       this.#usualMs = Math.min(tookMs, (this.#usualMs ?? tookMs) + 1);
     } else if (this.#lightAtMs >= oldest.atMs && delayMs > delayMinMs) {
-      const ratio = (restRatio * delayMs) / delayMinMs;
-      this.#restEndMs = nowMs + Math.min(ratio * delayMs, restMaxMs);
+      const ratio = (pauseRatio * delayMs) / delayMinMs;
+      this.#pauseEndMs = nowMs + Math.min(ratio * delayMs, pauseMaxMs);
     }
   }
 }

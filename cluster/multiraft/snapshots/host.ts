@@ -5,7 +5,7 @@ import type { MultiRaftLimits, SpaceState } from "../interfaces/options.ts";
 import type { Transport } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 
-/** Dependencies of `Snapshots`. */
+/** Dependencies of `SnapshotTransfers`. */
 export interface SnapshotHost {
   readonly nodeId: NodeId;
   readonly transport: Transport;
@@ -36,7 +36,7 @@ export interface RunningTransfer {
 }
 
 /** Measures the size and duration of a transfer, from its start or its resumption. */
-export class Meter {
+export class TransferMeter {
   pausedMs = 0;
   readonly #clock: () => number;
   readonly #startedMs: number;

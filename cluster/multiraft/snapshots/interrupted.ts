@@ -10,7 +10,7 @@ interface Resumable {
 }
 
 /** Keeps interrupted transfers until they continue or are over. */
-export class Interrupted<Key, Transfer extends Resumable> {
+export class InterruptedTransfers<Key, Transfer extends Resumable> {
   readonly #transfers = new Map<Key, Transfer>();
 
   get all(): readonly Transfer[] {

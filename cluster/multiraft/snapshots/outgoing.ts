@@ -7,7 +7,7 @@ import type { SnapshotHost } from "./host.ts";
 import { resumeMs } from "./interrupted.ts";
 import type { LogHolds } from "./log-holds.ts";
 
-/** The parts of `Snapshots` that an outgoing snapshot reports to. */
+/** The parts of `SnapshotTransfers` that an outgoing snapshot reports to. */
 interface Sender {
   readonly holds: LogHolds;
   readonly progress: CopyProgress;
@@ -17,7 +17,7 @@ interface Sender {
  * A snapshot on its way to one member. It outlives a broken connection: until `end`, it holds the
  * state that it was made of, and the log entries after it.
  */
-export class Outgoing {
+export class OutgoingSnapshot {
   readonly replica: Replica;
   readonly to: NodeId;
   /** Position in the snapshot's data up to which it was sent. The receiver may have less. */

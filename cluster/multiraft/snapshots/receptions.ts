@@ -4,11 +4,11 @@ import type { SnapshotWriter } from "../interfaces/state-machine.ts";
 import { ReceiverBusy, type SnapshotHeader } from "../interfaces/transport.ts";
 import { isOfOlderEra, leaveOlderEra } from "../replica/eras.ts";
 import type { Replica } from "../replica/replica.ts";
-import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
-import { Interrupted, resumeMs } from "./interrupted.ts";
+import { TransferMeter, type SnapshotHost, type RunningTransfer } from "./host.ts";
+import { InterruptedTransfers, resumeMs } from "./interrupted.ts";
 
 /** The part of a snapshot that this node has received. */
-class Incoming {
+class IncomingSnapshot {
   readonly writer: SnapshotWriter;
   bytes = 0;
   advancedMs: number;
@@ -45,15 +45,15 @@ class Incoming {
 }
 
 interface Reception extends RunningTransfer {
-  readonly incoming: Incoming;
+  readonly incoming: IncomingSnapshot;
   readonly ended: Promise<void>;
 }
 
 /** Receives the snapshots of a node, and keeps what an interrupted transfer has brought. */
-export class Receptions {
+export class SnapshotReceptions {
   readonly #host: SnapshotHost;
   readonly #running = new Map<ShardId, Reception>();
-  readonly #interrupted = new Interrupted<ShardId, Incoming>();
+  readonly #interrupted = new InterruptedTransfers<ShardId, IncomingSnapshot>();
   #isStopped = false;
 
   constructor(host: SnapshotHost) {
@@ -103,7 +103,7 @@ export class Receptions {
     const abort = new AbortController();
     const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     this.#running.set(shard, { abort, isObsolete: () => incoming.isObsolete(), incoming, ended });
-    const meter = new Meter(this.#host.clock);
+    const meter = new TransferMeter(this.#host.clock);
     // Only an error between two chunks leaves the writer in a state that can continue.
     let isBetweenChunks = true;
     try {
@@ -141,7 +141,7 @@ export class Receptions {
     }
   }
 
-  async #write(incoming: Incoming, chunk: Uint8Array): Promise<void> {
+  async #write(incoming: IncomingSnapshot, chunk: Uint8Array): Promise<void> {
     if (this.#host.space() === "full") {
       throw new Error("the receiver's disk is full");
     }
@@ -157,8 +157,8 @@ export class Receptions {
       throw new Error("the receiver takes no part in its cluster");
     }
     // Raft ignores a snapshot that only trails the committed entries.
-    const { owed } = terms;
-    const trails = last.term <= owed.term && last.index <= owed.index;
+    const { lastToKeep } = terms;
+    const trails = last.term <= lastToKeep.term && last.index <= lastToKeep.index;
     if (!trails && terms.wouldLoseTo({ last, starts })) {
       this.#host.events.onContradicted?.(shard, from);
       throw new Error("the snapshot lacks entries that the receiver knows as committed");
@@ -192,7 +192,7 @@ export class Receptions {
   }
 
   /** Returns the part of the snapshot that the data after this header continues. */
-  #incomingFor(replica: Replica, header: SnapshotHeader): Incoming {
+  #incomingFor(replica: Replica, header: SnapshotHeader): IncomingSnapshot {
     const { shard, offset = 0 } = header;
     const kept = this.#interrupted.take(shard);
     if (kept?.is(header) === true && kept.bytes === offset && !kept.isObsolete()) {
@@ -202,7 +202,7 @@ export class Receptions {
     if (offset > 0) {
       throw new Error(`the receiver does not have the first ${offset} bytes of the snapshot`);
     }
-    return new Incoming(this.#host, replica, header);
+    return new IncomingSnapshot(this.#host, replica, header);
   }
 }
 

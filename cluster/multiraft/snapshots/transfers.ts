@@ -4,12 +4,12 @@ import { type NodeId, type ShardId, metaShard } from "../../types.ts";
 import type { SnapshotHeader } from "../interfaces/transport.ts";
 import type { Replica } from "../replica/replica.ts";
 import { CopyProgress } from "./copy-progress.ts";
-import { Meter, type SnapshotHost, type RunningTransfer } from "./host.ts";
-import { Interrupted } from "./interrupted.ts";
+import { TransferMeter, type SnapshotHost, type RunningTransfer } from "./host.ts";
+import { InterruptedTransfers } from "./interrupted.ts";
 import { LogHolds } from "./log-holds.ts";
-import { Outgoing } from "./outgoing.ts";
+import { OutgoingSnapshot } from "./outgoing.ts";
 import { isOutrun, pauseAfterChunk, transferShare } from "./pace.ts";
-import { Receptions } from "./receptions.ts";
+import { SnapshotReceptions } from "./receptions.ts";
 
 /**
  * Size from which an interrupted transfer keeps its place before new ones to the same node. A
@@ -28,17 +28,17 @@ const keptPerSend = 2;
  * After a broken connection, both nodes keep their part of the transfer. When Raft wants a snapshot
  * again, the leader asks how much the receiver has, and sends the rest.
  */
-export class Snapshots {
+export class SnapshotTransfers {
   readonly holds: LogHolds;
   readonly progress: CopyProgress;
   readonly #host: SnapshotHost;
   readonly #sending = new Map<string, RunningTransfer & { readonly to: NodeId }>();
-  readonly #interrupted = new Interrupted<string, Outgoing>();
-  readonly #receptions: Receptions;
+  readonly #interrupted = new InterruptedTransfers<string, OutgoingSnapshot>();
+  readonly #receptions: SnapshotReceptions;
 
   constructor(host: SnapshotHost) {
     this.#host = host;
-    this.#receptions = new Receptions(host);
+    this.#receptions = new SnapshotReceptions(host);
     this.holds = new LogHolds(host);
     this.progress = new CopyProgress(host.clock);
   }
@@ -106,7 +106,7 @@ export class Snapshots {
     const isObsolete = (): boolean =>
       replica.isStopped || raft.term !== term || !raft.status().progress.has(to);
     this.#sending.set(key, { abort, isObsolete, to });
-    const meter = new Meter(this.#host.clock);
+    const meter = new TransferMeter(this.#host.clock);
     void this.#transfer(replica, to, abort.signal, meter).then((error) => {
       this.#sending.delete(key);
       // The replica may have been deleted and created again during the transfer.
@@ -138,7 +138,7 @@ export class Snapshots {
     replica: Replica,
     to: NodeId,
     signal: AbortSignal,
-    meter: Meter,
+    meter: TransferMeter,
   ): Promise<Error | null> {
     const { transport } = this.#host;
     const key = keyOf(replica, to);
@@ -152,7 +152,7 @@ export class Snapshots {
       if (outgoing === null || offset === 0) {
         // The receiver has kept nothing, so the newest state serves it better.
         const old = outgoing;
-        outgoing = new Outgoing(this.#host, this, replica, to);
+        outgoing = new OutgoingSnapshot(this.#host, this, replica, to);
         old?.discard();
       }
       const header = offset === 0 ? outgoing.header : { ...outgoing.header, offset };
@@ -175,7 +175,7 @@ export class Snapshots {
   }
 
   /** Keeps an interrupted transfer. If they are too many, the one that has sent least ends. */
-  #keep(key: string, outgoing: Outgoing): void {
+  #keep(key: string, outgoing: OutgoingSnapshot): void {
     this.#interrupted.keep(key, outgoing);
     const kept = this.#interrupted.all.toSorted((a, b) => b.bytes - a.bytes);
     for (const { replica, to } of kept.slice(keptPerSend * this.#host.limits.snapshotSendsMax)) {
@@ -184,7 +184,7 @@ export class Snapshots {
   }
 
   /** Returns whether a transfer could continue. The level of a disconnected node is not known. */
-  #mayResume(outgoing: Outgoing): boolean {
+  #mayResume(outgoing: OutgoingSnapshot): boolean {
     const level = this.#host.transport.status().get(outgoing.to)?.featureLevel ?? null;
     return !outgoing.isOver() && (level === null || hasFeature(level, "resumed_snapshots"));
   }
@@ -194,7 +194,7 @@ export class Snapshots {
     replica: Replica,
     to: NodeId,
     chunks: AsyncIterable<Uint8Array>,
-    meter: Meter,
+    meter: TransferMeter,
   ): AsyncGenerator<Uint8Array> {
     const { nodeId, clock, after, loadOf } = this.#host;
     let startedMs = clock();

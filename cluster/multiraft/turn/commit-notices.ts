@@ -25,7 +25,7 @@ export interface CommitNoticesOptions {
 export class CommitNotices {
   readonly #options: CommitNoticesOptions;
   /** Leaders with a follower that may not know the newest commit index. */
-  readonly #untold = new Set<Replica>();
+  readonly #pending = new Set<Replica>();
   /** The followers of each replica that have asked for prompt notices. No set is empty. */
   readonly #awaiting = new Map<Replica, Set<NodeId>>();
   #timer: { cancel(): void } | null = null;
@@ -49,11 +49,11 @@ export class CommitNotices {
    * Called after a replica was handled. Starts the delay for a notice if followers of this replica
    * may not know its commit index.
    */
-  pumped(replica: Replica): void {
+  observe(replica: Replica): void {
     if (!replica.raft.isCommitUntold) {
       return;
     }
-    this.#untold.add(replica);
+    this.#pending.add(replica);
     this.#timer ??= this.#options.after(delayMs, () => {
       this.#timer = null;
       this.#isDue = true;
@@ -73,7 +73,7 @@ export class CommitNotices {
       return;
     }
     this.#isDue = false;
-    for (const replica of this.#untold) {
+    for (const replica of this.#pending) {
       const awaiting = this.#awaiting.get(replica);
       const isWanted = (to: NodeId): boolean =>
         isDue || awaiting?.has(to) === true || (mayWrite && outbox.hasFor(to));
@@ -81,20 +81,20 @@ export class CommitNotices {
         outbox.addMessage(replica.shard, notice);
       }
       if (!replica.raft.isCommitUntold) {
-        this.#untold.delete(replica);
+        this.#pending.delete(replica);
       }
     }
-    if (this.#untold.size === 0) {
+    if (this.#pending.size === 0) {
       this.stop();
     }
   }
 
   remove(replica: Replica): void {
     this.#awaiting.delete(replica);
-    this.#untold.delete(replica);
+    this.#pending.delete(replica);
   }
 
-  /** Cancels the timer. It starts again when `pumped` finds a replica that needs a notice. */
+  /** Cancels the timer. It starts again when `observe` finds a replica that needs a notice. */
   stop(): void {
     this.#timer?.cancel();
     this.#timer = null;

@@ -22,7 +22,7 @@ export class StateWriter {
   /** Replicas for the next batch. */
   readonly #due = new Set<Replica>();
   /** Whether the next batch is written however small it is. */
-  #isHurried = false;
+  #isUrgent = false;
   #startedMs: number | null = null;
 
   constructor(host: StateWriterHost) {
@@ -49,9 +49,9 @@ export class StateWriter {
     if (!state.isDirty) {
       return;
     }
-    const isHurried = isFlushed || state.isUrgent;
-    this.#isHurried ||= isHurried;
-    if (isHurried || state.unstagedBytes >= this.#host.options.limits.unstagedBytesMax) {
+    const isUrgent = isFlushed || state.isUrgent;
+    this.#isUrgent ||= isUrgent;
+    if (isUrgent || state.unstagedBytes >= this.#host.options.limits.unstagedBytesMax) {
       this.#due.add(replica);
     }
   }
@@ -66,12 +66,12 @@ export class StateWriter {
    */
   write(): void {
     const { store, clock } = this.#host.options;
-    if (this.#startedMs !== null || (!this.#isHurried && !this.#isWorthIt())) {
+    if (this.#startedMs !== null || (!this.#isUrgent && !this.#isLargeEnough())) {
       return;
     }
     const replicas = [...this.#due].filter((replica) => replica.state.isDirty && replica.flush());
     this.#due.clear();
-    this.#isHurried = false;
+    this.#isUrgent = false;
     if (replicas.length === 0) {
       return;
     }
@@ -89,7 +89,7 @@ export class StateWriter {
       });
   }
 
-  #isWorthIt(): boolean {
+  #isLargeEnough(): boolean {
     const { unstagedBytesMax, unstagedStateMax } = this.#host.options.limits;
     const weightMin = Math.min(batchFactor * unstagedBytesMax, unstagedStateMax);
     let weight = 0;

@@ -26,7 +26,7 @@ export interface TurnHost {
   /** Called when Raft wants to send a snapshot to a peer. */
   sendSnapshot(replica: Replica, to: NodeId): void;
   /** Called after a replica was handled. Its leader or term may have changed. */
-  pumped(replica: Replica): void;
+  afterReady(replica: Replica): void;
   readonly state: Readonly<Pick<GroupsState, "epoch" | "isStopping">>;
 }
 
@@ -60,7 +60,7 @@ export class TurnLoop {
    * Replicas with data to write that no caller waits for, such as applied state. The replica that
    * has waited longest comes first.
    */
-  readonly #unhurried = new Set<Replica>();
+  readonly #deferredWrites = new Set<Replica>();
   /** Replicas whose new state the next batch writes completely, however little it is. */
   #flushing = new Set<Replica>();
   #creating: NewReplica[] = [];
@@ -68,17 +68,17 @@ export class TurnLoop {
   #floor = toRevision(0);
   #isScheduled = false;
   /** Whether input has arrived since the last iteration of the event loop. */
-  #hasNews = false;
-  #looksLeft = 0;
-  #firstLookMs = 0;
+  #hasNewInput = false;
+  #pollsLeft = 0;
+  #firstPollMs = 0;
   #isStopped = false;
   #writeStartedMs: number | null = null;
   readonly #heavy: HeavyCommands;
   /** Starts a turn when heavy commands may be proposed again. Null if none wait for that. */
-  #restTimer: { cancel(): void } | null = null;
+  #pauseTimer: { cancel(): void } | null = null;
   /** Ends the time in which turns wait for the write in flight. Null if they do not wait. */
   #writeWait: { cancel(): void } | null = null;
-  #idle: (() => void)[] = [];
+  #stopWaiters: (() => void)[] = [];
 
   constructor(host: TurnHost) {
     this.#host = host;
@@ -124,35 +124,35 @@ export class TurnLoop {
    * time keeps the batches small, because filling a batch blocks the event loop.
    */
   flushState(): void {
-    const count = Math.ceil(this.#unhurried.size / flushTicks);
-    for (const replica of [...this.#unhurried].slice(0, count)) {
-      this.#unhurried.delete(replica);
+    const count = Math.ceil(this.#deferredWrites.size / flushTicks);
+    for (const replica of [...this.#deferredWrites].slice(0, count)) {
+      this.#deferredWrites.delete(replica);
       this.#flushing.add(replica);
       this.schedule();
     }
   }
 
   /**
-   * Makes a turn run soon: when the event loop has no new input, but after `looksMax` iterations or
-   * `lookMsMax` milliseconds at the latest. See also `#waitForWrite`.
+   * Makes a turn run soon: when the event loop has no new input, but after `pollsMax` iterations or
+   * `pollMsMax` milliseconds at the latest. See also `#waitForWrite`.
    */
   schedule(): void {
-    this.#hasNews = true;
+    this.#hasNewInput = true;
     if (this.#isScheduled || this.#isStopped || this.#writeWait !== null) {
       return;
     }
     this.#isScheduled = true;
-    this.#looksLeft = looksMax;
-    this.#firstLookMs = this.#host.options.clock();
-    this.#look();
+    this.#pollsLeft = pollsMax;
+    this.#firstPollMs = this.#host.options.clock();
+    this.#poll();
   }
 
-  #look(): void {
+  #poll(): void {
     this.#host.options.schedule(() => {
-      if (this.#hasNews && this.#looksLeft > 0 && !this.#areLooksSlow()) {
-        this.#hasNews = false;
-        this.#looksLeft -= 1;
-        this.#look();
+      if (this.#hasNewInput && this.#pollsLeft > 0 && !this.#hasPolledTooLong()) {
+        this.#hasNewInput = false;
+        this.#pollsLeft -= 1;
+        this.#poll();
         return;
       }
       this.#isScheduled = false;
@@ -163,8 +163,8 @@ export class TurnLoop {
     });
   }
 
-  #areLooksSlow(): boolean {
-    return this.#host.options.clock() - this.#firstLookMs > lookMsMax;
+  #hasPolledTooLong(): boolean {
+    return this.#host.options.clock() - this.#firstPollMs > pollMsMax;
   }
 
   create(replica: NewReplica): void {
@@ -176,7 +176,7 @@ export class TurnLoop {
     this.#dirty.delete(replica);
     this.#waitingForDisk.delete(replica);
     this.#postponed.delete(replica);
-    this.#unhurried.delete(replica);
+    this.#deferredWrites.delete(replica);
     this.#flushing.delete(replica);
     this.#states.remove(replica);
     this.notices.remove(replica);
@@ -194,14 +194,14 @@ export class TurnLoop {
     }
     this.#stopTurns();
     return new Promise((resolve) => {
-      this.#idle.push(resolve);
+      this.#stopWaiters.push(resolve);
       this.#settle();
     });
   }
 
   #stopTurns(): void {
     this.#isStopped = true;
-    this.#restTimer?.cancel();
+    this.#pauseTimer?.cancel();
     this.#writeWait?.cancel();
     this.notices.stop();
   }
@@ -222,7 +222,7 @@ export class TurnLoop {
     const marked = mayWrite ? [...new Set([...this.#postponed, ...this.#dirty])] : [...this.#dirty];
     this.#dirty.clear();
     for (const replica of marked) {
-      if (replica.mayHaveMissed) {
+      if (replica.mayHaveMissedEntries) {
         this.#endOutage(replica);
       }
     }
@@ -230,7 +230,7 @@ export class TurnLoop {
     // A caller that gets its answer in this turn may discard a replica. That one is left out.
     for (const replica of marked) {
       if (!replica.isStopped) {
-        this.#pump(replica, mayWrite);
+        this.#handleReady(replica, mayWrite);
       }
     }
     const replicas = this.#removing.length === 0 ? marked : marked.filter((it) => !it.isStopped);
@@ -256,10 +256,10 @@ export class TurnLoop {
    */
   #endOutage(replica: Replica): void {
     const { raft, shard } = replica;
-    const { raiseOf, encodePayload } = this.#host.options;
-    replica.mayHaveMissed = !raft.isLeader && !replica.isInStep;
-    if (raft.isLeader && raiseOf !== undefined) {
-      const { floor, commands } = raiseOf(shard);
+    const { revisionJumpOf, encodePayload } = this.#host.options;
+    replica.mayHaveMissedEntries = !raft.isLeader && !replica.hasCommittedInTerm;
+    if (raft.isLeader && revisionJumpOf !== undefined) {
+      const { floor, commands } = revisionJumpOf(shard);
       this.raiseFloor(floor);
       if (commands.length > 0) {
         raft.propose([encodePayload(this.#floor, commands, shard)]);
@@ -272,16 +272,16 @@ export class TurnLoop {
    * heavy commands. Returns the last replica that has used room, or null.
    */
   #propose(replicas: readonly Replica[]): Replica | null {
-    const share = this.#heavy.nextTurn(replicas);
+    const budget = this.#heavy.nextTurn(replicas);
     let served: Replica | null = null;
     for (const replica of replicas) {
-      const { bytesLeft } = share;
+      const { bytesLeft } = budget;
       const { lastIndex } = replica.raft;
-      replica.proposeQueued(this.#floor, share);
+      replica.proposeQueued(this.#floor, budget);
       if (replica.raft.lastIndex > lastIndex) {
-        this.#heavy.proposed(replica, bytesLeft - share.bytesLeft);
+        this.#heavy.proposed(replica, bytesLeft - budget.bytesLeft);
       }
-      if (share.bytesLeft < bytesLeft) {
+      if (budget.bytesLeft < bytesLeft) {
         served = replica;
       }
     }
@@ -312,16 +312,16 @@ export class TurnLoop {
     if (waitMs === 0) {
       this.schedule();
     } else if (waitMs !== null) {
-      this.#restTimer ??= this.#host.options.after(waitMs, () => {
-        this.#restTimer = null;
+      this.#pauseTimer ??= this.#host.options.after(waitMs, () => {
+        this.#pauseTimer = null;
         this.schedule();
       });
     }
   }
 
-  #pump(replica: Replica, mayWrite: boolean): void {
+  #handleReady(replica: Replica, mayWrite: boolean): void {
     const entriesMax = replica.ahead.entriesMax(() => replica.isStopped || this.mark(replica));
-    const result = replica.pump(this.#host.options.clock(), mayWrite, entriesMax);
+    const result = replica.handleReady(this.#host.options.clock(), mayWrite, entriesMax);
     for (const message of result.messages) {
       if (message.type === "InstallSnapshot") {
         this.#host.sendSnapshot(replica, message.to);
@@ -331,8 +331,8 @@ export class TurnLoop {
     }
     this.raiseFloor(replica.machine.revision);
     if (result.didWork) {
-      this.#host.pumped(replica);
-      this.notices.pumped(replica);
+      this.#host.afterReady(replica);
+      this.notices.observe(replica);
       if (mayWrite && replica.raft.hasReady && !replica.ahead.isWaiting) {
         this.mark(replica);
       }
@@ -346,7 +346,7 @@ export class TurnLoop {
     for (const replica of new Set([...flushing, ...candidates])) {
       this.#states.offer(replica, flushing.has(replica));
       if (replica.hasWrite && !flushing.has(replica)) {
-        this.#unhurried.add(replica);
+        this.#deferredWrites.add(replica);
       }
     }
     return [
@@ -487,7 +487,7 @@ export class TurnLoop {
     if (this.#writeStartedMs !== null || this.#states.startedMs !== null) {
       return;
     }
-    for (const resolve of this.#idle.splice(0)) {
+    for (const resolve of this.#stopWaiters.splice(0)) {
       resolve();
     }
   }
@@ -498,14 +498,14 @@ export class TurnLoop {
  * iteration costs microseconds, and a turn costs hundreds of microseconds, whether it handles one
  * message or ten.
  */
-const looksMax = 10;
+const pollsMax = 10;
 
 /**
  * Maximum time in milliseconds for which a turn waits for more input. Without it, ten slow
  * iterations would delay the turn for too long. An iteration is slow when the event loop has other
  * work, such as refusing hundreds of requests.
  */
-const lookMsMax = 10;
+const pollMsMax = 10;
 
 /**
  * Returns whether a node is busy and its machine has no processor time to spare. The idle time

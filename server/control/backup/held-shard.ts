@@ -56,7 +56,7 @@ export class HeldShard {
   /** Waits until the entries in the log are applied, and freezes the state. */
   async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | HolderRefusal> {
     const { raft, proposals } = this.#replica;
-    this.#replica.catchUp();
+    this.#replica.applyCommitted();
     if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#standsStill) {
       await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
     }
@@ -165,8 +165,8 @@ export class HeldShard {
 
   /** Whether this replica has led the shard ever since the hold began. */
   get #leads(): boolean {
-    const { raft, isStopped, takesPart, shardHalt, state } = this.#replica;
-    const mayServe = takesPart || this.#isTornOnlyCopy || (shardHalt !== null && !state.isTorn);
+    const { raft, isStopped, canServe, shardHalt, state } = this.#replica;
+    const mayServe = canServe || this.#isTornOnlyCopy || (shardHalt !== null && !state.isTorn);
     return raft.isLeader && raft.term === this.#term && mayServe && !isStopped;
   }
 

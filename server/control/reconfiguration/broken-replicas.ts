@@ -6,7 +6,7 @@ import {
   reconfigurationLimits,
   newReconfiguration,
 } from "../../../cluster/sharding/reconfiguration.ts";
-import { Places } from "../../../cluster/sharding/replacement.ts";
+import { NodeChooser } from "../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ReconfigurationCommand } from "./replicas/steps.ts";
 import type { Survey } from "./replicas/survey.ts";
@@ -86,7 +86,7 @@ export class BrokenReplicas {
     const all = reconfigurations.flatMap(({ moves }) => moves);
     const open = reconfigurations.filter(isActive).flatMap(({ moves }) => moves.filter(isOpen));
     const dropped = all.filter(({ state }) => state === "dropped");
-    const places = new Places(map, open, this.#options.isConnected, dropped);
+    const places = new NodeChooser(map, open, this.#options.isConnected, dropped);
     for (const { shard, id } of lost) {
       const isMoved = open.some(
         (move) => move.shard === shard.id && [...move.from, ...move.to].includes(id),

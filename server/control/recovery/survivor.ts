@@ -186,7 +186,7 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
   const { voters, votersOutgoing } = raft.configuration;
   // A replica with damaged rows is better than none, but must not replace an intact one.
   const isLastCopy =
-    replica.standsBack && !replica.otherMembers().some((id) => multiRaft.peers.isReachable(id));
+    replica.isSuspended && !replica.otherMembers().some((id) => multiRaft.peers.isReachable(id));
   return {
     shard,
     isIntact: !raft.isQuarantined && (!replica.isOutOfService || isLastCopy) && !raft.isInstalling,

@@ -3,7 +3,7 @@ import type { MultiRaftEvents } from "../../../cluster/multiraft/interfaces/even
 import type {
   MultiRaftLimits,
   MultiRaftOptions,
-  Raise,
+  RevisionJump,
 } from "../../../cluster/multiraft/interfaces/options.ts";
 import type { StateMachine } from "../../../cluster/multiraft/interfaces/state-machine.ts";
 import type { TermStore } from "../../../cluster/multiraft/interfaces/term-history.ts";
@@ -139,7 +139,7 @@ export class LocalReplicas implements Replicas {
       store: this.store,
       longLog: this.store.longLog,
       terms: options.home.terms,
-      raiseOf: (shard) => this.#raiseOf(shard),
+      revisionJumpOf: (shard) => this.#raiseOf(shard),
       openStateMachine: (shard) => this.#open(shard),
       transport,
       encodePayload: (floor, commands, shard) =>
@@ -166,7 +166,7 @@ export class LocalReplicas implements Replicas {
     return isNamespace(shard) ? namespaces?.isAwaited(shard) === true : hub.isAwaited(shard);
   }
 
-  #raiseOf(shard: ShardId): Raise {
+  #raiseOf(shard: ShardId): RevisionJump {
     const { home, config, wallClock } = this.#options;
     const namespace = this.refusesWrites(shard) ? null : this.namespace(shard);
     return raiseOf({
@@ -212,7 +212,7 @@ export class LocalReplicas implements Replicas {
 
   #current(shard: ShardId): StateMachine | undefined {
     const replica = this.multiRaft.replica(shard);
-    replica?.catchUp();
+    replica?.applyCommitted();
     return replica?.machine;
   }
 

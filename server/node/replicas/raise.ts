@@ -1,6 +1,6 @@
 import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isShort, revisionOfClock, shortRevisionOf } from "../../../cluster/jumps.ts";
-import type { Raise } from "../../../cluster/multiraft/interfaces/options.ts";
+import type { RevisionJump } from "../../../cluster/multiraft/interfaces/options.ts";
 import { Revision } from "../../../cluster/types.ts";
 import { encodeWith } from "../../../storage/codec/wire-codec.ts";
 import { encodeCommandEnvelope } from "../../../storage/commands/command-codec.ts";
@@ -20,7 +20,12 @@ export interface RaiseOptions {
  * their directories, and would then use the revisions of lost writes again. Nobody can tell, so the
  * raise must do no harm if they do not.
  */
-export function raiseOf({ level, nowMs, namespaceRevision, acceptsOldCopy }: RaiseOptions): Raise {
+export function raiseOf({
+  level,
+  nowMs,
+  namespaceRevision,
+  acceptsOldCopy,
+}: RaiseOptions): RevisionJump {
   const floor = Revision(hasFeature(level, "clock_jumps") ? revisionOfClock(nowMs) : 0);
   if (namespaceRevision === null || namespaceRevision >= floor) {
     return { floor, commands: [] };

@@ -2,7 +2,7 @@ import { basename } from "node:path";
 import { followsClock, jumpMin } from "../../../cluster/jumps.ts";
 import { recoveryJump } from "../../../cluster/types.ts";
 import { checkFiles, findBackup, type ListedBackup } from "../files/catalog.ts";
-import { firstBranch, lengthOf, type SegmentPlace } from "../files/lineage.ts";
+import { firstBranch, provenLengthMs, type SegmentPosition } from "../files/lineage.ts";
 import { formatVersion } from "../files/manifest.ts";
 import { allKeysOf } from "../records/counts.ts";
 import {
@@ -13,14 +13,14 @@ import {
   isRefusedFile,
 } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
-import { type Chain, chainIn, clusterCharacters, type ChainHead, readSign } from "./chains.ts";
+import { type Chain, chainIn, shortIdLength, type ChainHead, readSignOfLife } from "./chains.ts";
 import {
-  type Base,
-  type ChainSurvey,
+  type BaseBackup,
+  type ScannedChain,
   compareBackups,
   scheduledName,
-  surveyChain,
-  type SurveyOptions,
+  scanChain,
+  type ChainScanOptions,
   takenAtMs,
 } from "./timeline.ts";
 
@@ -31,10 +31,10 @@ export interface ClusterHistory {
   readonly clusterId: string;
   readonly branch: number;
   /** Both are oldest first. The backups are complete. */
-  readonly chains: readonly ChainSurvey[];
-  readonly backups: readonly Base[];
+  readonly chains: readonly ScannedChain[];
+  readonly backups: readonly BaseBackup[];
   /** Backups above all segments of a cluster with several branches. They may be of any of them. */
-  readonly strays: readonly Base[];
+  readonly unassignedBackups: readonly BaseBackup[];
 }
 
 /** All that a target has. */
@@ -42,12 +42,12 @@ export interface Archive {
   readonly target: Target;
   /** Includes the backups that have a problem. */
   readonly backups: readonly ListedBackup[];
-  readonly chains: readonly ChainSurvey[];
+  readonly chains: readonly ScannedChain[];
   readonly histories: readonly ClusterHistory[];
 }
 
-/** Options of `surveyArchive`. */
-export interface ArchiveOptions extends SurveyOptions {
+/** Options of `scanArchive`. */
+export interface ArchiveScanOptions extends ChainScanOptions {
   /** Only the chains of this cluster are read. It is the beginning of an id, or names a branch. */
   readonly cluster?: string | undefined;
   /** Receives each chain that the target refuses. Unless it throws, the survey lacks that chain. */
@@ -66,7 +66,7 @@ export interface HistoryChoice {
 }
 
 /** Number of folders of a bucket that are read at the same time. */
-const bucketWidth = 32;
+const bucketConcurrency = 32;
 /** A history has ended if it is silent for this number of intervals. */
 const silentIntervals = 3;
 const defaultIntervalMs = 10_000;
@@ -77,30 +77,32 @@ const restoreJump = 8 * recoveryJump;
  * Finds out which points a target can restore, and from which files. Every command, retention and
  * health rest on this. It needs no key, and reads the content of suspect segments only.
  */
-export async function surveyArchive(
+export async function scanArchive(
   target: Target,
-  options: ArchiveOptions = {},
+  options: ArchiveScanOptions = {},
 ): Promise<Archive> {
   const { signal, cluster = "", onRefused } = options;
   const folders = ((await target.list(signal))?.folders ?? []).filter((it) => it !== "lost+found");
   const others = folders.filter((name) => chainIn(target, name) === null);
-  const found = await eachIn(target, [target, ...others.map((it) => target.below(it))], (folder) =>
-    checkedBackup(folder, signal),
+  const found = await mapConcurrently(
+    target,
+    [target, ...others.map((it) => target.below(it))],
+    (folder) => checkedBackup(folder, signal),
   );
   const backups = found.filter((backup) => backup !== null);
-  const bases = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const bases = backups.filter((it): it is BaseBackup => it.problem === null).sort(compareBackups);
   const wanted = folders
     .flatMap((name) => chainIn(target, name) ?? [])
-    .filter((chain) => chain.cluster.startsWith(cluster.slice(0, clusterCharacters)))
+    .filter((chain) => chain.cluster.startsWith(cluster.slice(0, shortIdLength)))
     .sort((a, b) => a.number - b.number);
-  const surveys = await eachIn(target, wanted, (chain) =>
-    surveyChain(chain, bases, options).catch((error: unknown) =>
+  const scans = await mapConcurrently(target, wanted, (chain) =>
+    scanChain(chain, bases, options).catch((error: unknown) =>
       hasCode(error, "target") ? { chain, error } : Promise.reject(error),
     ),
   );
-  const read = surveys.filter((it): it is ChainSurvey => !("error" in it));
-  const chains: ChainSurvey[] = [];
-  for (const each of surveys) {
+  const read = scans.filter((it): it is ScannedChain => !("error" in it));
+  const chains: ScannedChain[] = [];
+  for (const each of scans) {
     if (!("error" in each)) {
       chains.push(each);
       continue;
@@ -110,7 +112,7 @@ export async function surveyArchive(
       const nothing = { head: null, spans: [], stretches: [], problems: new Map() };
       chains.push({ ...nothing, chain, refusal: error });
     } else if (onRefused === undefined) {
-      throw cluster === "" ? mayBeNeeded(`the chain ${chain.name}`, error, true) : error;
+      throw cluster === "" ? unreadableButNeeded(`the chain ${chain.name}`, error, true) : error;
     } else {
       onRefused(chain, error);
     }
@@ -122,14 +124,14 @@ export async function surveyArchive(
 async function hasEnded(
   chain: Chain,
   refusal: BackupError,
-  others: readonly ChainSurvey[],
-  options: ArchiveOptions,
+  others: readonly ScannedChain[],
+  options: ArchiveScanOptions,
 ): Promise<boolean> {
   const branches = others
     .filter((it) => it.chain.cluster === chain.cluster && it.chain.number > chain.number)
     .filter(({ stretches }) => stretches.some(({ bases }) => bases.length > 0))
     .flatMap(({ head }) => (head ? branchOf(head) : []));
-  const sign = branches.length > 0 ? await readSign(chain, options) : null;
+  const sign = branches.length > 0 ? await readSignOfLife(chain, options) : null;
   // A chain of another branch may still grow, unless even its sign is old enough to be archived.
   return sign === null
     ? branches.some((branch) => branch === chain.number || isArchived(refusal))
@@ -137,7 +139,7 @@ async function hasEnded(
 }
 
 /** Works on several items at a time in a bucket. Calls to a dead mount would use up all threads. */
-export async function eachIn<Item, Result>(
+export async function mapConcurrently<Item, Result>(
   target: Target,
   items: readonly Item[],
   work: (item: Item) => Promise<Result>,
@@ -149,7 +151,7 @@ export async function eachIn<Item, Result>(
       results[at] = await work(item);
     }
   };
-  const width = target.name.startsWith("s3://") ? bucketWidth : 1;
+  const width = target.name.startsWith("s3://") ? bucketConcurrency : 1;
   await Promise.all(Array.from({ length: width }, worker));
   return results;
 }
@@ -166,11 +168,11 @@ async function checkedBackup(folder: Target, signal?: AbortSignal): Promise<List
     : found;
 }
 
-function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): ClusterHistory[] {
+function historiesOf(all: readonly ScannedChain[], bases: readonly BaseBackup[]): ClusterHistory[] {
   const whole = bases.filter(({ manifest }) => manifest.version === formatVersion);
   const manifests = [...all.flatMap(({ head }) => head ?? []), ...whole].map((it) => it.manifest);
   return [...new Set(manifests.map((it) => it.cluster_id))].sort().flatMap((clusterId) => {
-    const branches = new Map<number, ChainSurvey[]>();
+    const branches = new Map<number, ScannedChain[]>();
     let branch = firstBranch;
     for (const each of all.filter((it) => it.chain.cluster === shortId(clusterId))) {
       branch = each.head === null ? branch : branchOf(each.head);
@@ -179,18 +181,25 @@ function historiesOf(all: readonly ChainSurvey[], bases: readonly Base[]): Clust
     const own = whole.filter(({ manifest }) => manifest.cluster_id === clusterId);
     if (branches.size <= 1) {
       const chains = branches.get(branch) ?? [];
-      return { name: clusterId, clusterId, branch, chains, backups: own, strays: [] };
+      return { name: clusterId, clusterId, branch, chains, backups: own, unassignedBackups: [] };
     }
     const ends = [...branches.values()].flat().map(({ head }) => head?.manifest.revision ?? 0);
-    const strays = own.filter(({ manifest }) => manifest.revision > Math.max(...ends));
+    const unassignedBackups = own.filter(({ manifest }) => manifest.revision > Math.max(...ends));
     return [...branches].map(([branch, chains]) => {
       const backups = own.filter((base) => chains.some((chain) => hasBase(chain, base)));
-      return { name: branchName(clusterId, branch), clusterId, branch, chains, backups, strays };
+      return {
+        name: branchName(clusterId, branch),
+        clusterId,
+        branch,
+        chains,
+        backups,
+        unassignedBackups,
+      };
     });
   });
 }
 
-function hasBase({ head, stretches }: ChainSurvey, base: Base): boolean {
+function hasBase({ head, stretches }: ScannedChain, base: BaseBackup): boolean {
   return (
     head?.manifest.lineage?.bases.some(({ id }) => id === base.manifest.backup_id) ??
     stretches.some(({ bases }) => bases.includes(base))
@@ -198,7 +207,7 @@ function hasBase({ head, stretches }: ChainSurvey, base: Base): boolean {
 }
 
 function shortId(clusterId: string): string {
-  return clusterId.slice(0, clusterCharacters);
+  return clusterId.slice(0, shortIdLength);
 }
 
 /** Returns the text that names a branch in `--cluster`. */
@@ -217,7 +226,7 @@ export function headOf({ chains }: ClusterHistory): ChainHead | null {
 }
 
 /** Returns a text that changes whenever a chain gets a segment or a sign of life. */
-export function markOf({ manifest, untilMs }: ChainHead): string {
+export function headFingerprint({ manifest, untilMs }: ChainHead): string {
   return `${manifest.backup_id}@${untilMs}`;
 }
 
@@ -231,7 +240,7 @@ export function revisionOf(history: ClusterHistory): number {
 export function parentOf(
   { histories }: Archive,
   history: ClusterHistory,
-): { readonly history: ClusterHistory; readonly fork: SegmentPlace } | null {
+): { readonly history: ClusterHistory; readonly fork: SegmentPosition } | null {
   const [fork] = history.chains.flatMap(({ head }) => head?.manifest.lineage?.fork ?? []);
   const parent = histories.find(
     ({ clusterId, branch, chains }) =>
@@ -249,14 +258,14 @@ export function parentOf(
 export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolean {
   const restored = restoredRevisionIn(later);
   const distance = followsClock(restored) ? jumpMin / 2 : restoreJump;
-  const isHeir =
+  const isSuccessor =
     later.clusterId === earlier.clusterId
       ? later.branch > earlier.branch
       : restored > revisionOf(earlier) + distance && 2 * keysOf(later) >= keysOf(earlier);
   const end = headOf(earlier);
   // Without a sign of life, an idle cluster looks like one that has ended.
   if (
-    !isHeir ||
+    !isSuccessor ||
     end === null ||
     end.isSignRefused === true ||
     (!end.manifest.lineage && later.clusterId !== earlier.clusterId)
@@ -270,14 +279,14 @@ export function succeeds(later: ClusterHistory, earlier: ClusterHistory): boolea
   }
   const intervalMs = end.manifest.lineage?.interval_ms ?? defaultIntervalMs;
   const spans = later.chains
-    .filter(({ head }) => head?.manifest.lineage?.after.includes(markOf(end)))
+    .filter(({ head }) => head?.manifest.lineage?.after.includes(headFingerprint(end)))
     .flatMap((chain) => chain.spans);
   // A cluster may go on with backups alone.
   const isAlive = earlier.backups.some(
     ({ manifest }) =>
       manifest.revision >= end.manifest.revision && takenAtMs(manifest) > (spans[0]?.from_ms ?? 0),
   );
-  const livedMs = isAlive ? 0 : spans.reduce((sum, it) => sum + lengthOf(it, intervalMs), 0);
+  const livedMs = isAlive ? 0 : spans.reduce((sum, it) => sum + provenLengthMs(it, intervalMs), 0);
   return livedMs >= silentIntervals * intervalMs;
 }
 
@@ -338,26 +347,29 @@ export function candidatesOf(
 
 /** Returns the history that a command shall use. Throws an `ArchiveRefusal` rather than guess. */
 export function chooseHistory(archive: Archive, choice: HistoryChoice): ClusterHistory {
-  checkAllRead(archive, choice);
+  checkBackupsReadable(archive, choice);
   const candidates = candidatesOf(archive, choice);
   const open = candidates.filter((it) => !candidates.some((other) => succeeds(other, it)));
   const { target, histories } = archive;
-  checkAllKnown(archive, choice, open);
+  checkClustersKnown(archive, choice, open);
   if (open[0] !== undefined && open.length === 1) {
     return open[0];
   }
   if (candidates.length > 0) {
-    throw refuseSeveral(`${target.name} has several histories`, candidates);
+    throw ambiguousHistory(`${target.name} has several histories`, candidates);
   }
   if (choice.given === undefined && histories.length > 0) {
-    throw refuseSeveral(`${target.name} has no backup of this cluster, only of others`, histories);
+    throw ambiguousHistory(
+      `${target.name} has no backup of this cluster, only of others`,
+      histories,
+    );
   }
   const whose = choice.given === undefined ? "" : ` of the cluster ${choice.given}`;
   throw new ArchiveRefusal("absent", `${target.name} has no complete backup${whose}`);
 }
 
 /** Throws if the target has refused to show a backup that may be newer than all others. */
-function checkAllRead(archive: Archive, { given, ownId, isWhole }: HistoryChoice): void {
+function checkBackupsReadable(archive: Archive, { given, ownId, isWhole }: HistoryChoice): void {
   const id = shortId(given ?? (isWhole ? "" : (ownId ?? "")));
   const unread = archive.backups.find(({ name, manifest, problem }) => {
     const owner = manifest?.cluster_id ?? scheduledName.exec(name)?.[1];
@@ -365,7 +377,7 @@ function checkAllRead(archive: Archive, { given, ownId, isWhole }: HistoryChoice
     return problem?.code === "target" && mayBeMeant && !isOutdated(archive, name);
   });
   if (unread?.problem) {
-    throw mayBeNeeded(`the backup ${unread.name}`, unread.problem, given === undefined);
+    throw unreadableButNeeded(`the backup ${unread.name}`, unread.problem, given === undefined);
   }
 }
 
@@ -376,20 +388,20 @@ function isOutdated({ backups, chains }: Archive, folder: string): boolean {
     const [, its, step] = scheduledName.exec(name) ?? [];
     return problem === null && its === owner && Number(step) > Number(number) && name > folder;
   };
-  const isPassed = ({ head, stretches }: ChainSurvey): boolean =>
+  const isSupersededInChain = ({ head, stretches }: ScannedChain): boolean =>
     head?.manifest.lineage?.bases.some((it) => it.folder === folder) === true &&
     stretches.some(({ last, bases }) => last === head.number && bases.length > 0);
-  return backups.some(isLater) || chains.some(isPassed);
+  return backups.some(isLater) || chains.some(isSupersededInChain);
 }
 
-function mayBeNeeded(what: string, problem: BackupError, isOpen: boolean): BackupError {
+function unreadableButNeeded(what: string, problem: BackupError, isOpen: boolean): BackupError {
   const other = isOpen ? " If it is of another cluster, add --cluster." : "";
   const advice = `The command cannot go on, because ${what} may be needed.${other}`;
   return new BackupError("target", `${problem.message}\n${advice}`, problem.cause);
 }
 
 /** Throws if a further cluster may be meant, whose last chain has no readable segment. */
-function checkAllKnown(
+function checkClustersKnown(
   { chains, histories }: Archive,
   { given, ownId, isWhole }: HistoryChoice,
   [chosen]: readonly ClusterHistory[],
@@ -398,7 +410,7 @@ function checkAllKnown(
   for (const [cluster, { head, problems }] of isWhole && given === undefined ? lasts : []) {
     const [problem] = head === null ? problems.values() : [];
     if (problem && chosen && ![chosen.clusterId, ownId].some((id) => id?.startsWith(cluster))) {
-      throw refuseSeveral(
+      throw ambiguousHistory(
         `the history of the cluster ${cluster} is unknown: ${problem}`,
         histories,
       );
@@ -407,7 +419,10 @@ function checkAllKnown(
 }
 
 /** Returns the error that lists histories, and asks for one. */
-export function refuseSeveral(why: string, histories: readonly ClusterHistory[]): ArchiveRefusal {
+export function ambiguousHistory(
+  why: string,
+  histories: readonly ClusterHistory[],
+): ArchiveRefusal {
   const lines = histories.map((it) => `  --cluster ${it.name}  ${describeHistory(it)}`);
   const ask = `${why}. To choose one, add --cluster:`;
   return new ArchiveRefusal("ambiguous", [ask, ...lines].join("\n"));

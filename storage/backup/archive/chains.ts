@@ -34,7 +34,7 @@ export interface ChainHead {
 }
 
 /** Options of the functions that read a chain. A key that fits proves who wrote a sign of life. */
-export interface ReadChain {
+export interface ChainReadOptions {
   readonly keys?: readonly BackupKey[] | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -43,17 +43,17 @@ export interface ReadChain {
  * The sign of life of a chain: the manifest of its last segment, with a newer lineage. With the
  * dot, the last name in the folder is still that of the last segment.
  */
-export const signFile = ".alive.json";
+export const signOfLifeFile = ".alive.json";
 
 /** A bucket repeats a failing request for long. Readers can do without the sign instead. */
-const signMs = 5000;
+const signOfLifeTimeoutMs = 5000;
 
 /** Number of characters of a cluster's id that the names of folders have. */
-export const clusterCharacters = 12;
+export const shortIdLength = 12;
 
 /** Returns the name of the folder of a chain. */
 export function chainName(clusterId: string, number: number): string {
-  return `changes-${clusterId.slice(0, clusterCharacters)}-${number}`;
+  return `changes-${clusterId.slice(0, shortIdLength)}-${number}`;
 }
 
 /** Returns the chain in a folder of a target, or null if no chain has such a name. */
@@ -71,7 +71,7 @@ export async function listChains(parent: Target, signal?: AbortSignal): Promise<
 }
 
 /** Returns the numbers of the next folders of a chain, in order, and whether more follow. */
-export async function pageOf(
+export async function listSegmentPage(
   chain: Chain,
   after: number,
   signal?: AbortSignal,
@@ -87,7 +87,7 @@ export async function pageOf(
  * Returns the first folder from `low` to `high` that has files, or else `high + 1`. A bucket with
  * versions may go on listing the folders of expired segments, so this looks into only a few.
  */
-export async function firstFilled(
+export async function firstNonEmptyFolder(
   chain: Chain,
   low: number,
   high: number,
@@ -107,7 +107,7 @@ export async function firstFilled(
   // The search may have found the end of a hole, which segments precede.
   for (let back = 1; empty - back > low; back += back < 4 ? 1 : back) {
     if (await isFilled(empty - back)) {
-      return firstFilled(chain, low, empty - back, signal);
+      return firstNonEmptyFolder(chain, low, empty - back, signal);
     }
   }
   return filled;
@@ -117,7 +117,7 @@ export async function firstFilled(
 async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promise<number[]> {
   let [found, low, high] = [new Array<number>(), 0, Infinity];
   for (let after = hint; ;) {
-    const { numbers, isCut } = await pageOf(chain, after, signal);
+    const { numbers, isCut } = await listSegmentPage(chain, after, signal);
     found = numbers.length > 0 ? [...found, ...numbers].slice(-1000) : found;
     [low, high] = [numbers.at(-1) ?? low, numbers.length > 0 ? high : after];
     if ((numbers.length > 0 && !isCut) || low >= high) {
@@ -131,10 +131,10 @@ async function lastPage(chain: Chain, hint: number, signal?: AbortSignal): Promi
 /** Returns the head of a chain, or null. `hint` is a segment that it is known to have had. */
 export async function readHead(
   chain: Chain,
-  options: ReadChain,
+  options: ChainReadOptions,
   hint = 0,
 ): Promise<ChainHead | null> {
-  const found = await lookAtSign(chain, options);
+  const found = await tryReadSignOfLife(chain, options);
   const sign = found === "refused" ? null : found;
   const after = Math.max(0, Math.max(hint, sign?.number ?? 0) - 10);
   const numbers = await lastPage(chain, after, options.signal);
@@ -150,7 +150,7 @@ export async function readHead(
       const head = sign && isSameSegment(sign.manifest, manifest) ? sign : headAt(number, manifest);
       return found === "refused" ? { ...head, isSignRefused: true } : head;
     }
-    lowest ??= await firstFilled(chain, numbers[0] ?? number, number, options.signal);
+    lowest ??= await firstNonEmptyFolder(chain, numbers[0] ?? number, number, options.signal);
   }
   return sign;
 }
@@ -166,23 +166,31 @@ function headAt(number: number, manifest: Manifest): ChainHead {
 }
 
 /** Returns the head that the sign of life names, or null. A later segment may exist. */
-export async function readSign(chain: Chain, options: ReadChain): Promise<ChainHead | null> {
-  const found = await lookAtSign(chain, options);
+export async function readSignOfLife(
+  chain: Chain,
+  options: ChainReadOptions,
+): Promise<ChainHead | null> {
+  const found = await tryReadSignOfLife(chain, options);
   return found === "refused" ? null : found;
 }
 
-async function lookAtSign(chain: Chain, options: ReadChain): Promise<ChainHead | "refused" | null> {
-  const limit = chain.target.name.startsWith("s3://") ? AbortSignal.timeout(signMs) : undefined;
+async function tryReadSignOfLife(
+  chain: Chain,
+  options: ChainReadOptions,
+): Promise<ChainHead | "refused" | null> {
+  const limit = chain.target.name.startsWith("s3://")
+    ? AbortSignal.timeout(signOfLifeTimeoutMs)
+    : undefined;
   const signal =
     limit && options.signal ? AbortSignal.any([limit, options.signal]) : (limit ?? options.signal);
   try {
-    const { manifest, content } = await readManifest(chain.target, signal, signFile);
+    const { manifest, content } = await readManifest(chain.target, signal, signOfLifeFile);
     const key = keyFor(manifest, options.keys ?? []);
     if (key !== null) {
-      authenticate(signFile, content, manifest, key);
+      authenticate(signOfLifeFile, content, manifest, key);
     }
     const number = Number(manifest.backup_id.split("/")[1]);
-    return headAt(number, checkPlace(chain, number, manifest));
+    return headAt(number, checkSegmentId(chain, number, manifest));
   } catch (error) {
     if (isRefusedFile(error) || (limit?.aborted === true && error === limit.reason)) {
       return "refused";
@@ -195,13 +203,13 @@ async function lookAtSign(chain: Chain, options: ReadChain): Promise<ChainHead |
 }
 
 /** Stores the sign of life of a chain. `key` is that of the segment. */
-export function writeSign(
+export function writeSignOfLife(
   chain: Chain,
   manifest: Manifest,
   { key, signal }: { readonly key: BackupKey | null; readonly signal: AbortSignal },
 ): Promise<void> {
   const cipher = key && manifest.encryption && new Cipher(key, manifest.encryption.salt);
-  return chain.target.replace(signFile, encodeManifest(manifest, cipher), signal);
+  return chain.target.replace(signOfLifeFile, encodeManifest(manifest, cipher), signal);
 }
 
 /** Returns the folder of a segment. */
@@ -226,18 +234,18 @@ export async function segmentManifest(
 ): Promise<Manifest | BackupError> {
   try {
     const { manifest } = await readManifest(segmentTarget(chain, number), signal);
-    return checkPlace(chain, number, manifest);
+    return checkSegmentId(chain, number, manifest);
   } catch (error) {
     // An outage of the target says nothing about the segment.
     if (!(error instanceof BackupError) || error.code === "target") {
       throw error;
     }
-    return namedError(chain, number, error);
+    return withSegmentName(chain, number, error);
   }
 }
 
 /** Throws unless the manifest is that of the segment in this place. */
-export function checkPlace(chain: Chain, number: number, manifest: Manifest): Manifest {
+export function checkSegmentId(chain: Chain, number: number, manifest: Manifest): Manifest {
   const { backup_id: id, version } = manifest;
   if (version !== segmentVersion || id !== segmentId(chain.name, number)) {
     throw damaged(segmentTarget(chain, number).name, `it belongs elsewhere: it is ${id}`);
@@ -246,7 +254,7 @@ export function checkPlace(chain: Chain, number: number, manifest: Manifest): Ma
 }
 
 /** Makes the error of a missing folder name its segment. */
-export function namedError(chain: Chain, number: number, error: BackupError): BackupError {
+export function withSegmentName(chain: Chain, number: number, error: BackupError): BackupError {
   const { name } = segmentTarget(chain, number);
   return error.code === "missing"
     ? new BackupError("missing", `the segment ${name} is missing`)

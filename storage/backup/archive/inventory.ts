@@ -5,8 +5,14 @@ import type { ListedBackup } from "../files/catalog.ts";
 import { storedBytesOf } from "../files/manifest.ts";
 import { allKeysOf } from "../records/counts.ts";
 import type { Target } from "../targets/target.ts";
-import { type Archive, type ClusterHistory, surveyArchive } from "./archive.ts";
-import { lostStartOf, type Period, periodsOf, scheduledNumber, takenAtMs } from "./timeline.ts";
+import { type Archive, type ClusterHistory, scanArchive } from "./archive.ts";
+import {
+  explainMissingStart,
+  type ChainPeriod,
+  periodsOf,
+  scheduledNumber,
+  takenAtMs,
+} from "./timeline.ts";
 
 /**
  * The backups in a target. A second one is suggested if it has more than twice as many keys as the
@@ -20,7 +26,7 @@ export type InventoryItem = Inventory["backups"][number];
 /** Lists the backups of all clusters in a target and in its folders. It needs no key. */
 export async function takeInventory(parent: Target, signal?: AbortSignal): Promise<Inventory> {
   const refused: string[] = [];
-  const archive = await surveyArchive(parent, {
+  const archive = await scanArchive(parent, {
     signal,
     onRefused: (_, { message }) => refused.push(message),
   });
@@ -40,7 +46,7 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
   const problems = [
     ...refused,
     ...archive.chains.flatMap((it) => [
-      ...lostStartOf(it, archive.backups),
+      ...explainMissingStart(it, archive.backups),
       ...it.problems.values(),
       ...(it.refusal ? [it.refusal.message] : []),
     ]),
@@ -48,15 +54,15 @@ export async function takeInventory(parent: Target, signal?: AbortSignal): Promi
   const continuous = archive.chains.length + refused.length > 0 && {
     continuous: { periods, problems },
   };
-  return { backups, suggested: suggestedOf(inOrder(archive, backups)), ...continuous };
+  return { backups, suggested: suggestedOf(inHistoryOrder(archive, backups)), ...continuous };
 }
 
 /** Returns the periods of a history from their first bases on. */
-export function restorablePeriods({ chains }: ClusterHistory): Period[] {
-  return chains.flatMap((survey) =>
-    periodsOf(survey).flatMap(({ stretch, span }) => {
+export function restorablePeriods({ chains }: ClusterHistory): ChainPeriod[] {
+  return chains.flatMap((scanned) =>
+    periodsOf(scanned).flatMap(({ stretch, span }) => {
       const base = stretch.bases[0]?.manifest;
-      const named = survey.head?.manifest.lineage?.bases.find(({ id }) => id === base?.backup_id);
+      const named = scanned.head?.manifest.lineage?.bases.find(({ id }) => id === base?.backup_id);
       if (base === undefined || span.last < (named?.segment ?? 0)) {
         return [];
       }
@@ -73,7 +79,7 @@ export function restorablePeriods({ chains }: ClusterHistory): Period[] {
 }
 
 /** Puts the scheduled backups of each history into its order, whatever their times say. */
-function inOrder({ histories }: Archive, items: readonly InventoryItem[]): InventoryItem[] {
+function inHistoryOrder({ histories }: Archive, items: readonly InventoryItem[]): InventoryItem[] {
   const byTarget = new Map(items.map((item) => [item.target, item]));
   const queues = new Map<string, string[]>();
   for (const { backups } of histories) {

@@ -1,19 +1,19 @@
 import { hash, timingSafeEqual } from "node:crypto";
 import { type BackupKey, Cipher } from "../files/encryption.ts";
-import type { SegmentPlace } from "../files/lineage.ts";
+import type { SegmentPosition } from "../files/lineage.ts";
 import {
   BackupError,
   damaged,
   hasCode,
   isRefusedFile,
-  refusalOf,
+  refusedFileOrThrow,
 } from "../targets/backup-error.ts";
 import { pathOf, type Target } from "../targets/target.ts";
-import { branchOf, eachIn } from "./archive.ts";
-import { clusterCharacters, listChains, readHead, type ReadChain } from "./chains.ts";
+import { branchOf, mapConcurrently } from "./archive.ts";
+import { shortIdLength, listChains, readHead, type ChainReadOptions } from "./chains.ts";
 
 /** A segment, and the last time at which its cluster had that state, by that cluster's clock. */
-export interface SignOfLife extends SegmentPlace {
+export interface SignOfLife extends SegmentPosition {
   readonly at_ms: number;
 }
 
@@ -52,7 +52,7 @@ export interface PromotionFacts extends Omit<
 }
 
 /** The newest sign of life in a chain, with the facts of its segment. */
-export interface LastSign extends BranchSignOfLife {
+export interface LastSignOfLife extends BranchSignOfLife {
   readonly revision: number;
   readonly featureLevel: number;
 }
@@ -70,7 +70,7 @@ const othersMax = 16;
  */
 export function promotionFile(clusterId: string, index = 0): string {
   const suffix = index === 0 ? "" : `.${index}`;
-  return `promotion-${clusterId.slice(0, clusterCharacters)}${suffix}.json`;
+  return `promotion-${clusterId.slice(0, shortIdLength)}${suffix}.json`;
 }
 
 /** Returns the beginning of the id of a standby's source, and the number of its chain. */
@@ -83,11 +83,11 @@ export function sourceIn(chain: string): { readonly cluster: string; readonly nu
 export async function readLastSigns(
   target: Target,
   clusterId: string,
-  options: ReadChain,
-): Promise<LastSign[]> {
+  options: ChainReadOptions,
+): Promise<LastSignOfLife[]> {
   const all = await listChains(target, options.signal);
   const chains = all.filter(({ cluster }) => clusterId.startsWith(cluster));
-  const signs = await eachIn(target, chains, async (chain) => {
+  const signs = await mapConcurrently(target, chains, async (chain) => {
     // An older chain may have moved to a class of storage that cannot be read.
     const head = await readHead(chain, options).catch((error: unknown) =>
       isRefusedFile(error) && chain !== chains.at(-1) ? null : Promise.reject(error),
@@ -114,7 +114,7 @@ export async function writePromotion(
   target: Target,
   { chain, applied, revision, pointMs, ...facts }: PromotionFacts,
   { key, signal }: { readonly key: BackupKey | null; readonly signal: AbortSignal },
-): Promise<LastSign | null> {
+): Promise<LastSignOfLife | null> {
   const { cluster, number } = sourceIn(chain);
   const signs = await readLastSigns(target, cluster, { keys: key ? [key] : [], signal });
   const followed = signs.find((it) => it.chain === number) ?? signs.at(-1);
@@ -149,7 +149,9 @@ async function storeAsLast(
     (await readFile(target, promotionFile(cluster, index), signal)) === null;
   for (let index = 0; index < filesMax; index++) {
     const file = promotionFile(cluster, index);
-    const refusal = await target.replace(file, content, signal).then(() => null, refusalOf);
+    const refusal = await target
+      .replace(file, content, signal)
+      .then(() => null, refusedFileOrThrow);
     if (refusal !== null && (await lacks(index))) {
       throw refusal;
     }
@@ -217,7 +219,7 @@ export async function readPromotion(
   if (body["format"] !== formatName || sha256 !== hash("sha256", JSON.stringify(body))) {
     throw damaged(path, "it is truncated or changed");
   }
-  if (!isRecord(body) || body["cluster"] !== clusterId.slice(0, clusterCharacters)) {
+  if (!isRecord(body) || body["cluster"] !== clusterId.slice(0, shortIdLength)) {
     throw new BackupError("foreign", `${path} is no record of a promotion of this cluster`);
   }
   const given = Buffer.from(String(mac));

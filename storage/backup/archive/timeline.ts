@@ -1,20 +1,20 @@
 import { checkFiles, type ListedBackup } from "../files/catalog.ts";
 import { joinedSpans, type ClockSpan } from "../files/lineage.ts";
 import { formatVersion, type Manifest } from "../files/manifest.ts";
-import { BackupError, refusalOf } from "../targets/backup-error.ts";
+import { BackupError, refusedFileOrThrow } from "../targets/backup-error.ts";
 import {
   type Chain,
   type ChainHead,
-  firstFilled,
-  pageOf,
-  type ReadChain,
+  firstNonEmptyFolder,
+  listSegmentPage,
+  type ChainReadOptions,
   readHead,
   segmentManifest,
   segmentTarget,
 } from "./chains.ts";
 
 /** A complete backup. */
-export type Base = ListedBackup & { readonly manifest: Manifest };
+export type BaseBackup = ListedBackup & { readonly manifest: Manifest };
 
 /** Segments of a chain that follow each other, and the backups that they continue. */
 export interface Stretch {
@@ -25,11 +25,11 @@ export interface Stretch {
   readonly start: Manifest;
   readonly end: Manifest;
   /** Oldest first. Any state from the first of them to the last segment can be restored. */
-  readonly bases: readonly Base[];
+  readonly bases: readonly BaseBackup[];
 }
 
 /** A chain as its manifests and the names of its folders describe it. */
-export interface ChainSurvey {
+export interface ScannedChain {
   readonly chain: Chain;
   /** Null if no segment is readable. */
   readonly head: ChainHead | null;
@@ -42,20 +42,20 @@ export interface ChainSurvey {
 }
 
 /** The part of a stretch that lies in one span. */
-export interface Period {
+export interface ChainPeriod {
   readonly stretch: Stretch;
   readonly span: ClockSpan;
 }
 
-/** Options of `surveyChain`. */
-export interface SurveyOptions extends ReadChain {
+/** Options of `scanChain`. */
+export interface ChainScanOptions extends ChainReadOptions {
   /** A further segment after which the folders are listed. */
   readonly listsAfter?: number;
   /** Segments of any chain whose content a reader has found damaged. */
   readonly damaged?: readonly { readonly chain: string; readonly number: number }[];
 }
 
-type Run = readonly [first: number, last: number];
+type NumberRange = readonly [first: number, last: number];
 
 /** Number of the newest segments whose folders are always listed: a day by default. */
 const listedMax = 10_000;
@@ -75,11 +75,11 @@ export function takenAtMs({ taken_at: takenAt }: Manifest): number {
  *
  * @param backups oldest first
  */
-export async function surveyChain(
+export async function scanChain(
   chain: Chain,
-  backups: readonly Base[],
-  options: SurveyOptions = {},
-): Promise<ChainSurvey> {
+  backups: readonly BaseBackup[],
+  options: ChainScanOptions = {},
+): Promise<ScannedChain> {
   const { signal, damaged = [] } = options;
   const [head, problems] = [await readHead(chain, options), new Map<number, string>()];
   const suspects = head?.manifest.lineage?.lost ?? [];
@@ -102,13 +102,15 @@ export async function surveyChain(
     return problem ? null : (found as Manifest);
   };
   // The newest point needs the head, so only earlier segments can be passed over.
-  const readOld = (number: number, check?: "sizes" | "bytes") =>
+  const readUnlessRefused = (number: number, check?: "sizes" | "bytes") =>
     read(number, check).catch((error: unknown) =>
-      number < (head?.number ?? 0) ? void (refusal = refusalOf(error)) : Promise.reject(error),
+      number < (head?.number ?? 0)
+        ? void (refusal = refusedFileOrThrow(error))
+        : Promise.reject(error),
     );
   for (const number of suspects) {
     await (listed.some(([first, last]) => first <= number && number <= last) &&
-      readOld(number, "bytes"));
+      readUnlessRefused(number, "bytes"));
   }
   for (const { number } of damaged.filter((it) => it.chain === chain.name)) {
     problems.set(number, `the segment ${segmentTarget(chain, number).name} is damaged`);
@@ -118,13 +120,13 @@ export async function surveyChain(
     (runs, it) => without(runs, it, it),
     listed,
   )) {
-    await (last < (head?.number ?? 0) && !problems.has(last + 1) && readOld(last + 1));
+    await (last < (head?.number ?? 0) && !problems.has(last + 1) && readUnlessRefused(last + 1));
     last = Math.min(last, head?.number ?? last);
     let [start, end]: (Manifest | null | undefined)[] = [null, null];
-    while (first <= last && !(start = await readOld(first))) {
-      first = start === null ? first + 1 : await firstShown(chain, [first + 1, last], signal);
+    while (first <= last && !(start = await readUnlessRefused(first))) {
+      first = start === null ? first + 1 : await firstNotRefused(chain, [first + 1, last], signal);
     }
-    while (start && first <= last && !(end = await readOld(last, "sizes"))) {
+    while (start && first <= last && !(end = await readUnlessRefused(last, "sizes"))) {
       last -= 1;
     }
     if (start && end) {
@@ -139,13 +141,17 @@ export async function surveyChain(
 }
 
 /** Returns the segment after those that the target refuses, as a lifecycle rule makes it do. */
-async function firstShown(chain: Chain, [low, high]: Run, signal?: AbortSignal): Promise<number> {
+async function firstNotRefused(
+  chain: Chain,
+  [low, high]: NumberRange,
+  signal?: AbortSignal,
+): Promise<number> {
   // Growing steps keep the search near the refused segments, away from single ones further on.
   for (let step = 1; low < high; step *= 2) {
     const number = Math.min(low + step - 1, Math.floor((low + high) / 2));
     const isShown = await segmentManifest(chain, number, signal).then(
       () => true,
-      (error: unknown) => !refusalOf(error),
+      (error: unknown) => !refusedFileOrThrow(error),
     );
     [low, high] = isShown ? [low, number] : [number + 1, high];
   }
@@ -158,19 +164,22 @@ async function listRuns(
   last: number,
   further: readonly number[],
   signal?: AbortSignal,
-): Promise<Run[]> {
-  const start = await pageOf(chain, 0, signal);
+): Promise<NumberRange[]> {
+  const start = await listSegmentPage(chain, 0, signal);
   const known = start.numbers.at(-1) ?? 0;
   const ends = Array.from({ length: listedMax / pageSize }, (_, at) => last - (at + 1) * pageSize);
   const places = [...ends, ...further]
     .filter((after) => start.isCut && after + pageSize > known && after < last)
     .map((after) => Math.max(after, known));
   const pages = await Promise.all(
-    [...new Set(places)].map(async (after) => ({ after, ...(await pageOf(chain, after, signal)) })),
+    [...new Set(places)].map(async (after) => ({
+      after,
+      ...(await listSegmentPage(chain, after, signal)),
+    })),
   );
   const [[first = Infinity], end] = [start.numbers, Math.max(known, last)];
-  const filled = await firstFilled(chain, first, end, signal);
-  let runs: Run[] = filled <= end ? [[filled, end]] : [];
+  const filled = await firstNonEmptyFolder(chain, first, end, signal);
+  let runs: NumberRange[] = filled <= end ? [[filled, end]] : [];
   for (const { after, numbers, isCut } of [{ ...start, after: first }, ...pages]) {
     let before = after;
     for (const number of isCut ? numbers : [...numbers, Infinity]) {
@@ -182,9 +191,9 @@ async function listRuns(
 }
 
 /** Returns the runs without the numbers from `low` to `high`. */
-function without(runs: readonly Run[], low: number, high: number): Run[] {
+function without(runs: readonly NumberRange[], low: number, high: number): NumberRange[] {
   return runs
-    .flatMap(([first, last]): Run[] => [
+    .flatMap(([first, last]): NumberRange[] => [
       [first, Math.min(last, low - 1)],
       [Math.max(first, high + 1), last],
     ])
@@ -196,11 +205,11 @@ function without(runs: readonly Run[], low: number, high: number): Run[] {
  * chain with a lineage has only those that it names.
  */
 function basesOf(
-  backups: readonly Base[],
+  backups: readonly BaseBackup[],
   head: ChainHead | null,
   start: Manifest,
   end: Manifest,
-): Base[] {
+): BaseBackup[] {
   const named = head?.manifest.lineage?.bases;
   const within = backups.filter(({ manifest }) => continues(manifest, start, end));
   if (named !== undefined) {
@@ -223,8 +232,8 @@ function continues(base: Manifest, start: Manifest, end: Manifest): boolean {
 }
 
 /** Returns why no base reaches a chain, if that is the loss of its oldest segments. */
-export function lostStartOf(
-  { chain, head, stretches, refusal }: ChainSurvey,
+export function explainMissingStart(
+  { chain, head, stretches, refusal }: ScannedChain,
   backups: readonly ListedBackup[],
 ): string[] {
   const [oldest] = stretches;
@@ -236,7 +245,9 @@ export function lostStartOf(
   ) {
     return [];
   }
-  const complete = backups.filter((it): it is Base => it.problem === null).sort(compareBackups);
+  const complete = backups
+    .filter((it): it is BaseBackup => it.problem === null)
+    .sort(compareBackups);
   const base = basesOf(complete, head, { ...oldest.start, lowest_revision: 0 }, oldest.end).at(-1);
   const { name } = segmentTarget(chain, oldest.first);
   return base
@@ -245,12 +256,12 @@ export function lostStartOf(
 }
 
 /** Returns the number in the name of a scheduled backup, or else NaN. */
-export function scheduledNumber({ name }: Base): number {
+export function scheduledNumber({ name }: BaseBackup): number {
   return Number(scheduledName.exec(name)?.[2]);
 }
 
 /** Sorts the backups of one history, oldest first. Times decide only if nothing else does. */
-export function compareBackups(a: Base, b: Base): number {
+export function compareBackups(a: BaseBackup, b: BaseBackup): number {
   return (
     a.manifest.revision - b.manifest.revision ||
     scheduledNumber(a) - scheduledNumber(b) ||
@@ -277,7 +288,7 @@ export function unwatchedSpan({
 }
 
 /** Returns the times for which a chain has segments, in the order of the segments. */
-export function periodsOf({ spans, stretches }: ChainSurvey): Period[] {
+export function periodsOf({ spans, stretches }: ScannedChain): ChainPeriod[] {
   return joinedSpans(spans).flatMap((whole) =>
     stretches.flatMap((stretch) => {
       const { first, last, start, end } = stretch;
@@ -294,7 +305,7 @@ export function periodsOf({ spans, stretches }: ChainSurvey): Period[] {
 /** Returns the first readable segment that passes a test, which all later ones pass, too. */
 export async function searchSegments(
   chain: Chain,
-  [low, high]: Run,
+  [low, high]: NumberRange,
   passes: (manifest: Manifest) => boolean,
   signal?: AbortSignal,
 ): Promise<{ readonly number: number; readonly manifest: Manifest } | null> {
@@ -302,7 +313,7 @@ export async function searchSegments(
   // Callers allow for one unreadable segment before the result, but not for several.
   const read = (number: number): Promise<Manifest | BackupError> =>
     segmentManifest(chain, number, signal).catch((error: unknown) =>
-      (refused ||= number) === number ? refusalOf(error) : Promise.reject(error),
+      (refused ||= number) === number ? refusedFileOrThrow(error) : Promise.reject(error),
     );
   while (low <= high) {
     const middle = Math.floor((low + high) / 2);

@@ -1,15 +1,21 @@
 import { type Archive, succeeds } from "../archive/archive.ts";
-import { type Chain, firstFilled, pageOf, segmentTarget, signFile } from "../archive/chains.ts";
 import {
-  type Base,
-  type ChainSurvey,
+  type Chain,
+  firstNonEmptyFolder,
+  listSegmentPage,
+  segmentTarget,
+  signOfLifeFile,
+} from "../archive/chains.ts";
+import {
+  type BaseBackup,
+  type ScannedChain,
   firstSegmentAfter,
   searchSegments,
   takenAtMs,
 } from "../archive/timeline.ts";
 import { checkFiles, deleteBackup } from "../files/catalog.ts";
-import { lengthOf } from "../files/lineage.ts";
-import { type BackupError, isArchived, refusalOf } from "../targets/backup-error.ts";
+import { provenLengthMs } from "../files/lineage.ts";
+import { type BackupError, isArchived, refusedFileOrThrow } from "../targets/backup-error.ts";
 
 /** The history whose segments expire, and the time for which its points stay. */
 export interface SegmentExpiryOptions {
@@ -29,13 +35,13 @@ export interface KeptBackups {
   readonly refusal?: BackupError;
 }
 
-interface Work {
+interface ExpiryHooks {
   readonly signal: AbortSignal;
   readonly onProgress: () => void;
 }
 
 /** One run of retention. */
-interface Expiry extends Work {
+interface ExpiryRun extends ExpiryHooks {
   /** The first deletion that the target has refused, if any. */
   readonly refusals: BackupError[];
 }
@@ -50,9 +56,9 @@ const refusalsMax = 100;
 export async function expireSegments(
   { histories, backups }: Archive,
   options: SegmentExpiryOptions,
-  { signal, onProgress }: Work,
+  { signal, onProgress }: ExpiryHooks,
 ): Promise<KeptBackups> {
-  const work: Expiry = { signal, onProgress, refusals: [] };
+  const work: ExpiryRun = { signal, onProgress, refusals: [] };
   const branches = histories.filter(({ clusterId }) => clusterId === options.clusterId);
   const own = branches.find(({ branch }) => branch === options.branch);
   const line = branches.filter((it) => own !== undefined && (it === own || succeeds(own, it)));
@@ -62,24 +68,24 @@ export async function expireSegments(
   const foreign = branches.filter((it) => !line.includes(it) && it.chains.length > 0);
   const hidden = foreign.flatMap((it) => it.chains).filter((it) => it.refusal && !it.head);
   let leftMs = options.keepMs;
-  for (const survey of chains) {
+  for (const scanned of chains) {
     if (leftMs < 0) {
-      await deleteSegments(survey.chain, Infinity, work);
+      await deleteSegments(scanned.chain, Infinity, work);
       continue;
     }
-    let oldest: Base | null = null;
-    for (const span of survey.spans.toReversed()) {
-      const lengthMs = lengthOf(span, options.intervalMs);
+    let oldest: BaseBackup | null = null;
+    for (const span of scanned.spans.toReversed()) {
+      const lengthMs = provenLengthMs(span, options.intervalMs);
       if (leftMs >= 0 && lengthMs > leftMs) {
         // Segments without a lineage are at least one interval apart.
         const last =
           span.last - Math.ceil(span.kind === "unwatched" ? leftMs / options.intervalMs : 0);
-        oldest = await expireBefore(survey, [span.first, last], span.until_ms - leftMs, work);
+        oldest = await expireBefore(scanned, [span.first, last], span.until_ms - leftMs, work);
       }
       leftMs -= lengthMs;
     }
-    needed.push(...(await basesToKeep(survey, oldest, work)));
-    hidden.push(...(survey.refusal && oldest === null ? [survey] : []));
+    needed.push(...(await basesToKeep(scanned, oldest, work)));
+    hidden.push(...(scanned.refusal && oldest === null ? [scanned] : []));
   }
   // Segments that the target has not shown may need any backup before the next ones that it has.
   for (const { chain } of hidden) {
@@ -96,18 +102,18 @@ export async function expireSegments(
   };
 }
 
-function foldersOf({ head, stretches }: ChainSurvey): string[] {
+function foldersOf({ head, stretches }: ScannedChain): string[] {
   const named = head?.manifest.lineage?.bases.map(({ folder }) => folder) ?? [];
   return [...named, ...stretches.flatMap(({ bases }) => bases.map(({ name }) => name))];
 }
 
 /** Deletes what precedes the last intact base before a time in a span. Returns that base. */
 async function expireBefore(
-  { chain, stretches }: ChainSurvey,
+  { chain, stretches }: ScannedChain,
   [first, last]: readonly [number, number],
   atMs: number,
-  work: Expiry,
-): Promise<Base | null> {
+  work: ExpiryRun,
+): Promise<BaseBackup | null> {
   for (const stretch of stretches.toReversed().filter((it) => it.first <= last)) {
     const range = [Math.max(first, stretch.first), Math.min(last, stretch.last)] as const;
     const next = await searchSegments(chain, range, (it) => takenAtMs(it) > atMs, work.signal);
@@ -127,12 +133,12 @@ async function expireBefore(
 
 /** Returns the first intact base of each day. It takes over the moments of the others. */
 async function basesToKeep(
-  { stretches }: ChainSurvey,
-  oldest: Base | null,
-  work: Work,
-): Promise<Base[]> {
-  const dayOf = (base?: Base): string | undefined => base?.manifest.taken_at.slice(0, 10);
-  const [kept, revision] = [new Array<Base>(), oldest?.manifest.revision ?? 0];
+  { stretches }: ScannedChain,
+  oldest: BaseBackup | null,
+  work: ExpiryHooks,
+): Promise<BaseBackup[]> {
+  const dayOf = (base?: BaseBackup): string | undefined => base?.manifest.taken_at.slice(0, 10);
+  const [kept, revision] = [new Array<BaseBackup>(), oldest?.manifest.revision ?? 0];
   for (const stretch of stretches) {
     const bases = stretch.bases.filter((it) => it === oldest || it.manifest.revision > revision);
     let covered: string | undefined;
@@ -148,29 +154,32 @@ async function basesToKeep(
 }
 
 /** An archived base counts as intact. All older ones are archived, too, so nothing would expire. */
-async function isIntact({ target, manifest }: Base, work: Work): Promise<boolean> {
+async function isIntact({ target, manifest }: BaseBackup, work: ExpiryHooks): Promise<boolean> {
   const problem = await checkFiles(target, manifest, "bytes", work.signal, work.onProgress);
   return problem === null || isArchived(problem);
 }
 
 /** Deletes the segments below a number, the oldest first. It passes over those that are refused. */
-async function deleteSegments(chain: Chain, below: number, work: Expiry): Promise<void> {
-  let inRow = 0;
-  const note = (error: unknown): void => {
-    const refusal = refusalOf(error);
+async function deleteSegments(chain: Chain, below: number, work: ExpiryRun): Promise<void> {
+  let refusalsInRow = 0;
+  const recordRefusal = (error: unknown): void => {
+    const refusal = refusedFileOrThrow(error);
     work.refusals[0] ??= refusal;
-    inRow += 1;
+    refusalsInRow += 1;
   };
   for (let [after, isOver] = [0, false]; !isOver;) {
-    const { numbers, isCut } = await pageOf(chain, after, work.signal);
+    const { numbers, isCut } = await listSegmentPage(chain, after, work.signal);
     const old = numbers.filter((each) => each < below);
-    const filled = await firstFilled(chain, old[0] ?? 1, old.at(-1) ?? 0, work.signal);
+    const filled = await firstNonEmptyFolder(chain, old[0] ?? 1, old.at(-1) ?? 0, work.signal);
     // In a directory, an interrupted deletion may have left one empty folder.
     for (const number of old.filter((each) => each >= filled - 1)) {
       const target = segmentTarget(chain, number);
-      await deleteBackup(target, work.signal, { isOwn: true }).then(() => (inRow = 0), note);
+      await deleteBackup(target, work.signal, { isOwn: true }).then(
+        () => (refusalsInRow = 0),
+        recordRefusal,
+      );
       work.onProgress();
-      if (inRow === refusalsMax) {
+      if (refusalsInRow === refusalsMax) {
         return;
       }
     }
@@ -180,8 +189,8 @@ async function deleteSegments(chain: Chain, below: number, work: Expiry): Promis
   if (below === Infinity) {
     const files = (await chain.target.list(work.signal))?.files ?? [];
     // A killed writer may have left a draft.
-    for (const file of files.filter((name) => name.startsWith(signFile))) {
-      await chain.target.remove(file, work.signal).catch(note);
+    for (const file of files.filter((name) => name.startsWith(signOfLifeFile))) {
+      await chain.target.remove(file, work.signal).catch(recordRefusal);
     }
     await chain.target.prune();
   }

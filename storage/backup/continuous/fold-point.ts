@@ -1,10 +1,10 @@
-import { type Base, firstSegmentAfter } from "../archive/timeline.ts";
+import { type BaseBackup, firstSegmentAfter } from "../archive/timeline.ts";
 import type { BackupKey } from "../files/encryption.ts";
 import { type Backup, readBackup } from "../read.ts";
 import { BackupError, isRefusedFile } from "../targets/backup-error.ts";
 import { foldBackup } from "./fold.ts";
 import { segmentsOf } from "./open-segment.ts";
-import type { Point } from "./points.ts";
+import type { RestorePoint } from "./points.ts";
 
 /** Receives the progress of `foldPoint`. */
 export interface FoldHooks {
@@ -19,7 +19,7 @@ export interface FoldHooks {
  * nothing that lasts before its stream has ended.
  */
 export async function foldPoint<T>(
-  point: Point,
+  point: RestorePoint,
   keys: readonly BackupKey[],
   consume: (stream: AsyncIterable<Uint8Array>) => Promise<T>,
   { onSegment, onUnusable }: FoldHooks = {},
@@ -51,7 +51,7 @@ export async function foldPoint<T>(
 
 /** Opens a base. `onProblem` receives each failure of its own files, but no outage. */
 async function openBase(
-  { target }: Base,
+  { target }: BaseBackup,
   keys: readonly BackupKey[],
   onProblem: (problem: BackupError) => void,
 ): Promise<Backup> {

@@ -12,22 +12,22 @@ import {
   RecordWriter,
 } from "../records/records.ts";
 import type { SegmentNamespace } from "../records/segment-records.ts";
-import { uncertain } from "../targets/backup-error.ts";
+import { ambiguousTime } from "../targets/backup-error.ts";
 import {
   type ChangedKeys,
   earliestIn,
   type FoldOptions,
   LastChanges,
-  ofAnswers,
+  answersSection,
 } from "./last-changes.ts";
-import type { Segments } from "./open-segment.ts";
+import type { SegmentRange } from "./open-segment.ts";
 import { batchesOf } from "./read-segments.ts";
 
 /** The state that a fold shall give. */
 export interface FoldRequest extends Omit<FoldOptions, "baseRevision"> {
   readonly base: Backup;
   /** They begin with the first one that the base needs, and end with that of the moment. */
-  readonly segments: Segments;
+  readonly segments: SegmentRange;
   /** The highest revision that the cluster is known to have reached, even after the moment. */
   readonly revision: number;
   /** The namespaces that the caller uses. Without it, it uses all that existed at the moment. */
@@ -86,7 +86,7 @@ class Fold {
 
   /** All groups come first, because the changed keys of any shard may need them. */
   async *records(): AsyncGenerator<readonly BackupRecord[]> {
-    await this.#survey();
+    await this.#scanBase();
     await this.#refuseDeleted();
     yield this.#headRecords();
     yield [...this.#groups.values()];
@@ -99,7 +99,7 @@ class Fold {
           yield* this.#changesOf(section);
           const next = record.type === "namespace" ? this.#namespaces.get(record.name) : undefined;
           section = next?.isOfBase === true ? next : undefined;
-          kept = section ? [this.#counted(section)] : [];
+          kept = section ? [this.#headWithKeyCount(section)] : [];
         } else if (section !== undefined) {
           kept.push(...this.#unlessChanged(record, section));
         }
@@ -107,16 +107,16 @@ class Fold {
       yield kept;
     }
     for (const namespace of [...this.#namespaces.values()].filter((it) => !it.isOfBase)) {
-      yield [this.#counted(namespace)];
+      yield [this.#headWithKeyCount(namespace)];
       yield* this.#changesOf(namespace);
     }
   }
 
   /** Reads the base once for what must be known before its keys. */
-  async #survey(): Promise<void> {
+  async #scanBase(): Promise<void> {
     const { groups, whole, later, created, keys } = this.#changes;
     const listed = this.#isAfterBase ? (whole?.state.namespaces ?? []) : [];
-    const newborn = [...listed, ...later.filter(({ shard }) => keys.has(shard))].filter(
+    const createdSinceBase = [...listed, ...later.filter(({ shard }) => keys.has(shard))].filter(
       ({ shard }) => created.has(shard),
     );
     let section: FoldedNamespace | undefined;
@@ -127,7 +127,7 @@ class Fold {
           const time = this.#changes.timeLeft(record, this.#baseMs);
           this.#groups.set(latin1Of(name), { type: "group", name, ...time });
         } else if (record.type === "namespace") {
-          section = this.#continued(record);
+          section = this.#addBaseNamespace(record);
         } else if (
           record.type === "namespace_key" &&
           section &&
@@ -139,9 +139,9 @@ class Fold {
         }
       }
     }
-    for (const each of newborn) {
+    for (const each of createdSinceBase) {
       const changes = keys.get(each.shard);
-      const head = headOf(each, changes?.revision ?? 1);
+      const head = namespaceHeadOf(each, changes?.revision ?? 1);
       this.#namespaces.set(each.name, { head, shard: each.shard, changes, isOfBase: false });
     }
     for (const [text, { name, revision, time }] of groups) {
@@ -173,7 +173,7 @@ class Fold {
     const ends = [segments.last - 1, segments.last].map((it) => id.replace(/\d+$/, String(it)));
     const which = gone === undefined ? "a namespace" : `the namespace ${gone}`;
     const others = needed === undefined ? ". --prefix and --namespace can restore the rest" : "";
-    throw uncertain(
+    throw ambiguousTime(
       `${which} was deleted near that moment, and may have had changes after ${new Date(cut.sinceMs).toISOString()} that the target lacks${others}`,
       ends,
     );
@@ -185,7 +185,7 @@ class Fold {
   }
 
   /** Adds a namespace of the base, unless it has been deleted since. */
-  #continued(ofBase: NamespaceHead): FoldedNamespace | undefined {
+  #addBaseNamespace(ofBase: NamespaceHead): FoldedNamespace | undefined {
     const { whole, later, created, keys } = this.#changes;
     const known = (this.#isAfterBase ? whole?.state.namespaces : later) ?? [];
     const listed = known.find(({ name, shard }) => name === ofBase.name && !created.has(shard));
@@ -196,7 +196,7 @@ class Fold {
     // Changes that end before the base would turn only some of its keys back.
     const changes = all && all.revision > ofBase.revision ? all : undefined;
     const settings = this.#isAfterBase && listed ? listed : ofBase;
-    const head = headOf(settings, changes?.revision ?? ofBase.revision);
+    const head = namespaceHeadOf(settings, changes?.revision ?? ofBase.revision);
     const namespace = { head, shard: listed?.shard ?? 0, changes, isOfBase: true };
     this.#namespaces.set(ofBase.name, namespace);
     return namespace;
@@ -218,7 +218,7 @@ class Fold {
     ];
   }
 
-  #counted({ head, changes, isOfBase }: FoldedNamespace): NamespaceHead {
+  #headWithKeyCount({ head, changes, isOfBase }: FoldedNamespace): NamespaceHead {
     const unchanged = isOfBase ? (this.#unchanged.get(head.name) ?? 0) : 0;
     return { ...head, keys: unchanged + (changes?.count ?? 0) };
   }
@@ -237,7 +237,9 @@ class Fold {
     const changes = section === "native" ? this.#changes.keys.get(0) : section.changes;
     if (record.type === "answer") {
       const isRecent = this.#changes.keepsAnswersOf(this.#request.segments.first, this.#baseMs);
-      return isRecent && !isChanged(this.#changes.keys.get(ofAnswers), record.name) ? [record] : [];
+      return isRecent && !isChanged(this.#changes.keys.get(answersSection), record.name)
+        ? [record]
+        : [];
     }
     if (!("key" in record)) {
       return isNamespaceItem(record) ? [record] : [];
@@ -262,7 +264,7 @@ function isChanged(changes: ChangedKeys | undefined, key: Uint8Array): boolean {
 }
 
 /** Returns the first record of a namespace. */
-export function headOf(
+export function namespaceHeadOf(
   { name, quotaBytes, historyMs, keys }: Omit<SegmentNamespace, "shard" | "isNew">,
   revision: number,
 ): NamespaceHead {

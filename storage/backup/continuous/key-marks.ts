@@ -29,7 +29,7 @@ export class KeyMarks {
   raise(key: Uint8Array, revision: number, mark: number): number | null {
     const digest = hash("sha256", key, "binary");
     const [high, low, number] = [halfOf(digest, 0), halfOf(digest, 6), digest.charCodeAt(12)];
-    const table = this.#withRoom(number);
+    const table = this.#tableWithFreeSlot(number);
     const at = slotOf(table, high, low);
     const [isNew, before = 0] = [table[at] === 0, table[at + 3]];
     if (revision < (table[at + 2] ?? 0)) {
@@ -40,7 +40,7 @@ export class KeyMarks {
     return isNew ? null : before;
   }
 
-  #withRoom(number: number): Float64Array {
+  #tableWithFreeSlot(number: number): Float64Array {
     const old = this.#tables[number] ?? new Float64Array(0);
     const slots = old.length / slotLength;
     if ((this.#counts[number] ?? 0) + 1 <= loadMax * slots) {

@@ -10,7 +10,7 @@ import type { RestoredTime } from "../../commands/restore-commands.ts";
 import { latin1Of } from "../../disk/key-ranges.ts";
 import type { FeedChange, FeedKey, FeedVersion } from "../../feed/changes.ts";
 import { stateLimits } from "../../state/state-limits.ts";
-import { slackMs } from "../files/lineage.ts";
+import { clockSlackMs } from "../files/lineage.ts";
 import type { Manifest } from "../files/manifest.ts";
 import type {
   AnswerRecord,
@@ -19,9 +19,9 @@ import type {
   KeyBackupRecord,
 } from "../records/records.ts";
 import type { ChangeRecord, SegmentNamespace } from "../records/segment-records.ts";
-import { uncertain } from "../targets/backup-error.ts";
+import { ambiguousTime } from "../targets/backup-error.ts";
 import { KeyMarks } from "./key-marks.ts";
-import type { Segments } from "./open-segment.ts";
+import type { SegmentRange } from "./open-segment.ts";
 import {
   checkSuccessor,
   numbersOf,
@@ -32,7 +32,7 @@ import {
 } from "./read-segments.ts";
 
 /** Stands for the kept answers where changes are sorted by the shard of their namespace. */
-export const ofAnswers = -1;
+export const answersSection = -1;
 /** Age of the oldest answers that count. It allows for clocks that differ by a minute. */
 const answerAgeMsMax = stateLimits.answersKeptMs + 60_000;
 
@@ -83,7 +83,7 @@ export interface FoldOptions {
 
 /** Finds the last change of each key in some segments, and reads the segments again for them. */
 export class LastChanges {
-  /** By the shard of their namespace; see `ChangeRecord` and `ofAnswers`. */
+  /** By the shard of their namespace; see `ChangeRecord` and `answersSection`. */
   readonly keys = new Map<number, ChangedKeys>();
   readonly groups = new Map<string, GroupState>();
   /** The shards of the namespaces that were created after the base. */
@@ -92,19 +92,19 @@ export class LastChanges {
   whole: SegmentOutline | null = null;
   /** The namespaces at the end of the segment in which the moment lies. */
   later: readonly SegmentNamespace[] = [];
-  readonly #segments: Segments;
+  readonly #segments: SegmentRange;
   readonly #options: FoldOptions;
-  readonly #oldAnswers: Horizon;
+  readonly #answerCutoff: AnswerCutoff;
   #count = 0;
 
-  private constructor(segments: Segments, options: FoldOptions, last: Manifest) {
-    this.#oldAnswers = horizonOf(last, options.atMs);
+  private constructor(segments: SegmentRange, options: FoldOptions, last: Manifest) {
+    this.#answerCutoff = answerCutoffOf(last, options.atMs);
     this.#segments = segments;
     this.#options = options;
   }
 
   /** Reads and checks them. Throws an `ArchiveRefusal` if a wrong clock hides the moment. */
-  static async find(segments: Segments, options: FoldOptions): Promise<LastChanges> {
+  static async find(segments: SegmentRange, options: FoldOptions): Promise<LastChanges> {
     const found = new LastChanges(segments, options, (await segments.open(segments.last)).manifest);
     const bounds = options.cut ? await found.#boundsOf(options.cut) : null;
     let before: Manifest | null = null;
@@ -128,7 +128,7 @@ export class LastChanges {
       }
       const { namespace, change } = record;
       const ordinal = this.#count++;
-      const made = timed(record, manifest);
+      const made = withCorrectedTime(record, manifest);
       if (change.type === "answer" && !this.keepsAnswersOf(number, made.atMs)) {
         return;
       }
@@ -138,7 +138,7 @@ export class LastChanges {
         (namespace === 0 || isAfterBase) &&
         (!isBounded || change.revision <= (bounds.get(namespace) ?? 0))
       ) {
-        this.#take(made, ordinal)?.segments.set(number, first);
+        this.#recordChange(made, ordinal)?.segments.set(number, first);
       }
     });
     const { namespaces } = outline.state;
@@ -156,7 +156,7 @@ export class LastChanges {
     const { atMs, baseRevision } = this.#options;
     const { first, last } = this.#segments;
     const bounds = new Map([[0, baseRevision]]);
-    const doubts = new Map<number, number>();
+    const implausible = new Map<number, number>();
     const raise = (map: Map<number, number>, namespace: number, revision: number): unknown =>
       map.set(namespace, Math.max(map.get(namespace) ?? 0, revision));
     /** The lowest revisions that were clearly made after the moment. */
@@ -178,22 +178,22 @@ export class LastChanges {
           return;
         }
         read.set(namespace, change.revision);
-        const isCredible = isOver
-          ? lateMs !== null && madeMs <= lateMs + slackMs
-          : madeMs >= sinceMs - slackMs && madeMs <= untilMs + slackMs;
-        if (isCredible ? madeMs <= atMs : isOver) {
+        const isPlausible = isOver
+          ? lateMs !== null && madeMs <= lateMs + clockSlackMs
+          : madeMs >= sinceMs - clockSlackMs && madeMs <= untilMs + clockSlackMs;
+        if (isPlausible ? madeMs <= atMs : isOver) {
           raise(bounds, namespace, change.revision);
-        } else if (!isCredible) {
-          raise(doubts, namespace, change.revision);
-        } else if (madeMs > atMs + slackMs) {
+        } else if (!isPlausible) {
+          raise(implausible, namespace, change.revision);
+        } else if (madeMs > atMs + clockSlackMs) {
           later.set(namespace, Math.min(later.get(namespace) ?? Infinity, change.revision));
         }
       });
       const isWithin = ([namespace, revision]: [number, number]): boolean =>
         revision <= (bounds.get(namespace) ?? 0);
-      if (![...doubts].every(isWithin) || [...later].some(isWithin)) {
+      if (![...implausible].every(isWithin) || [...later].some(isWithin)) {
         const ends = [last - 1, last].map((it) => manifest.backup_id.replace(/\d+$/, String(it)));
-        throw uncertain("a node with a wrong clock has made changes near that moment", ends);
+        throw ambiguousTime("a node with a wrong clock has made changes near that moment", ends);
       }
     }
     return bounds;
@@ -201,10 +201,10 @@ export class LastChanges {
 
   /** Returns whether a retry may still need the answers that were given at a time in a segment. */
   keepsAnswersOf(segment: number, atMs: number): boolean {
-    return segment > this.#oldAnswers.segment || atMs >= this.#oldAnswers.atMs;
+    return segment > this.#answerCutoff.segment || atMs >= this.#answerCutoff.atMs;
   }
 
-  #take(record: ChangeRecord, ordinal: number): ChangedKeys | null {
+  #recordChange(record: ChangeRecord, ordinal: number): ChangedKeys | null {
     const { change, atMs } = record;
     const namespace = sectionOf(record);
     const { key, revision } = change;
@@ -254,7 +254,7 @@ export class LastChanges {
   jobAt(record: MaybeJob, sinceMs: number): QueueJobState | undefined {
     return jobWithRest(
       record,
-      (ms) => this.timeLeft({ ttlMs: ms, remainingMs: ms }, sinceMs + slackMs).remainingMs,
+      (ms) => this.timeLeft({ ttlMs: ms, remainingMs: ms }, sinceMs + clockSlackMs).remainingMs,
     );
   }
 
@@ -285,7 +285,9 @@ export class LastChanges {
               : isWanted && record.type === "chunk";
           return isWanted;
         });
-        yield wanted.map((it) => (it.type === "change" ? timed(it, segment.manifest) : it));
+        yield wanted.map((it) =>
+          it.type === "change" ? withCorrectedTime(it, segment.manifest) : it,
+        );
       }
     }
   }
@@ -309,7 +311,7 @@ export class LastChanges {
 
   /** Yields the last change of each kept answer. An acknowledged one has an empty outcome. */
   async *answers(): AsyncGenerator<readonly AnswerRecord[]> {
-    for await (const records of this.lastOf(ofAnswers)) {
+    for await (const records of this.lastOf(answersSection)) {
       yield records.flatMap((it) => {
         if (it.type !== "change" || it.change.type !== "answer") {
           return [];
@@ -347,13 +349,13 @@ export class LastChanges {
 }
 
 /** The answers of the segments up to this one are too old, if they were given before this time. */
-interface Horizon {
+interface AnswerCutoff {
   readonly segment: number;
   readonly atMs: number;
 }
 
 /** Counts back from a moment in the last segment. Jumps of the clock and pauses add no age. */
-function horizonOf({ lineage }: Manifest, momentMs: number): Horizon {
+function answerCutoffOf({ lineage }: Manifest, momentMs: number): AnswerCutoff {
   if (lineage === undefined) {
     return { segment: Infinity, atMs: momentMs - answerAgeMsMax };
   }
@@ -369,16 +371,16 @@ function horizonOf({ lineage }: Manifest, momentMs: number): Horizon {
 }
 
 function sectionOf({ namespace, change }: ChangeRecord): number {
-  return change.type === "answer" ? ofAnswers : namespace;
+  return change.type === "answer" ? answersSection : namespace;
 }
 
 /** Returns the earliest time that a change of a segment can have. */
 export function earliestIn({ lineage }: Manifest): number {
-  return (lineage?.since_ms ?? 0) - slackMs;
+  return (lineage?.since_ms ?? 0) - clockSlackMs;
 }
 
 /** Corrects the time of a change from a clock that was behind, so that no key expires early. */
-function timed(record: ChangeRecord, manifest: Manifest): ChangeRecord {
+function withCorrectedTime(record: ChangeRecord, manifest: Manifest): ChangeRecord {
   return record.atMs < earliestIn(manifest) ? { ...record, atMs: earliestIn(manifest) } : record;
 }
 

@@ -4,26 +4,26 @@ import {
   headOf,
   type ClusterHistory,
   isNamed,
-  markOf,
+  headFingerprint,
   succeeds,
-  surveyArchive,
+  scanArchive,
 } from "../archive/archive.ts";
 import {
   type Chain,
   chainIn,
   listChains,
   readHead,
-  readSign,
+  readSignOfLife,
   segmentManifest,
 } from "../archive/chains.ts";
-import type { SurveyOptions } from "../archive/timeline.ts";
+import type { ChainScanOptions } from "../archive/timeline.ts";
 import type { BackupKey } from "../files/encryption.ts";
-import { comparePlaces, type SegmentPlace } from "../files/lineage.ts";
+import { comparePositions, type SegmentPosition } from "../files/lineage.ts";
 import type { Manifest } from "../files/manifest.ts";
 import { BackupError } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
 import { openSegment } from "./open-segment.ts";
-import { newestPoints, type Point, problemOf } from "./points.ts";
+import { newestPoints, type RestorePoint, verifyBaseOf } from "./points.ts";
 
 /** A replicator has the state at the end of the segment `applied`. That may be gone, or 0. */
 export interface ChainPosition {
@@ -38,7 +38,7 @@ export interface ChainPosition {
 }
 
 /** Options of `nextStep`. */
-export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
+export interface NextStepOptions extends Pick<ChainScanOptions, "damaged"> {
   readonly keys: readonly BackupKey[];
   /** Like `damaged`, for a segment of the replicator's chain. */
   readonly unreadable?: number | undefined;
@@ -50,13 +50,13 @@ export interface StepOptions extends Pick<SurveyOptions, "damaged"> {
 }
 
 /** A replicator's next step towards the newest point of its history. */
-export type Step =
+export type ReplicationStep =
   /** The segments up to `last` follow the position. */
   | { readonly type: "segments"; readonly chain: Chain; readonly last: number }
   /** Nothing is newer. The source still had this state at `atMs`, if the target says so. */
   | { readonly type: "current"; readonly atMs: number | null }
   /** No segments lead to the newest point. */
-  | { readonly type: "gap"; readonly point: Point; readonly reason: string }
+  | { readonly type: "gap"; readonly point: RestorePoint; readonly reason: string }
   /**
    * The source has gone on, but there is no step yet. `isNewest`: the position is certainly the
    * newest point that can be restored.
@@ -72,8 +72,8 @@ export type Step =
 export async function nextStep(
   target: Target,
   position: ChainPosition,
-  { unreadable, ...rest }: StepOptions,
-): Promise<Step> {
+  { unreadable, ...rest }: NextStepOptions,
+): Promise<ReplicationStep> {
   const own = unreadable === undefined ? [] : [{ chain: position.chain, number: unreadable }];
   const options = { ...rest, damaged: [...(rest.damaged ?? []), ...own] };
   const chain = chainIn(target, position.chain);
@@ -87,15 +87,18 @@ export async function nextStep(
   }
   const quick =
     (await segmentsAfter(chain, applied, options)) ??
-    (options.isThorough || applied === 0 ? null : await quietEnd(target, chain, applied, options));
+    (options.isThorough || applied === 0
+      ? null
+      : await stepIfUpToDate(target, chain, applied, options));
   if (quick !== null) {
     return quick;
   }
-  const all = await surveyArchive(target, { ...options, cluster: chain.cluster });
+  const all = await scanArchive(target, { ...options, cluster: chain.cluster });
   const archive = { ...all, histories: all.histories.filter((it) => isNamed(it, options.given)) };
   // A segment that has arrived meanwhile is no gap.
   return (
-    (await segmentsAfter(chain, applied, options)) ?? stepIn(archive, chain, position, options)
+    (await segmentsAfter(chain, applied, options)) ??
+    stepInArchive(archive, chain, position, options)
   );
 }
 
@@ -105,7 +108,7 @@ export async function nextStep(
 async function mismatchAt(
   chain: Chain,
   { applied, applying = applied, revision, stamp }: ChainPosition,
-  options: StepOptions,
+  options: NextStepOptions,
 ): Promise<string | null> {
   if (revision === undefined) {
     return null;
@@ -124,7 +127,7 @@ async function mismatchAt(
 async function endOf(
   chain: Chain,
   number: number,
-  options: StepOptions,
+  options: NextStepOptions,
 ): Promise<{ readonly revision: number; readonly stamp?: string } | null> {
   const known = ({ revision, lineage }: Manifest) => ({ revision, stamp: lineage?.stamp ?? "" });
   const at = await segmentManifest(chain, number, options.signal);
@@ -135,7 +138,7 @@ async function endOf(
   if (!(next instanceof BackupError)) {
     return next.lowest_revision === undefined ? null : { revision: next.lowest_revision };
   }
-  const sign = await readSign(chain, options);
+  const sign = await readSignOfLife(chain, options);
   return sign?.number === number ? known(sign.manifest) : null;
 }
 
@@ -145,8 +148,8 @@ const segmentsMax = 100;
 async function segmentsAfter(
   chain: Chain,
   applied: number,
-  { damaged = [], signal }: StepOptions,
-): Promise<Step | null> {
+  { damaged = [], signal }: NextStepOptions,
+): Promise<ReplicationStep | null> {
   let [last, before]: [number, Manifest | null] = [applied, null];
   const isDamaged = (number: number): boolean =>
     damaged.some((it) => it.chain === chain.name && it.number === number);
@@ -161,23 +164,25 @@ async function segmentsAfter(
 }
 
 /** Returns the step of a replicator whose source is idle or dead, without a survey. Else null. */
-async function quietEnd(
+async function stepIfUpToDate(
   target: Target,
   chain: Chain,
   applied: number,
-  options: StepOptions,
-): Promise<Step | null> {
-  const sign = await readSign(chain, options);
+  options: NextStepOptions,
+): Promise<ReplicationStep | null> {
+  const sign = await readSignOfLife(chain, options);
   const head = sign?.number === applied ? sign : await readHead(chain, options, applied);
   if (head?.number !== applied) {
     return null;
   }
   for (const other of await listChains(target, options.signal)) {
     const isLater = other.cluster === chain.cluster && other.number > chain.number;
-    const end = isLater && ((await readSign(other, options)) ?? (await readHead(other, options)));
+    const end =
+      isLater && ((await readSignOfLife(other, options)) ?? (await readHead(other, options)));
     if (
       end &&
-      (branchOf(end) === branchOf(head) || end.manifest.lineage?.after.includes(markOf(head)))
+      (branchOf(end) === branchOf(head) ||
+        end.manifest.lineage?.after.includes(headFingerprint(head)))
     ) {
       return null;
     }
@@ -185,33 +190,33 @@ async function quietEnd(
   return { type: "current", atMs: head.untilMs };
 }
 
-async function stepIn(
+async function stepInArchive(
   archive: Archive,
   chain: Chain,
   position: ChainPosition,
-  options: StepOptions,
-): Promise<Step> {
-  const { own, heirs } = historiesAround(archive, chain);
+  options: NextStepOptions,
+): Promise<ReplicationStep> {
+  const { own, successors } = historiesAround(archive, chain);
   // The replicator first takes all that its own branch has.
-  const step: Step =
+  const step: ReplicationStep =
     typeof own === "string"
       ? { type: "blocked", reason: own, isNewest: false }
-      : await stepAlong(archive, own, chain, position, options);
-  if (step.type === "gap" || heirs.length === 0) {
+      : await stepInHistory(archive, own, chain, position, options);
+  if (step.type === "gap" || successors.length === 0) {
     return step;
   }
-  const names = heirs.map(({ name }) => `--cluster ${name}`).join(" or ");
+  const names = successors.map(({ name }) => `--cluster ${name}`).join(" or ");
   const reason = `the source has been recovered or put back to an older copy, and goes on in another branch (${names})`;
   return { type: "diverged", reason };
 }
 
-async function stepAlong(
+async function stepInHistory(
   archive: Archive,
   history: ClusterHistory,
   chain: Chain,
   position: ChainPosition,
-  options: StepOptions,
-): Promise<Step> {
+  options: NextStepOptions,
+): Promise<ReplicationStep> {
   const { applied, revision: known } = position;
   const own = history.chains.find((it) => it.chain.name === chain.name);
   const at = await segmentManifest(chain, applied, options.signal);
@@ -220,7 +225,7 @@ async function stepAlong(
   const end = own?.head && own.head.number >= applied ? own.head.manifest.revision : undefined;
   const bound = known ?? later ?? end;
   const revision = applied === 0 ? -1 : at instanceof BackupError ? bound : at.revision;
-  const isNewer = ({ chain: other, last, bases }: Point): boolean =>
+  const isNewer = ({ chain: other, last, bases }: RestorePoint): boolean =>
     other === null
       ? options.isThorough === true && (bases[0]?.manifest.revision ?? 0) > (revision ?? 0)
       : applied === 0 || (other.number - chain.number || last - applied) > 0;
@@ -235,12 +240,12 @@ async function stepAlong(
       const why = `${chain.name}/${applied} is gone, so the command cannot tell whether a backup is newer`;
       return { type: "blocked", reason: why, isNewest: false };
     }
-    const problem = point.chain === null ? await problemOf(point, options) : null;
+    const problem = point.chain === null ? await verifyBaseOf(point, options) : null;
     if (problem?.code === "key") {
       throw problem;
     }
     if (problem === null) {
-      const doubt = applied > 0 ? doubtOfDescent(history, chain, position) : null;
+      const doubt = applied > 0 ? whyDescentIsUncertain(history, chain, position) : null;
       if (doubt !== null) {
         return { type: "diverged", reason: `the source may run from an older copy: ${doubt}` };
       }
@@ -252,14 +257,14 @@ async function stepAlong(
     passed.push(`a newer backup is passed over: ${problem.message}`);
   }
   const head = headOf(history);
-  const heir = archive.histories.find(
+  const successor = archive.histories.find(
     (it) =>
       it.clusterId === history.clusterId &&
       newestPoints(it).length > 0 &&
-      headOf(it)?.manifest.lineage?.after.includes(head ? markOf(head) : ""),
+      headOf(it)?.manifest.lineage?.after.includes(head ? headFingerprint(head) : ""),
   );
-  if (heir !== undefined && options.isThorough) {
-    const why = `the branch ${heir.name} has just begun, and may take the place of ${history.name}`;
+  if (successor !== undefined && options.isThorough) {
+    const why = `the branch ${successor.name} has just begun, and may take the place of ${history.name}`;
     return { type: "blocked", reason: why, isNewest: false };
   }
   return head !== null && head === own?.head && head.number === applied
@@ -272,7 +277,7 @@ async function stepAlong(
 }
 
 /** Says why the states after a gap need not descend from a position in their branch, or null. */
-function doubtOfDescent(
+function whyDescentIsUncertain(
   { chains }: ClusterHistory,
   chain: Chain,
   { applied, applying = applied, revision = 0, stamp }: ChainPosition,
@@ -283,8 +288,8 @@ function doubtOfDescent(
     return `the target knows ${chain.name} only up to the segment ${head.number}, and ${applied} was applied`;
   }
   const [next] = chains.flatMap((it) => (it.chain.number > chain.number ? it.stretches : []));
-  const isReached = (end: SegmentPlace & { readonly stamp: string }): boolean => {
-    const order = comparePlaces(end, { chain: chain.number, number: applied });
+  const isReached = (end: SegmentPosition & { readonly stamp: string }): boolean => {
+    const order = comparePositions(end, { chain: chain.number, number: applied });
     // The replicator knows only the stamp of the segment `applying`.
     return order > 0 || (order === 0 && (!stamp || applying > applied || end.stamp === stamp));
   };
@@ -300,20 +305,22 @@ function doubtOfDescent(
 function historiesAround(
   { target, histories }: Archive,
   chain: Chain,
-): { readonly own: ClusterHistory | string; readonly heirs: readonly ClusterHistory[] } {
+): { readonly own: ClusterHistory | string; readonly successors: readonly ClusterHistory[] } {
   const branches = histories.filter(({ clusterId }) => clusterId.startsWith(chain.cluster));
   const usable = branches.filter((it) => newestPoints(it).length > 0);
   const own = branches.find((it) => it.chains.some((each) => each.chain.name === chain.name));
   if (own !== undefined) {
-    return { own, heirs: usable.filter((it) => succeeds(it, own)) };
+    return { own, successors: usable.filter((it) => succeeds(it, own)) };
   }
   // A branch has the number of its first chain, so a chain that is gone was of no higher one.
   const [only, other] = usable.filter((it) => it.branch <= chain.number);
-  const heirs = usable.filter((it) => it.branch > chain.number && (!only || succeeds(it, only)));
+  const successors = usable.filter(
+    (it) => it.branch > chain.number && (!only || succeeds(it, only)),
+  );
   if (only === undefined) {
-    return { own: `${target.name} has nothing of the cluster ${chain.cluster}`, heirs };
+    return { own: `${target.name} has nothing of the cluster ${chain.cluster}`, successors };
   }
   return other === undefined
-    ? { own: only, heirs }
-    : { own: `the source has the branches ${only.name} and ${other.name}`, heirs };
+    ? { own: only, successors }
+    : { own: `the source has the branches ${only.name} and ${other.name}`, successors };
 }

@@ -1,10 +1,10 @@
-import { type Chain, checkPlace, namedError, segmentTarget } from "../archive/chains.ts";
+import { type Chain, checkSegmentId, withSegmentName, segmentTarget } from "../archive/chains.ts";
 import type { BackupKey } from "../files/encryption.ts";
 import { type Backup, readBackup, type ReadOptions } from "../read.ts";
 import { BackupError } from "../targets/backup-error.ts";
 
 /** The segments of a chain from one number to another. */
-export interface Segments {
+export interface SegmentRange {
   readonly first: number;
   readonly last: number;
   /** Throws a `BackupError` that names the segment if it is missing, damaged or out of place. */
@@ -15,11 +15,11 @@ export interface Segments {
 export function segmentsOf(
   { chain, first, last }: { readonly chain: Chain; readonly first: number; readonly last: number },
   keys: readonly BackupKey[],
-): Segments {
+): SegmentRange {
   return { first, last, open: (number) => openSegment(chain, number, { keys }) };
 }
 
-/** Opens a segment like `Segments.open`. */
+/** Opens a segment like `SegmentRange.open`. */
 export async function openSegment(
   chain: Chain,
   number: number,
@@ -27,9 +27,9 @@ export async function openSegment(
 ): Promise<Backup> {
   const segment = await readBackup(segmentTarget(chain, number), options).catch(
     (error: unknown) => {
-      throw error instanceof BackupError ? namedError(chain, number, error) : error;
+      throw error instanceof BackupError ? withSegmentName(chain, number, error) : error;
     },
   );
-  checkPlace(chain, number, segment.manifest);
+  checkSegmentId(chain, number, segment.manifest);
   return segment;
 }

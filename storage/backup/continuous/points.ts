@@ -3,47 +3,47 @@ import {
   candidatesOf,
   type HistoryChoice,
   chooseHistory,
-  eachIn,
+  mapConcurrently,
   headOf,
   type ClusterHistory,
   parentOf,
-  refuseSeveral,
+  ambiguousHistory,
   revisionOf,
-  surveyArchive,
+  scanArchive,
 } from "../archive/archive.ts";
 import {
   type Chain,
   chainIn,
-  type ReadChain,
+  type ChainReadOptions,
   segmentId,
   segmentManifest,
 } from "../archive/chains.ts";
 import { restorablePeriods } from "../archive/inventory.ts";
 import {
-  type Base,
-  type Period,
+  type BaseBackup,
+  type ChainPeriod,
   periodsOf,
   searchSegments,
   type Stretch,
   takenAtMs,
 } from "../archive/timeline.ts";
-import { comparePlaces, slackMs } from "../files/lineage.ts";
+import { comparePositions, clockSlackMs } from "../files/lineage.ts";
 import type { Manifest } from "../files/manifest.ts";
 import { verifyBackup } from "../read.ts";
 import { allKeysOf } from "../records/counts.ts";
-import { BackupError, ArchiveRefusal, uncertain } from "../targets/backup-error.ts";
+import { BackupError, ArchiveRefusal, ambiguousTime } from "../targets/backup-error.ts";
 import type { Target } from "../targets/target.ts";
 import type { MomentCut } from "./last-changes.ts";
 
 /** A state that can be restored, and its files. */
-export interface Point {
+export interface RestorePoint {
   /** The name of its history. */
   readonly history: string;
   readonly clusterId: string;
   /** Only a label: nothing is ordered by it. */
   readonly atMs: number;
   /** The backups from which it can be reached, the best one first. There is at least one. */
-  readonly bases: readonly Base[];
+  readonly bases: readonly BaseBackup[];
   /** Null if the point is its base by itself. */
   readonly chain: Chain | null;
   /** The segments from which a base takes those that it needs. */
@@ -65,36 +65,36 @@ export interface Point {
 export type WantedPoint = number | { readonly segment: string } | "latest";
 
 /** Options of `findPoint`. `showTime` writes a time for people. */
-export interface FindOptions extends ReadChain {
+export interface FindPointOptions extends ChainReadOptions {
   readonly showTime?: (atMs: number) => string;
 }
 
 /** A segment at or in which a history had a time. Without a point, no base reaches it. */
-interface Place {
+interface TimeMatch {
   readonly history: ClusterHistory;
   readonly chain: Chain;
   /** The last segment that is over at that time. */
   readonly whole: number;
-  readonly point: Point | null;
+  readonly point: RestorePoint | null;
 }
 
 /** Number of segments on each side of a time whose order is checked, if no lineage vouches. */
 const neighboursMax = 100;
 
 /** Surveys a target for `findPoint`. If the cluster is settled, it reads no chain of another. */
-export async function surveyFor(
+export async function scanForPoint(
   target: Target,
   wanted: WantedPoint,
   { given, ownId, isWhole }: HistoryChoice,
-  options: ReadChain,
+  options: ChainReadOptions,
 ): Promise<Archive> {
   const chain = typeof wanted === "object" && chainIn(target, wanted.segment.split("/")[0] ?? "");
   const named = chain ? chain.cluster : given;
   const cluster = named ?? (isWhole ? undefined : ownId);
-  const archive = await surveyArchive(target, { ...options, cluster });
+  const archive = await scanArchive(target, { ...options, cluster });
   // Without a history of its own, a cluster is offered those of the others.
   const isForeign = cluster !== named && !archive.histories.some((it) => it.clusterId === ownId);
-  return isForeign ? surveyArchive(target, options) : archive;
+  return isForeign ? scanArchive(target, options) : archive;
 }
 
 /** Returns the point that is meant. Throws an `ArchiveRefusal` unless there is just one. */
@@ -102,8 +102,8 @@ export async function findPoint(
   archive: Archive,
   wanted: WantedPoint,
   choice: HistoryChoice,
-  options: FindOptions = {},
-): Promise<Point> {
+  options: FindPointOptions = {},
+): Promise<RestorePoint> {
   if (typeof wanted === "object") {
     return pointOfSegment(archive, wanted.segment, choice, options);
   }
@@ -113,42 +113,45 @@ export async function findPoint(
   }
   // Before a history began, the state was that of the ones which it has succeeded.
   const histories = candidatesOf(archive, choice);
-  const found: Place[] = [];
+  const found: TimeMatch[] = [];
   for (const each of histories) {
-    found.push(...(await placesOf(archive, each, wanted, options)));
+    found.push(...(await matchesInHistory(archive, each, wanted, options)));
   }
-  const places = found.filter((it, at) => at === found.findIndex((other) => isSame(it, other)));
+  const matches = found.filter((it, at) => at === found.findIndex((other) => isSame(it, other)));
   const { showTime = (atMs) => new Date(atMs).toISOString() } = options;
-  if (places.some((it) => it.history !== places[0]?.history)) {
-    throw refuseSeveral(`several histories have ${showTime(wanted)}`, [
-      ...new Set(places.map((it) => it.history)),
+  if (matches.some((it) => it.history !== matches[0]?.history)) {
+    throw ambiguousHistory(`several histories have ${showTime(wanted)}`, [
+      ...new Set(matches.map((it) => it.history)),
     ]);
   }
-  if (places.length > 1) {
-    const ends = places.map(({ chain, whole }) => segmentId(chain.name, whole));
-    throw uncertain(`a clock was wrong, and has shown ${showTime(wanted)} more than once`, ends);
+  if (matches.length > 1) {
+    const ends = matches.map(({ chain, whole }) => segmentId(chain.name, whole));
+    throw ambiguousTime(
+      `a clock was wrong, and has shown ${showTime(wanted)} more than once`,
+      ends,
+    );
   }
   const plain = histories.flatMap((each) =>
     each.backups
       .filter((it) => takenAtMs(it.manifest) === wanted)
-      .map((it) => plainPoint(each, it)),
+      .map((it) => pointOfBackup(each, it)),
   );
-  const point = places[0]?.point ?? plain.at(-1);
+  const point = matches[0]?.point ?? plain.at(-1);
   if (point === undefined) {
-    throw noPoint(archive, histories, wanted, showTime);
+    throw unrestorableTime(archive, histories, wanted, showTime);
   }
   return point;
 }
 
-function isSame(a: Place, b: Place): boolean {
+function isSame(a: TimeMatch, b: TimeMatch): boolean {
   return a.chain === b.chain && a.whole === b.whole;
 }
 
 /** Returns the newest points of a history, newest first: backups, and the end of its segments. */
-export function newestPoints(history: ClusterHistory): Point[] {
-  const survey = history.chains.findLast(({ stretches }) => stretches.some(hasBase));
-  const stretch = survey?.stretches.findLast(hasBase);
-  const span = survey && periodsOf(survey).findLast((it) => it.stretch === stretch)?.span;
+export function newestPoints(history: ClusterHistory): RestorePoint[] {
+  const scanned = history.chains.findLast(({ stretches }) => stretches.some(hasBase));
+  const stretch = scanned?.stretches.findLast(hasBase);
+  const span = scanned && periodsOf(scanned).findLast((it) => it.stretch === stretch)?.span;
   const times = span?.last === stretch?.last ? span : undefined;
   const end = stretch && {
     ...endPoint(history, stretch, stretch.last, stretch.end),
@@ -160,12 +163,12 @@ export function newestPoints(history: ClusterHistory): Point[] {
       (manifest.revision - (stretch?.end.revision ?? -1) ||
         takenAtMs(manifest) - (end?.atMs ?? 0)) > 0,
   );
-  const doubtful = doubtfulBackups(history);
+  const doubtful = backupsOfUnknownDescent(history);
   const points = [
     ...later
       .filter((base) => !doubtful.includes(base))
       .reverse()
-      .map((base) => plainPoint(history, base)),
+      .map((base) => pointOfBackup(history, base)),
     ...(end ? [end] : []),
   ];
   const warnings = history.chains.flatMap(({ problems }) => [...problems.values()]);
@@ -182,27 +185,33 @@ export function newestPoints(history: ClusterHistory): Point[] {
  * Returns the backups above the end of a history that need not descend from it: those of an unknown
  * branch, and those from before its last chain, as when the cluster has gone back to a copy.
  */
-export function doubtfulBackups(history: ClusterHistory): Base[] {
+export function backupsOfUnknownDescent(history: ClusterHistory): BaseBackup[] {
   const { head, spans = [] } = history.chains.findLast((it) => it.head !== null) ?? {};
   const beginMs = Math.min(...spans.map((span) => span.from_ms), head?.untilMs ?? 0);
   const earlier = history.backups.filter(
     ({ manifest }) =>
       manifest.revision > (head?.manifest.revision ?? Infinity) &&
-      takenAtMs(manifest) < beginMs - slackMs,
+      takenAtMs(manifest) < beginMs - clockSlackMs,
   );
-  return [...earlier, ...history.strays];
+  return [...earlier, ...history.unassignedBackups];
 }
 
 /** Returns the newest point of a history, or null. It checks the content of no file. */
-export function newestPoint(history: ClusterHistory, { needsChain = false } = {}): Point | null {
+export function newestPoint(
+  history: ClusterHistory,
+  { needsChain = false } = {},
+): RestorePoint | null {
   return newestPoints(history).find(({ chain }) => chain !== null || !needsChain) ?? null;
 }
 
 /** Like `newestPoint`, but passes over backups that are damaged or have another key. */
-async function newestIntact(history: ClusterHistory, options: ReadChain): Promise<Point> {
+async function newestIntact(
+  history: ClusterHistory,
+  options: ChainReadOptions,
+): Promise<RestorePoint> {
   const points = newestPoints(history);
   const passed = new Array<string>();
-  const doubtful = doubtfulBackups(history).at(-1);
+  const doubtful = backupsOfUnknownDescent(history).at(-1);
   if (doubtful !== undefined) {
     const lines = [
       `a backup that may be of another branch has a higher revision than the segments. Restore it without --at, or the end of the segments:`,
@@ -214,9 +223,12 @@ async function newestIntact(history: ClusterHistory, options: ReadChain): Promis
     throw new ArchiveRefusal("ambiguous", lines.join("\n"));
   }
   for (const point of points) {
-    const problem = point === points.at(-1) ? null : await problemOf(point, options);
+    const problem = point === points.at(-1) ? null : await verifyBaseOf(point, options);
     if (problem === null) {
-      return { ...point, warnings: [...point.warnings, ...passed, ...doubtsOf(history, point)] };
+      return {
+        ...point,
+        warnings: [...point.warnings, ...passed, ...warningsAboutOrder(history, point)],
+      };
     }
     passed.push(`a newer backup is passed over: ${problem.message}`);
   }
@@ -230,12 +242,12 @@ async function newestIntact(history: ClusterHistory, options: ReadChain): Promis
  * Names the backups with a later time but a lower revision than a point. Either a clock was wrong,
  * or the cluster has gone back to a copy. Only a chain can tell, so without one this throws.
  */
-function doubtsOf({ backups, chains }: ClusterHistory, point: Point): string[] {
+function warningsAboutOrder({ backups, chains }: ClusterHistory, point: RestorePoint): string[] {
   const named = chains.flatMap(({ head }) => head?.manifest.lineage?.bases ?? []);
   const [newest] = point.bases;
   const rivals = backups.filter(
     ({ manifest }) =>
-      takenAtMs(manifest) > point.atMs + slackMs &&
+      takenAtMs(manifest) > point.atMs + clockSlackMs &&
       manifest.revision < (point.chain ? point.revision : (newest?.manifest.revision ?? 0)) &&
       !named.some(({ id }) => id === manifest.backup_id),
   );
@@ -254,11 +266,11 @@ function doubtsOf({ backups, chains }: ClusterHistory, point: Point): string[] {
 }
 
 /** Reads a point that is a backup by itself. Resolves to the reason why it is unusable, or null. */
-export async function problemOf(
-  { bases: [base] }: Point,
-  options: ReadChain,
+export async function verifyBaseOf(
+  { bases: [base] }: RestorePoint,
+  options: ChainReadOptions,
 ): Promise<BackupError | null> {
-  return verifyBackup((base as Base).target, options).then(
+  return verifyBackup((base as BaseBackup).target, options).then(
     () => null,
     (error: unknown) =>
       error instanceof BackupError && error.code !== "target" ? error : Promise.reject(error),
@@ -269,7 +281,7 @@ function hasBase({ bases }: Stretch): boolean {
   return bases.length > 0;
 }
 
-function plainPoint(history: ClusterHistory, base: Base): Point {
+function pointOfBackup(history: ClusterHistory, base: BaseBackup): RestorePoint {
   const atMs = takenAtMs(base.manifest);
   return {
     ...{ history: history.name, clusterId: history.clusterId, revision: revisionOf(history) },
@@ -279,7 +291,12 @@ function plainPoint(history: ClusterHistory, base: Base): Point {
 }
 
 /** Returns the end of a segment. Its list of bases is empty if none precedes it. */
-function endPoint(history: ClusterHistory, stretch: Stretch, last: number, end: Manifest): Point {
+function endPoint(
+  history: ClusterHistory,
+  stretch: Stretch,
+  last: number,
+  end: Manifest,
+): RestorePoint {
   const atMs = takenAtMs(end);
   const bases = stretch.bases.filter(({ manifest }) => manifest.revision < end.revision).reverse();
   return {
@@ -293,8 +310,8 @@ async function pointOfSegment(
   archive: Archive,
   id: string,
   choice: HistoryChoice,
-  { signal }: ReadChain,
-): Promise<Point> {
+  { signal }: ChainReadOptions,
+): Promise<RestorePoint> {
   const name = id.split("/")[0];
   const number = Number(id.split("/")[1]);
   const history = archive.histories.find((it) =>
@@ -319,35 +336,35 @@ async function pointOfSegment(
 }
 
 /** Returns where a history had a time, also before it branched off. */
-async function placesOf(
+async function matchesInHistory(
   archive: Archive,
   history: ClusterHistory,
   atMs: number,
-  options: ReadChain,
-): Promise<Place[]> {
-  const places: Place[] = [];
+  options: ChainReadOptions,
+): Promise<TimeMatch[]> {
+  const matches: TimeMatch[] = [];
   for (const period of history.chains.flatMap(periodsOf)) {
     if (period.span.from_ms <= atMs && atMs <= period.span.until_ms) {
-      places.push(...(await placesIn(history, period, atMs, options.signal)));
+      matches.push(...(await matchesInPeriod(history, period, atMs, options.signal)));
     }
   }
   const parent = parentOf(archive, history);
-  const inherited = parent ? await placesOf(archive, parent.history, atMs, options) : [];
-  const isShared = ({ chain, whole, point }: Place): boolean => {
+  const inherited = parent ? await matchesInHistory(archive, parent.history, atMs, options) : [];
+  const isShared = ({ chain, whole, point }: TimeMatch): boolean => {
     const hasPart = point?.cut?.isInside === true && atMs > point.cut.sinceMs;
     const place = { chain: chain.number, number: whole + Number(hasPart) };
-    return parent !== null && comparePlaces(place, parent.fork) <= 0;
+    return parent !== null && comparePositions(place, parent.fork) <= 0;
   };
   // The other branch may have been idle for long after this one began.
-  return places.length > 0 ? places : inherited.filter(isShared);
+  return matches.length > 0 ? matches : inherited.filter(isShared);
 }
 
-async function placesIn(
+async function matchesInPeriod(
   history: ClusterHistory,
-  { stretch, span }: Period,
+  { stretch, span }: ChainPeriod,
   atMs: number,
   signal?: AbortSignal,
-): Promise<Place[]> {
+): Promise<TimeMatch[]> {
   const { chain } = stretch;
   const isLater = (manifest: Manifest): boolean => takenAtMs(manifest) > atMs;
   const next = await searchSegments(chain, [span.first + 1, span.last], isLater, signal);
@@ -358,29 +375,32 @@ async function placesIn(
   }
   const point = { ...endPoint(history, stretch, whole, end), atMs, steadyMs: span.from_ms };
   const others = span.kind === "unwatched" ? await crossingsNear(stretch, whole, isLater) : [];
-  const placed = (found: Point): Place[] =>
+  const matchesWith = (found: RestorePoint): TimeMatch[] =>
     [...new Set([whole, ...others])]
       .sort((a, b) => a - b)
       .map((it) => ({ history, chain, whole: it, point: found.bases.length > 0 ? found : null }));
   if (atMs === takenAtMs(end) || (next === null && whole === span.first)) {
-    return placed(point);
+    return matchesWith(point);
   }
   // The time of a segment before the span is that of another clock.
   const lateMs = whole > span.first || takenAtMs(end) === span.from_ms ? takenAtMs(end) : null;
   if (next === null) {
-    return placed({ ...point, cut: { lateMs, isInside: false, sinceMs: atMs, untilMs: atMs } });
+    return matchesWith({
+      ...point,
+      cut: { lateMs, isInside: false, sinceMs: atMs, untilMs: atMs },
+    });
   }
   const sinceMs = next.manifest.lineage?.since_ms ?? takenAtMs(end);
-  const isBefore = ({ manifest }: Base): boolean =>
+  const isBefore = ({ manifest }: BaseBackup): boolean =>
     manifest.revision >= end.revision &&
     manifest.revision < next.manifest.revision &&
     takenAtMs(manifest) <= atMs &&
-    (manifest.revision === end.revision || takenAtMs(manifest) >= sinceMs - slackMs);
+    (manifest.revision === end.revision || takenAtMs(manifest) >= sinceMs - clockSlackMs);
   const bases = [...stretch.bases.filter(isBefore).reverse(), ...point.bases];
   const deleted = ({ lineage }: Manifest): number => lineage?.deleted_namespaces ?? NaN;
   const hasDeletion = deleted(next.manifest) > deleted(end);
   const cut = { lateMs, isInside: true, sinceMs, untilMs: takenAtMs(next.manifest), hasDeletion };
-  return placed({ ...point, bases, last: next.number, cut });
+  return matchesWith({ ...point, bases, last: next.number, cut });
 }
 
 /** Returns the segments near one that do not exceed a time, although the next one does. */
@@ -392,7 +412,7 @@ async function crossingsNear(
   const low = Math.max(first, number - neighboursMax);
   const high = Math.min(last, number + neighboursMax);
   const numbers = Array.from({ length: high - low + 1 }, (_, at) => low + at);
-  const sides = await eachIn(chain.target, numbers, async (each) => {
+  const sides = await mapConcurrently(chain.target, numbers, async (each) => {
     const found = await segmentManifest(chain, each);
     return found instanceof BackupError ? each > number : isLater(found);
   });
@@ -400,7 +420,7 @@ async function crossingsNear(
 }
 
 /** Returns the error for a time that cannot be restored. It names the nearest ones that can. */
-function noPoint(
+function unrestorableTime(
   archive: Archive,
   histories: readonly ClusterHistory[],
   atMs: number,

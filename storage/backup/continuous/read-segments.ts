@@ -4,7 +4,7 @@ import type { Backup } from "../read.ts";
 import type { BackupRecord } from "../records/records.ts";
 import { changeOfAnswer, type SegmentRecord } from "../records/segment-records.ts";
 import { damaged } from "../targets/backup-error.ts";
-import type { Segments } from "./open-segment.ts";
+import type { SegmentRange } from "./open-segment.ts";
 
 /** A segment whose reading has begun. */
 export interface OpenSegment {
@@ -20,7 +20,7 @@ const wholeBytesMax = 512 * 1024;
 
 /** Opens these segments in order. Most are small, so it fetches some ahead. */
 export async function* readSegments(
-  segments: Pick<Segments, "open">,
+  segments: Pick<SegmentRange, "open">,
   numbers: Iterable<number>,
 ): AsyncGenerator<OpenSegment> {
   const ahead: Promise<OpenSegment>[] = [];
@@ -36,7 +36,7 @@ export async function* readSegments(
 }
 
 async function fetchSegment(
-  segments: Pick<Segments, "open">,
+  segments: Pick<SegmentRange, "open">,
   number: number,
 ): Promise<OpenSegment> {
   const segment = await segments.open(number);
@@ -73,7 +73,10 @@ function withAnswersAsChanges(records: readonly BackupRecord[], of: Manifest): B
 }
 
 /** Yields the whole numbers from `first` to `last`. */
-export function* numbersOf({ first, last }: Pick<Segments, "first" | "last">): Generator<number> {
+export function* numbersOf({
+  first,
+  last,
+}: Pick<SegmentRange, "first" | "last">): Generator<number> {
   for (let number = first; number <= last; number++) {
     yield number;
   }

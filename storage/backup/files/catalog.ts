@@ -5,7 +5,7 @@ import {
   damaged,
   hasCode,
   isRefusedFile,
-  refusalOf,
+  refusedFileOrThrow,
 } from "../targets/backup-error.ts";
 import { pathOf, type Target } from "../targets/target.ts";
 import {
@@ -160,7 +160,9 @@ export async function deleteBackup(
   const refusals: BackupError[] = [];
   for (const name of (await target.list(signal))?.files.filter(isLeftover) ?? []) {
     signal?.throwIfAborted();
-    await target.remove(name, signal).catch((error: unknown) => refusals.push(refusalOf(error)));
+    await target
+      .remove(name, signal)
+      .catch((error: unknown) => refusals.push(refusedFileOrThrow(error)));
   }
   if (refusals[0] !== undefined) {
     throw refusals[0];

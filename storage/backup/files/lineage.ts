@@ -8,13 +8,13 @@ export interface Lineage {
   /** The number of the first chain of its branch. */
   readonly branch: number;
   /** The last segment that its branch shares with an earlier one. */
-  readonly fork: SegmentPlace | null;
+  readonly fork: SegmentPosition | null;
   /**
    * The last segments of earlier chains whose changes the cluster had when this chain began. It may
    * not know which of them was stored. Absent below feature level 6, and if there are none.
    */
-  readonly continues?: readonly (SegmentPlace & { readonly stamp: string })[];
-  /** The ends that the other histories had when this one began; see `markOf`. */
+  readonly continues?: readonly (SegmentPosition & { readonly stamp: string })[];
+  /** The ends that the other histories had when this one began; see `headFingerprint`. */
   readonly after: readonly string[];
   readonly interval_ms: number;
   /** The last time at which the cluster still had the state of the segment before. */
@@ -22,7 +22,7 @@ export interface Lineage {
   /** Number of changes in the chain. Null if it has segments without a lineage. */
   readonly changes: number | null;
   /** The backups that the chain descends from. */
-  readonly bases: readonly NamedBase[];
+  readonly bases: readonly BaseReference[];
   readonly spans: readonly ClockSpan[];
   /** Segments that were found missing or damaged. Readers look at them again. */
   readonly lost: readonly number[];
@@ -33,13 +33,13 @@ export interface Lineage {
 }
 
 /** The place of a segment. Both numbers begin at 1. */
-export interface SegmentPlace {
+export interface SegmentPosition {
   readonly chain: number;
   readonly number: number;
 }
 
 /** A base, with the number and the time of the first segment that has named it. */
-export interface NamedBase {
+export interface BaseReference {
   readonly folder: string;
   readonly id: string;
   readonly segment: number;
@@ -64,17 +64,17 @@ export const firstBranch = 1;
 /** The time of day may differ by this from the monotonic clock without having jumped. */
 export const jumpMs = 1000;
 /** The time of a change may lie this far outside its segment, through delays and other clocks. */
-export const slackMs = 10_000;
+export const clockSlackMs = 10_000;
 
 const spansMax = 64;
 
 /** Returns a number below 0 if the first place precedes the second, and 0 if they are equal. */
-export function comparePlaces(a: SegmentPlace, b: SegmentPlace): number {
+export function comparePositions(a: SegmentPosition, b: SegmentPosition): number {
   return a.chain - b.chain || a.number - b.number;
 }
 
 /** A look of the writer at the cluster. */
-export interface Look {
+export interface ClusterPoll {
   /** The segment that has the state which the look has found. */
   readonly segment: number;
   readonly atMs: number;
@@ -86,34 +86,34 @@ export interface Look {
 }
 
 /** Returns the spans after a look. The last one ends at the time that the look shall have. */
-export function spansAfter(spans: readonly ClockSpan[], look: Look): readonly ClockSpan[] {
-  const { segment, atMs, elapsedMs, intervalMs } = look;
+export function spansAfter(spans: readonly ClockSpan[], poll: ClusterPoll): readonly ClockSpan[] {
+  const { segment, atMs, elapsedMs, intervalMs } = poll;
   const last = spans.at(-1);
   const passedMs = atMs - (last?.until_ms ?? Infinity);
-  const isEven =
+  const isSteady =
     elapsedMs === null
       ? passedMs >= -jumpMs && passedMs <= 3 * intervalMs
       : Math.abs(passedMs - elapsedMs) <= jumpMs;
-  if (last !== undefined && last.kind !== "unwatched" && isEven) {
+  if (last !== undefined && last.kind !== "unwatched" && isSteady) {
     const longer = { ...last, last: segment, until_ms: Math.max(atMs, last.until_ms) };
     return [...spans.slice(0, -1), longer];
   }
   const isWatched = elapsedMs !== null && last?.kind !== "unwatched";
   const kind = !isWatched && passedMs >= 0 ? "pause" : "jump";
   const next = { first: segment, last: segment, from_ms: atMs, until_ms: atMs, kind } as const;
-  return shortened([...spans, next], look);
+  return shortened([...spans, next], poll);
 }
 
 /** Keeps the list short. The moments of a span that is left out have no time any more. */
 function shortened(
   spans: readonly ClockSpan[],
-  { intervalMs, keepMs }: Look,
+  { intervalMs, keepMs }: ClusterPoll,
 ): readonly ClockSpan[] {
   if (spans.length <= spansMax) {
     return spans;
   }
   const rest = spans.slice(1);
-  if (rest.reduce((sum, span) => sum + lengthOf(span, intervalMs), 0) > keepMs) {
+  if (rest.reduce((sum, span) => sum + provenLengthMs(span, intervalMs), 0) > keepMs) {
     return rest;
   }
   const lengths = spans.slice(0, -1).map((span) => span.until_ms - span.from_ms);
@@ -142,7 +142,7 @@ export function joinedSpans(spans: readonly ClockSpan[]): ClockSpan[] {
 }
 
 /** Returns the least time that a span has really lasted. A wrong clock cannot lengthen it. */
-export function lengthOf(span: ClockSpan, intervalMs: number): number {
+export function provenLengthMs(span: ClockSpan, intervalMs: number): number {
   const labelledMs = Math.max(0, span.until_ms - span.from_ms);
   return span.kind === "unwatched"
     ? Math.min(labelledMs, (span.last - span.first) * intervalMs)

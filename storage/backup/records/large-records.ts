@@ -41,7 +41,7 @@ type OtherRecord = {
 type NamespaceRecord = NamespaceHead | NamespaceItem;
 
 /** A large value whose `upload` record has passed, but not its key. */
-interface Begun {
+interface OpenUpload {
   readonly key: Uint8Array;
   readonly large: LargeValue;
   readonly digest: Hash;
@@ -49,57 +49,57 @@ interface Begun {
 }
 
 /** Checks that each large value of a stream has all its chunks in order, and its SHA-256. */
-export class LargeCheck {
-  #begun: Begun | null = null;
+export class LargeValueCheck {
+  #begun: OpenUpload | null = null;
 
   /** Takes the next record. Throws CodecError if it does not fit the records before it. */
   add(record: UploadRecord | ChunkRecord | KeyRecord | NamespaceRecord | OtherRecord): void {
-    const begun = this.#begun;
-    if (begun === null) {
+    const open = this.#begun;
+    if (open === null) {
       if (record.type === "upload") {
         const { key, large } = record;
         this.#begun = { key, large, digest: createHash("sha256"), chunks: 0 };
       } else if (record.type === "chunk" || (record.type === "key" && record.large !== undefined)) {
         throw new CodecError("malformed", "a large value lacks its beginning");
       }
-    } else if (begun.chunks < chunksOf(begun.large)) {
-      if (record.type !== "chunk" || !isNextChunk(record, begun)) {
-        throw malformed(begun, `lacks its chunk ${begun.chunks}`);
+    } else if (open.chunks < chunksOf(open.large)) {
+      if (record.type !== "chunk" || !isNextChunk(record, open)) {
+        throw malformed(open, `lacks its chunk ${open.chunks}`);
       }
-      begun.digest.update(record.bytes);
-      begun.chunks += 1;
+      open.digest.update(record.bytes);
+      open.chunks += 1;
     } else {
-      if (record.type !== "key" || !isKeyOf(record, begun)) {
-        throw malformed(begun, "lacks its key");
+      if (record.type !== "key" || !isKeyOf(record, open)) {
+        throw malformed(open, "lacks its key");
       }
-      if (!begun.digest.digest().equals(begun.large.sha256)) {
-        throw malformed(begun, "does not match its SHA-256");
+      if (!open.digest.digest().equals(open.large.sha256)) {
+        throw malformed(open, "does not match its SHA-256");
       }
       this.#begun = null;
     }
   }
 }
 
-function isNextChunk(record: ChunkRecord, begun: Begun): boolean {
+function isNextChunk(record: ChunkRecord, open: OpenUpload): boolean {
   return (
-    record.id === begun.large.id &&
-    record.index === begun.chunks &&
-    record.bytes.length === bytesOfChunk(begun.large, begun.chunks) &&
-    Buffer.compare(record.key, begun.key) === 0
+    record.id === open.large.id &&
+    record.index === open.chunks &&
+    record.bytes.length === bytesOfChunk(open.large, open.chunks) &&
+    Buffer.compare(record.key, open.key) === 0
   );
 }
 
-function isKeyOf({ key, large }: KeyRecord, begun: Begun): boolean {
+function isKeyOf({ key, large }: KeyRecord, open: OpenUpload): boolean {
   return (
-    large?.id === begun.large.id &&
-    large.sizeBytes === begun.large.sizeBytes &&
-    large.chunkBytes === begun.large.chunkBytes &&
-    Buffer.compare(large.sha256, begun.large.sha256) === 0 &&
-    Buffer.compare(key, begun.key) === 0
+    large?.id === open.large.id &&
+    large.sizeBytes === open.large.sizeBytes &&
+    large.chunkBytes === open.large.chunkBytes &&
+    Buffer.compare(large.sha256, open.large.sha256) === 0 &&
+    Buffer.compare(key, open.key) === 0
   );
 }
 
-function malformed({ key }: Begun, fault: string): CodecError {
+function malformed({ key }: OpenUpload, fault: string): CodecError {
   const name = JSON.stringify(Buffer.from(key).toString());
   return new CodecError("malformed", `the large value of the key ${name} ${fault}`);
 }

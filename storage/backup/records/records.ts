@@ -21,7 +21,7 @@ import {
 import type { RestoredAnswer } from "../../commands/restore-commands.ts";
 import { beginField, type BeginRecord } from "./begin-record.ts";
 import { countRecord, differingCount, endField, type EndRecord, noRecords } from "./counts.ts";
-import { type ChunkRecord, LargeCheck, type UploadRecord } from "./large-records.ts";
+import { type ChunkRecord, LargeValueCheck, type UploadRecord } from "./large-records.ts";
 import {
   NamespaceCheck,
   namespaceForms,
@@ -281,15 +281,15 @@ export function isFailure(block: Uint8Array, at = 0): boolean {
  */
 export class RecordReader {
   readonly #counts = { ...noRecords };
-  readonly #large = new LargeCheck();
+  readonly #large = new LargeValueCheck();
   readonly #namespaces = new NamespaceCheck();
-  #place: "before" | "inside" | "after" = "before";
+  #position: "before" | "inside" | "after" = "before";
   /** Chunks with the start of the next record, their size, and the size that it needs. */
   #rest: Uint8Array[] = [];
   #restBytes = 0;
   #neededBytes = lengthBytes;
   /** The state of a job whose key has not followed yet. */
-  #announced: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
+  #pendingJob: { readonly key: Uint8Array; readonly job: QueueJobState } | null = null;
   /** The login rules and the limit of the user that follows. */
   #settings: UserSettings | undefined;
 
@@ -311,11 +311,11 @@ export class RecordReader {
       const settings = record.type === "answer" ? settingsOfAnswer(record) : undefined;
       const job = record.type === "answer" && settings === undefined && jobOfAnswer(record);
       if (job) {
-        this.#announced = { key: record.resource, job };
+        this.#pendingJob = { key: record.resource, job };
       } else if (record.type === "user") {
         records.push({ type: "user", user: { ...record.user, ...this.#settings } });
       } else if (settings === undefined) {
-        records.push(this.#withAnnounced(record));
+        records.push(this.#withPendingJob(record));
       }
       this.#settings = settings;
       at += this.#neededBytes;
@@ -327,7 +327,7 @@ export class RecordReader {
 
   /** Throws CodecError if the stream is incomplete. Call it after the last chunk. */
   end(): void {
-    if (this.#place !== "after") {
+    if (this.#position !== "after") {
       throw new CodecError("truncated", "the backup stops before its last record");
     }
     if (this.#restBytes > 0) {
@@ -335,12 +335,12 @@ export class RecordReader {
     }
   }
 
-  #withAnnounced(record: BackupRecord): BackupRecord {
-    if (this.#announced === null || record.type === "upload" || record.type === "chunk") {
+  #withPendingJob(record: BackupRecord): BackupRecord {
+    if (this.#pendingJob === null || record.type === "upload" || record.type === "chunk") {
       return record;
     }
-    const { key, job } = this.#announced;
-    this.#announced = null;
+    const { key, job } = this.#pendingJob;
+    this.#pendingJob = null;
     if (record.type === "change" && record.change.type === "key") {
       const { change } = record;
       return {
@@ -359,13 +359,13 @@ export class RecordReader {
       throw new BackupAborted(frame.toString("utf8", 1));
     }
     const record = decodeWith(recordField.read, frame);
-    if (this.#place !== (record.type === "begin" ? "before" : "inside")) {
+    if (this.#position !== (record.type === "begin" ? "before" : "inside")) {
       throw new CodecError("malformed", `a record of the type ${record.type} is out of place`);
     }
     if (record.type === "begin") {
-      this.#place = "inside";
+      this.#position = "inside";
     } else if (record.type === "end") {
-      this.#place = "after";
+      this.#position = "after";
       const wrong = differingCount(record, this.#counts);
       if (wrong !== undefined) {
         const found = `${this.#counts[wrong]} ${wrong}`;

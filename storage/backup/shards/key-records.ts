@@ -73,8 +73,8 @@ export class KeyRecords {
 
   async *#keys(writes: DecidedWrites): AsyncGenerator<BackupRecord[]> {
     const intact = this.#intact;
-    const deadlines = new TimeRows(intact.of(stateTable.deadlines), this.#shard.clockMs);
-    const delays = new TimeRows(intact.of(stateTable.delays), this.#shard.clockMs);
+    const deadlines = new DeadlineCursor(intact.of(stateTable.deadlines), this.#shard.clockMs);
+    const delays = new DeadlineCursor(intact.of(stateTable.delays), this.#shard.clockMs);
     for await (const rows of intact.of(stateTable.keys, this.#isOwn)) {
       const records: BackupRecord[] = [];
       for (const { key, body } of rows) {
@@ -83,10 +83,10 @@ export class KeyRecords {
         const hasDeadline = hasOwnDeadline(stored);
         const hasDelay = Boolean(stored.job?.delayMs);
         while (hasDeadline && !deadlines.reaches(key)) {
-          await deadlines.step();
+          await deadlines.readMore();
         }
         while (hasDelay && !delays.reaches(key)) {
-          await delays.step();
+          await delays.readMore();
         }
         const remainingMs = hasDeadline ? deadlines.restOf(key) : null;
         const delayMs = hasDelay ? delays.restOf(key) : null;
@@ -104,7 +104,7 @@ export class KeyRecords {
     yield last;
     // The digest also covers the times of keys that are moving.
     for (const times of [deadlines, delays]) {
-      while (await times.step()) {
+      while (await times.readMore()) {
         yield [];
       }
     }
@@ -167,19 +167,19 @@ export class KeyRecords {
 }
 
 /** Reads a table of deadlines or delays along with the keys. */
-class TimeRows {
-  readonly #steps: AsyncIterator<readonly StateRow[], void>;
+class DeadlineCursor {
+  readonly #batches: AsyncIterator<readonly StateRow[], void>;
   readonly #clockMs: number;
   #rows: readonly StateRow[] = [];
   #at = 0;
   #isDone = false;
 
-  constructor(steps: AsyncIterator<readonly StateRow[], void>, clockMs: number) {
-    this.#steps = steps;
+  constructor(batches: AsyncIterator<readonly StateRow[], void>, clockMs: number) {
+    this.#batches = batches;
     this.#clockMs = clockMs;
   }
 
-  /** Passes the rows before a key. Returns false if `step` is due. The keys must ascend. */
+  /** Passes the rows before a key. Returns false if `readMore` is due. The keys must ascend. */
   reaches(key: Uint8Array): boolean {
     for (let row; (row = this.#rows[this.#at]) !== undefined; this.#at++) {
       if (Buffer.compare(row.key, key) >= 0) {
@@ -198,8 +198,8 @@ class TimeRows {
   }
 
   /** Reads the next rows. Resolves to false if there are none. */
-  async step(): Promise<boolean> {
-    const { done, value } = await this.#steps.next();
+  async readMore(): Promise<boolean> {
+    const { done, value } = await this.#batches.next();
     this.#rows = done === true ? [] : value;
     this.#at = 0;
     this.#isDone = done === true;

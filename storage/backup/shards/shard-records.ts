@@ -65,7 +65,7 @@ export function namespaceRecords(
   const trial = new IntactRows(state);
   const intact = new IntactRows(state);
   const head = { type: "namespace" as const, name, quotaBytes, historyMs, revision, keys };
-  async function* steps(): AsyncGenerator<BackupRecord[]> {
+  async function* batches(): AsyncGenerator<BackupRecord[]> {
     if (!intact.isWhole) {
       // The first record has the number of keys.
       head.keys = 0;
@@ -89,7 +89,7 @@ export function namespaceRecords(
       ? null
       : `${intact.loss} in the namespace ${name}${renamed}`;
   };
-  const blocks = inBlocks(isLoading ? [] : steps(), () => state.close(), loss);
+  const blocks = inBlocks(isLoading ? [] : batches(), () => state.close(), loss);
   return { ...blocks, ...noChunks, lose: (what) => intact.lose(what) };
 }
 
@@ -111,7 +111,7 @@ export function dataRecords(
   const { state } = shard;
   const intact = new IntactRows(state);
   let hasChunks = intact.lacks(stateTable.chunks);
-  async function* steps(): AsyncGenerator<BackupRecord[]> {
+  async function* batches(): AsyncGenerator<BackupRecord[]> {
     yield* new KeyRecords(shard, intact).read(commitOf);
     for await (const rows of intact.of(stateTable.answers)) {
       // The row of a batch has many answers, so a step takes only a few rows.
@@ -131,7 +131,7 @@ export function dataRecords(
   }
   return {
     ...inBlocks(
-      steps(),
+      batches(),
       () => state.close(),
       () => intact.loss,
     ),
@@ -141,14 +141,14 @@ export function dataRecords(
   };
 }
 
-type Steps = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;
+type RecordBatches = AsyncIterable<readonly BackupRecord[]> | Iterable<readonly BackupRecord[]>;
 
 function inBlocks(
-  steps: Steps,
+  batches: RecordBatches,
   free: () => Promise<void>,
   lossOf: () => string | null = () => null,
 ): Pick<ShardRecords, "next" | "close"> {
-  const blocks = blocksOf(steps, lossOf);
+  const blocks = blocksOf(batches, lossOf);
   return {
     next: async () => (await blocks.next()).value,
     close: () => blocks.return(null).then(free, free),
@@ -156,10 +156,10 @@ function inBlocks(
 }
 
 /** Number of reads without a record after which an empty block shows that the shard progresses. */
-const silentStepsMax = 64;
+const emptyBatchesMax = 64;
 
 async function* blocksOf(
-  steps: Steps,
+  batches: RecordBatches,
   lossOf: () => string | null,
 ): AsyncGenerator<RecordBlock, null> {
   const writer = new RecordWriter();
@@ -169,8 +169,8 @@ async function* blocksOf(
     counts = { ...noRecords };
     return block;
   };
-  let silentSteps = 0;
-  for await (const records of steps) {
+  let emptyBatches = 0;
+  for await (const records of batches) {
     for (let record of records) {
       if (record.type === "key" && record.job !== undefined) {
         writer.add({ type: "answer", ...answerOfJob(record.key, record.job) });
@@ -189,7 +189,7 @@ async function* blocksOf(
         yield take(null);
       }
     }
-    if (records.length === 0 && ++silentSteps % silentStepsMax === 0) {
+    if (records.length === 0 && ++emptyBatches % emptyBatchesMax === 0) {
       yield take(null);
     }
   }

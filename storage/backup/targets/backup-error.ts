@@ -54,7 +54,7 @@ export class ArchiveRefusal extends Error {
 }
 
 /** Returns the error for a time that does not name one state. It offers the ends of segments. */
-export function uncertain(why: string, segments: readonly string[]): ArchiveRefusal {
+export function ambiguousTime(why: string, segments: readonly string[]): ArchiveRefusal {
   const ask = `${why}. These are the nearest certain states, oldest first:`;
   return new ArchiveRefusal("ambiguous", [ask, ...segments.map((id) => `  --at ${id}`)].join("\n"));
 }
@@ -92,7 +92,7 @@ export function isRefusedFile(error: unknown): error is BackupError {
 }
 
 /** For `catch`: returns an error that `isRefusedFile` accepts, and throws any other. */
-export function refusalOf(error: unknown): BackupError {
+export function refusedFileOrThrow(error: unknown): BackupError {
   if (!isRefusedFile(error)) {
     throw error;
   }

@@ -104,7 +104,7 @@ export class DirectoryTarget implements Target {
 
   async write(file: string, chunks: AsyncIterable<Uint8Array>): Promise<void> {
     await createDirectory(this.name).catch(fail(this.name, "created"));
-    await writeNew(pathOf(this, file), whileRoom(pathOf(this, file), chunks));
+    await writeNew(pathOf(this, file), withSpaceCheck(pathOf(this, file), chunks));
     await syncDirectory(this.name).catch(fail(this.name, "written"));
   }
 
@@ -214,7 +214,7 @@ async function confirmLink(
 }
 
 /** Passes the chunks of a file on. Throws before one that would take the last space of the disk. */
-async function* whileRoom(
+async function* withSpaceCheck(
   path: string,
   chunks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {

@@ -29,12 +29,12 @@ export async function createS3Client(onOutage = (_line: string): void => {}): Pr
     env["AWS_REGION"] ||
     env["AWS_DEFAULT_REGION"] ||
     (await defaults.region().catch(() => "us-east-1"));
-  const renewal = await renewing(defaults.credentialDefaultProvider);
+  const renewal = await renewingCredentials(defaults.credentialDefaultProvider);
   const client = new S3Client({
     region,
     followRegionRedirects: true,
     credentialDefaultProvider: renewal.provider,
-    ...(env["AWS_MAX_ATTEMPTS"] ? {} : { retryStrategy: patientRetries(onOutage) }),
+    ...(env["AWS_MAX_ATTEMPTS"] ? {} : { retryStrategy: outageRetries(onOutage) }),
     requestHandler: { connectionTimeout: connectMs, socketTimeout: silenceMs },
     // Most servers besides Amazon's have no host name for each bucket, and some lack the newer
     // checksums. Uploads carry Content-MD5 instead, and backups have checksums of their own.
@@ -65,7 +65,7 @@ interface Renewal {
  * them if it succeeds. The library reads each file once, and only a server can tell whether a file
  * was complete.
  */
-async function renewing(make: ProviderMaker): Promise<Renewal> {
+async function renewingCredentials(make: ProviderMaker): Promise<Renewal> {
   let settings = {};
   const sourceOf = (version: string) => ({
     version,
@@ -131,7 +131,7 @@ async function versionOfFiles(): Promise<string> {
  * Returns a strategy that repeats requests through an outage. The library's own strategies count
  * only attempts, so they would either end too early or wait long for a misspelled address.
  */
-function patientRetries(
+function outageRetries(
   onOutage: (line: string) => void,
 ): NonNullable<S3ClientConfig["retryStrategy"]> {
   let hasAnswered = false;

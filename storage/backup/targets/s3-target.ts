@@ -75,7 +75,7 @@ export class S3Target implements Target {
       const page = await this.#client
         .send(
           new ListObjectsV2Command({ ...where, ...(token ? { ContinuationToken: token } : from) }),
-          until(signal),
+          sendOptions(signal),
         )
         .catch(fail(this.name, "read", signal));
       page.Contents?.forEach(({ Key = "" }) => files.add(Key.slice(start)));
@@ -94,7 +94,7 @@ export class S3Target implements Target {
       const range =
         offset === 0 && !part ? {} : { Range: `bytes=${offset}-${part ? part.end - 1 : ""}` };
       const { Body, ContentLength = Infinity } = await this.#client
-        .send(new GetObjectCommand({ ...this.#object(file), ...range }), until(signal))
+        .send(new GetObjectCommand({ ...this.#object(file), ...range }), sendOptions(signal))
         .catch(failed);
       const end = offset + ContentLength;
       try {
@@ -117,7 +117,7 @@ export class S3Target implements Target {
 
   async sizeOf(file: string, signal?: AbortSignal): Promise<number> {
     const { ContentLength = 0 } = await this.#client
-      .send(new HeadObjectCommand(this.#object(file)), until(signal))
+      .send(new HeadObjectCommand(this.#object(file)), sendOptions(signal))
       .catch(fail(pathOf(this, file), "read", signal));
     return ContentLength;
   }
@@ -134,7 +134,7 @@ export class S3Target implements Target {
       const first = next.done === true ? Buffer.alloc(0) : next.value;
       if (first.length < partBytes) {
         const put = new PutObjectCommand({ ...this.#object(file), ...bodyOf(first) });
-        await this.#client.send(put, until(signal)).catch(failed);
+        await this.#client.send(put, sendOptions(signal)).catch(failed);
       } else {
         await this.#upload(file, first, pieces, signal);
       }
@@ -162,13 +162,16 @@ export class S3Target implements Target {
 
   async replace(file: string, content: Uint8Array, signal?: AbortSignal): Promise<void> {
     await this.#client
-      .send(new PutObjectCommand({ ...this.#object(file), ...bodyOf(content) }), until(signal))
+      .send(
+        new PutObjectCommand({ ...this.#object(file), ...bodyOf(content) }),
+        sendOptions(signal),
+      )
       .catch(fail(pathOf(this, file), "written", signal));
   }
 
   async remove(file: string, signal?: AbortSignal): Promise<void> {
     try {
-      await this.#client.send(new DeleteObjectCommand(this.#object(file)), until(signal));
+      await this.#client.send(new DeleteObjectCommand(this.#object(file)), sendOptions(signal));
     } catch (error) {
       // Amazon confirms the deletion of a missing object, but Google Cloud Storage does not.
       if (!isMissing(error)) {
@@ -243,14 +246,17 @@ export class S3Target implements Target {
     const client = this.#client;
     const failed = fail(pathOf(this, file), "written", signal);
     const { UploadId } = await client
-      .send(new CreateMultipartUploadCommand(this.#object(file)), until(signal))
+      .send(new CreateMultipartUploadCommand(this.#object(file)), sendOptions(signal))
       .catch(failed);
     const upload = { ...this.#object(file), UploadId };
     const parts: CompletedPart[] = [];
     const send = (piece: Buffer): Promise<unknown> => {
       const PartNumber = parts.length + 1;
       const sent = client
-        .send(new UploadPartCommand({ ...upload, PartNumber, ...bodyOf(piece) }), until(signal))
+        .send(
+          new UploadPartCommand({ ...upload, PartNumber, ...bodyOf(piece) }),
+          sendOptions(signal),
+        )
         .then(({ ETag }) => parts.push({ PartNumber, ETag }), failed);
       // A failure is thrown when the next part is ready.
       sent.catch(() => {});
@@ -265,17 +271,17 @@ export class S3Target implements Target {
       await sending;
       const complete = { ...upload, MultipartUpload: { Parts: parts } };
       await client
-        .send(new CompleteMultipartUploadCommand(complete), until(signal))
+        .send(new CompleteMultipartUploadCommand(complete), sendOptions(signal))
         .catch(async (error: unknown) => {
           // An attempt whose answer was lost may have stored the object, whose name is unique.
           const head = new HeadObjectCommand(this.#object(file));
-          await client.send(head, until(signal)).catch(() => failed(error));
+          await client.send(head, sendOptions(signal)).catch(() => failed(error));
         });
     } catch (error) {
       await sending.catch(() => {});
       // If this fails too, the parts stay invisible until a lifecycle rule deletes them.
       await client
-        .send(new AbortMultipartUploadCommand(upload), until(AbortSignal.timeout(cancelMs)))
+        .send(new AbortMultipartUploadCommand(upload), sendOptions(AbortSignal.timeout(cancelMs)))
         .catch(() => {});
       throw error;
     }
@@ -286,7 +292,7 @@ function bodyOf(Body: Uint8Array): { readonly Body: Uint8Array; readonly Content
   return { Body, ContentMD5: createHash("md5").update(Body).digest("base64") };
 }
 
-function until(signal: AbortSignal | undefined): { readonly abortSignal?: AbortSignal } {
+function sendOptions(signal: AbortSignal | undefined): { readonly abortSignal?: AbortSignal } {
   return signal === undefined ? {} : { abortSignal: signal };
 }
 

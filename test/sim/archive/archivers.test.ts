@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { metaShard, ShardId } from "../../../cluster/types.ts";
 import { reportCall } from "../../../server/control/backup/continuous/archive-report.ts";
-import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { continuous, startAt, stored, takeBase } from "../node/continuous.ts";
@@ -45,7 +45,7 @@ async function writeAndRestore(cluster: ScriptedCluster, node: string, prefix: s
     await new Operator(cluster).put(node, key, "");
   }
   await stored(cluster, node);
-  const archive = await surveyArchive(cluster.target);
+  const archive = await scanArchive(cluster.target);
   const point = await findPoint(archive, "latest", { isWhole: true });
   const records = await foldPoint(point, [], recordsIn);
   const found = records.flatMap((it) => (it.type === "key" ? String(Buffer.from(it.key)) : []));

@@ -1,7 +1,7 @@
 // The last moments of a namespace that is deleted while continuous backup runs.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
@@ -36,7 +36,7 @@ async function begin(nodes: number) {
     return reasons[0] ?? null;
   };
   const restore = async (atMs: number, needed?: string[]) => {
-    const point = await findPoint(await surveyArchive(cluster.target), atMs, { isWhole: true });
+    const point = await findPoint(await scanArchive(cluster.target), atMs, { isWhole: true });
     const found = namespacesIn(await foldPoint({ ...point, needed }, [], recordsIn));
     return Object.fromEntries([...found].map(([name, keys]) => [name, keys.length]));
   };

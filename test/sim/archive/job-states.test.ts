@@ -7,7 +7,7 @@ import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Call } from "../../../server/data/keyspace/call.ts";
 import type { Keyspace } from "../../../server/data/keyspace/keyspace.ts";
 import type { QueueService } from "../../../server/data/queues/queues.ts";
-import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { newJob } from "../../../storage/commands/job-state.ts";
@@ -207,7 +207,7 @@ test("backups and a promoted standby have delays, attempts and dead letters", as
   await add(source, "last");
   await stored(source);
   const leftMs = dueMs - source.time.now;
-  const point = await findPoint(await surveyArchive(source.target), "latest", { isWhole: true });
+  const point = await findPoint(await scanArchive(source.target), "latest", { isWhole: true });
   const keys = (await foldPoint(point, [], recordsIn)).filter((it) => it.type === "key");
   const jobs = new Map(keys.map(({ key, job }) => [String(Buffer.from(key)), job]));
   assert.deepEqual([jobs.get("failed/1")?.attempts, jobs.get("r/2")?.error], [2, "no"]);

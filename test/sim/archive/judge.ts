@@ -1,11 +1,7 @@
-import {
-  type Archive,
-  branchName,
-  surveyArchive,
-} from "../../../storage/backup/archive/archive.ts";
+import { type Archive, branchName, scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { type Chain, chainName, segmentManifest } from "../../../storage/backup/archive/chains.ts";
 import { nextStep, type ChainPosition } from "../../../storage/backup/continuous/next-step.ts";
-import type { Point, WantedPoint } from "../../../storage/backup/continuous/points.ts";
+import type { RestorePoint, WantedPoint } from "../../../storage/backup/continuous/points.ts";
 import { BackupError, ArchiveRefusal } from "../../../storage/backup/targets/backup-error.ts";
 import { restorablePeriods } from "../../../storage/backup/archive/inventory.ts";
 import { check } from "../violation.ts";
@@ -123,7 +119,7 @@ export class Judge {
       }
     }
     await this.#checkLatest();
-    await this.#checkList(await surveyArchive(this.#site.target));
+    await this.#checkList(await scanArchive(this.#site.target));
   }
 
   /** Resolves to the error if the command refuses, or meets a damaged file. */
@@ -209,7 +205,7 @@ export class Judge {
     );
   }
 
-  async #isOfClone(cluster: ModelCluster, { chain, last }: Point): Promise<boolean> {
+  async #isOfClone(cluster: ModelCluster, { chain, last }: RestorePoint): Promise<boolean> {
     const ageMs = cluster.status?.ageMs ?? 0;
     const end = chain && (await segmentManifest(chain, last));
     const stamp = end instanceof BackupError ? "" : (end?.lineage?.stamp ?? "");
@@ -249,7 +245,7 @@ export class Judge {
   }
 
   /** The end of a segment must be the state of the cluster that has written it. */
-  async #checkEnd({ chain, last }: Point, content: string): Promise<void> {
+  async #checkEnd({ chain, last }: RestorePoint, content: string): Promise<void> {
     const end = chain && (await segmentManifest(chain, last));
     const stamp = end instanceof BackupError ? undefined : end?.lineage?.stamp;
     const claims = [...this.#clusters.keys()].map(({ claimed }) => claimed.get(stamp ?? ""));

@@ -5,7 +5,7 @@ import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { ShardId } from "../../../cluster/types.ts";
 import { placeOf } from "../../../server/base/api/restores.ts";
 import type { Operation } from "../../../server/data/keyspace/operations.ts";
-import { surveyArchive } from "../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { findPoint } from "../../../storage/backup/continuous/points.ts";
 import { isWhole } from "../../../storage/commands/restore-commands.ts";
@@ -61,7 +61,7 @@ const acknowledge = (cluster: ScriptedCluster, key: string, name: string) =>
 
 /** Returns the keys whose answers the newest point has. */
 async function foldedAnswers({ target }: ScriptedCluster): Promise<string[]> {
-  const point = await findPoint(await surveyArchive(target), "latest", { isWhole: true });
+  const point = await findPoint(await scanArchive(target), "latest", { isWhole: true });
   const records = await foldPoint(point, [], recordsIn);
   return records.flatMap((it) => (it.type === "answer" ? String(Buffer.from(it.resource)) : []));
 }
@@ -78,7 +78,7 @@ async function startStandby(source: ScriptedCluster, config: object, featureLeve
   const promote = () => on(cluster, "n1", () => new StandbyCommand(world, "last").promote());
   const catchUp = async () => {
     await stored(source);
-    const { chain, last } = await findPoint(await surveyArchive(source.target), "latest", {
+    const { chain, last } = await findPoint(await scanArchive(source.target), "latest", {
       isWhole: true,
     });
     const replicator = new StandbyCommand(world, String(++runs));

@@ -2,8 +2,8 @@ import type { HistoryChoice } from "../../../storage/backup/archive/archive.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import {
   findPoint,
-  type Point,
-  surveyFor,
+  type RestorePoint,
+  scanForPoint,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
@@ -56,12 +56,12 @@ export class Site implements Surroundings {
     const own = { ownId: into?.disk.id, ownBranch: into?.status?.branch ?? undefined };
     const choice: HistoryChoice = { ...own, given, isWhole: into === null };
     const { target, keys } = this;
-    const archive = await surveyFor(target, wanted, choice, { keys });
+    const archive = await scanForPoint(target, wanted, choice, { keys });
     const point = await findPoint(archive, wanted, choice, { keys });
     return { point, ...(await this.fold(point)) };
   }
 
-  async fold(point: Point) {
+  async fold(point: RestorePoint) {
     const all = await foldPoint(point, this.keys, recordsIn);
     const records = all.filter((record) => record.type === "key");
     const text = (bytes: Uint8Array) => Buffer.from(bytes).toString();

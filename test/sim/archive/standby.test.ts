@@ -5,7 +5,11 @@ import type { ApiRequest } from "../../../client/connection/caller.ts";
 import { newestFeatureLevel } from "../../../cluster/feature-level.ts";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ClusterOperations } from "../../../server/base/api/operations.ts";
-import { chainIn, segmentManifest, writeSign } from "../../../storage/backup/archive/chains.ts";
+import {
+  chainIn,
+  segmentManifest,
+  writeSignOfLife,
+} from "../../../storage/backup/archive/chains.ts";
 import type { BackupKey } from "../../../storage/backup/files/encryption.ts";
 import type { Lineage } from "../../../storage/backup/files/lineage.ts";
 import type { Manifest } from "../../../storage/backup/files/manifest.ts";
@@ -652,7 +656,7 @@ test("an idle follower seldom lists its target, and still finds a segment at onc
   for (let untilMs = 2001; untilMs <= 2010; untilMs++) {
     const spans = [{ first: 2, last: 2, from_ms: 2000, until_ms: untilMs, kind: "pause" } as const];
     const terms = { key: null, signal: new AbortController().signal };
-    await writeSign(own, { ...manifest, lineage: { ...lineage, spans } }, terms);
+    await writeSignOfLife(own, { ...manifest, lineage: { ...lineage, spans } }, terms);
     await cluster.pass(250);
     assert.equal(scene.place?.pointMs, untilMs);
     await cluster.pass(750);

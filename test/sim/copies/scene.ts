@@ -108,7 +108,7 @@ export class Scene {
       !process.node.member.oldCopy.isWaiting &&
       process.node.multiRaft.replica(metaShard) !== null &&
       [...process.node.multiRaft.replicas()].every(
-        (replica) => replica.takesPart && replica.isInStep,
+        (replica) => replica.canServe && replica.hasCommittedInTerm,
       );
     return cluster.machines.every(takesPart) && new Operator(cluster).isRedundant(1);
   }

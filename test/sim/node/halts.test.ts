@@ -64,7 +64,7 @@ function isWhole(cluster: ScriptedCluster, voters: number): boolean {
   const replicas = cluster.nodes.flatMap(({ multiRaft }) => [...multiRaft.replicas()]);
   const digests = new Set(replicas.map((it) => `${it.shard} ${it.machine.digest}`));
   return (
-    replicas.every(({ takesPart }) => takesPart) &&
+    replicas.every(({ canServe }) => canServe) &&
     digests.size === new Set(replicas.map((it) => it.shard)).size &&
     new Operator(cluster).isRedundant(voters)
   );

@@ -38,7 +38,7 @@ export async function readThroughLaggard(options: LaggardOptions): Promise<void>
   }
   const shard = routers[0]?.shardOf(key);
   const leader = machines.find((machine) => replicaOf(machine, shard)?.raft.isLeader);
-  const laggard = machines.find((each) => each !== leader && replicaOf(each, shard)?.takesPart);
+  const laggard = machines.find((each) => each !== leader && replicaOf(each, shard)?.canServe);
   if (leader === undefined || laggard === undefined || votersOf(leader, shard) < 3) {
     return;
   }

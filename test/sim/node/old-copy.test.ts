@@ -59,8 +59,8 @@ async function start(count = 3, replicationFactor = count, config: Partial<Confi
         cluster.machines.every(isSettled) &&
         cluster.nodes.every(({ multiRaft }) =>
           [...multiRaft.replicas()].every(
-            ({ takesPart, raft }) =>
-              takesPart && raft.configuration.voters.length === replicationFactor,
+            ({ canServe, raft }) =>
+              canServe && raft.configuration.voters.length === replicationFactor,
           ),
         );
       await cluster.until(isWhole, timeoutMs);

@@ -99,7 +99,7 @@ export class Oracle {
    * this replica out of service.
    */
   leaves(multiRaft: MultiRaft, shard: ShardId): void {
-    const isServing = multiRaft.replica(shard)?.takesPart ?? false;
+    const isServing = multiRaft.replica(shard)?.canServe ?? false;
     const read = multiRaft.read(shard, () => {});
     const write = multiRaft.propose(shard, new Uint8Array(0), () => {});
     if (isServing || read === null || write === null) {

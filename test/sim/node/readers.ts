@@ -27,7 +27,7 @@ export function caughtUp(cluster: ScriptedCluster): Promise<void> {
     return (
       meta.map?.shards.every(({ id }) => {
         const replica = multiRaft.replica(id);
-        return replica?.takesPart === true && multiRaft.freshness.ageMs(replica) < 500;
+        return replica?.canServe === true && multiRaft.freshness.ageMs(replica) < 500;
       }) === true
     );
   }, moveMs);

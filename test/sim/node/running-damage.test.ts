@@ -72,7 +72,7 @@ async function repair(cluster: ScriptedCluster, name: string, voters: number): P
   await machine.start();
   const isWhole = (): boolean =>
     [...cluster.node(name).multiRaft.replicas()].every(
-      ({ takesPart, raft }) => takesPart && raft.configuration.voters.length === voters,
+      ({ canServe, raft }) => canServe && raft.configuration.voters.length === voters,
     );
   await cluster.until(() => cluster.machines.every(isSettled) && isWhole(), 30_000);
 }

@@ -56,7 +56,7 @@ const isWhole = (cluster: ScriptedCluster): boolean =>
     const replica = node.multiRaft.replica(shard);
     const voters = replica?.raft.configuration.voters.length;
     return (
-      replica?.takesPart && voters === cluster.nodes.length && !node.rowScrub.wrongReplicas()[0]
+      replica?.canServe && voters === cluster.nodes.length && !node.rowScrub.wrongReplicas()[0]
     );
   });
 

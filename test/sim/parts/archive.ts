@@ -1,23 +1,23 @@
 import { pause, type Timers } from "../../../server/base/runtime/timers.ts";
 import type { ClusterNode } from "../../../server/node/cluster-node.ts";
-import {
-  type Archive,
-  branchName,
-  surveyArchive,
-} from "../../../storage/backup/archive/archive.ts";
+import { type Archive, branchName, scanArchive } from "../../../storage/backup/archive/archive.ts";
 import { segmentId } from "../../../storage/backup/archive/chains.ts";
 import { foldPoint } from "../../../storage/backup/continuous/fold-point.ts";
 import { openSegment } from "../../../storage/backup/continuous/open-segment.ts";
 import {
   findPoint,
-  type Point,
+  type RestorePoint,
   type WantedPoint,
 } from "../../../storage/backup/continuous/points.ts";
 import { BackupError } from "../../../storage/backup/targets/backup-error.ts";
 import { restorablePeriods } from "../../../storage/backup/archive/inventory.ts";
 import { readBackup as openBackup } from "../../../storage/backup/read.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
-import { type Base, type Stretch, takenAtMs } from "../../../storage/backup/archive/timeline.ts";
+import {
+  type BaseBackup,
+  type Stretch,
+  takenAtMs,
+} from "../../../storage/backup/archive/timeline.ts";
 import { writeBackup } from "../../../storage/backup/write.ts";
 import type { Prng } from "../../support/prng.ts";
 import { contentOf, type Happened } from "../engine/chronicle.ts";
@@ -90,7 +90,7 @@ export class Archiving implements Part {
 
   async check(): Promise<void> {
     await this.#stage.until("the archive catches up", () => this.#compareWithBackup(), 90_000);
-    const archive = await surveyArchive(this.#target);
+    const archive = await scanArchive(this.#target);
     this.#stage.count("checked", "chains", archive.chains.length);
     await this.#deleted?.check(archive);
     for (const history of archive.histories) {
@@ -116,7 +116,7 @@ export class Archiving implements Part {
 
   /** Hands on the longest chain that has a base, if a standby would have something to follow. */
   async last(): Promise<void> {
-    const archive = await surveyArchive(this.#target);
+    const archive = await scanArchive(this.#target);
     const [stretch] = archive.chains
       .flatMap(({ stretches }) => stretches.filter(({ bases }) => bases.length > 0))
       .sort((a, b) => b.last - a.last);
@@ -200,7 +200,7 @@ export class Archiving implements Part {
       ownId: this.#clusterId,
       ownBranch: holder.branch ?? undefined,
     };
-    const point = await findPoint(await surveyArchive(this.#target), "latest", choice);
+    const point = await findPoint(await scanArchive(this.#target), "latest", choice);
     const folded = essenceOf(await foldFrom(point, point.bases.at(-1)));
     const first = essenceOf(before);
     const second = essenceOf((await this.#takeBase()) ?? []);
@@ -223,7 +223,7 @@ export class Archiving implements Part {
   async #checkPoint(archive: Archive, stretch: Stretch, wanted: WantedPoint, given: string) {
     const point = await findPoint(archive, wanted, { given, isWhole: true });
     const base = this.#random.chance(0.6)
-      ? (point.bases.at(-1) as Base)
+      ? (point.bases.at(-1) as BaseBackup)
       : this.#random.pick(point.bases);
     const last = await openSegment(stretch.chain, point.last, {});
     const [atMs, end] =
@@ -289,7 +289,7 @@ export class Archiving implements Part {
   }
 }
 
-function foldFrom(point: Point, base: Base | undefined): Promise<BackupRecord[]> {
+function foldFrom(point: RestorePoint, base: BaseBackup | undefined): Promise<BackupRecord[]> {
   return foldPoint({ ...point, bases: base ? [base] : [] }, [], recordsIn);
 }
 

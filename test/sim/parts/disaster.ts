@@ -181,7 +181,7 @@ export class Disaster implements Part {
       const replica = process?.node.multiRaft.replica(shard);
       if (
         replica &&
-        replica.takesPart &&
+        replica.canServe &&
         !replica.raft.isInstalling &&
         this.#stage.logs.isOutdated(replica)
       ) {
@@ -258,7 +258,7 @@ export class Disaster implements Part {
     const sound = votersOf(machines).filter(({ id, process }) => {
       const replica = process?.node.multiRaft.replica(metaShard);
       const isKnown = process?.node.meta.map?.nodes.some((it) => it.id === id && !isBanned(it));
-      return replica?.takesPart === true && isKnown === true && !logs.isOutdated(replica);
+      return replica?.canServe === true && isKnown === true && !logs.isOutdated(replica);
     });
     // A leader cannot lag.
     const followers = sound.filter((machine) => machine !== step?.leader);

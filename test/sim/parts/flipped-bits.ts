@@ -65,9 +65,9 @@ function isSound({ process, isDamaged }: Machine): boolean {
   return (
     !isDamaged &&
     replicas.length > 0 &&
-    replicas.every(({ takesPart, raft: { configuration } }) => {
+    replicas.every(({ canServe, raft: { configuration } }) => {
       const { voters, votersOutgoing } = configuration;
-      return takesPart && voters.length >= 3 && votersOutgoing.length === 0;
+      return canServe && voters.length >= 3 && votersOutgoing.length === 0;
     })
   );
 }

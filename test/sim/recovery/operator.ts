@@ -137,7 +137,7 @@ export class Operator {
         const isPlanned = voters.join() === planned.toSorted().join();
         const isWhole = voters.every(
           (id) =>
-            this.#cluster.machine(id).process?.node.multiRaft.replica(shard)?.takesPart === true,
+            this.#cluster.machine(id).process?.node.multiRaft.replica(shard)?.canServe === true,
         );
         const isSettled = isPlanned && isWhole && votersOutgoing.length === 0;
         return raft?.isLeader === true && isSettled && voters.length >= count;

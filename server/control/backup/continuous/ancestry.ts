@@ -1,5 +1,5 @@
 import { isArchived } from "../../../../storage/backup/targets/backup-error.ts";
-import { comparePlaces, firstBranch } from "../../../../storage/backup/files/lineage.ts";
+import { comparePositions, firstBranch } from "../../../../storage/backup/files/lineage.ts";
 import type {
   SegmentReservation,
   SegmentReservations,
@@ -54,18 +54,19 @@ export async function findAncestry(
   });
   const isAt = (reservation: SegmentReservation | null, end: ChainEnd): boolean =>
     reservation !== null &&
-    comparePlaces(reservation, end) === 0 &&
+    comparePositions(reservation, end) === 0 &&
     reservation.stamp === reservationOf(end).stamp;
   let ancestor =
     pending
-      .toSorted(comparePlaces)
+      .toSorted(comparePositions)
       .findLast(
         (reservation) => found.has(reservation) || ends.some((end) => isAt(reservation, end)),
       ) ?? stored;
   const newest = ends.at(-1);
   // A segment without a lineage has no stamp. Only its revision can show that it is foreign.
   if (!ancestor?.stamp && newest !== undefined && newest.manifest.lineage === undefined) {
-    ancestor = ancestor && comparePlaces(ancestor, newest) > 0 ? ancestor : reservationOf(newest);
+    ancestor =
+      ancestor && comparePositions(ancestor, newest) > 0 ? ancestor : reservationOf(newest);
   }
   const isOvertaken =
     isUnknown ||
@@ -73,7 +74,7 @@ export async function findAncestry(
       (end) =>
         ancestor === null ||
         (end.branch === ancestor.branch &&
-          comparePlaces(end, ancestor) >= 0 &&
+          comparePositions(end, ancestor) >= 0 &&
           !isAt(ancestor, end)),
     );
   const revision = Math.max(0, ...ends.map(({ manifest }) => manifest.revision));

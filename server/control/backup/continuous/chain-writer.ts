@@ -6,12 +6,12 @@ import { hasCode } from "../../../../storage/backup/targets/backup-error.ts";
 import {
   firstBranch,
   type Lineage,
-  type NamedBase,
-  type SegmentPlace,
-  slackMs,
+  type BaseReference,
+  type SegmentPosition,
+  clockSlackMs,
   spansAfter,
 } from "../../../../storage/backup/files/lineage.ts";
-import type { Base } from "../../../../storage/backup/archive/timeline.ts";
+import type { BaseBackup } from "../../../../storage/backup/archive/timeline.ts";
 import {
   noReservations,
   type SegmentReservation,
@@ -57,8 +57,8 @@ const marksMax = 32;
 interface OwnBackups {
   /** Names the entries of the ledger. */
   readonly subject: string;
-  readonly scheduled: Base | null;
-  readonly manual: Base | null;
+  readonly scheduled: BaseBackup | null;
+  readonly manual: BaseBackup | null;
 }
 
 /** Returns whether a sign of life would seem older than the last one. It then needs a segment. */
@@ -66,7 +66,7 @@ function isSetBack(
   { manifest: { lineage } }: StoredSegment,
   { takenAtMs }: ObservedCluster,
 ): boolean {
-  return takenAtMs < (lineage?.spans.at(-1)?.until_ms ?? 0) - slackMs;
+  return takenAtMs < (lineage?.spans.at(-1)?.until_ms ?? 0) - clockSlackMs;
 }
 
 /** Continues the chain of a cluster, while this node leads the meta shard or is a deputy. */
@@ -86,7 +86,7 @@ export class ChainWriter {
   #gap: Gap | null = null;
   #backups: OwnBackups | null = null;
   /** The base from which an inspection has reached the end of the chain. */
-  #confirmed: Base | null = null;
+  #confirmed: BaseBackup | null = null;
   #lost: readonly number[] | null = null;
   /** The rounds since the last inspection, and those of them that have checked the target. */
   #rounds = { all: 0, checked: 0 };
@@ -134,12 +134,12 @@ export class ChainWriter {
   }
 
   /** The last scheduled backup, if the chain continues it. */
-  get #base(): Base | null {
+  get #base(): BaseBackup | null {
     const base = this.#backups?.scheduled ?? null;
     return this.damage === null && this.#fits(base) ? base : null;
   }
 
-  #fits(base: Base | null): base is Base {
+  #fits(base: BaseBackup | null): base is BaseBackup {
     return (base?.manifest.lowest_revision ?? -1) >= (this.#last?.state.firstRevision ?? Infinity);
   }
 
@@ -306,7 +306,7 @@ export class ChainWriter {
     const { scheduled = null, manual = null } = this.#backups ?? {};
     const bases = [scheduled, manual].filter((base) => this.#fits(base));
     const before = this.#hasLineages ? await this.#lineageSoFar(work) : null;
-    const isNew = ({ manifest }: Base): boolean =>
+    const isNew = ({ manifest }: BaseBackup): boolean =>
       manifest.revision >= (last?.manifest.revision ?? 0) ||
       (before !== null && !before.bases.some(({ id }) => id === manifest.backup_id));
     const isIdle = last !== null && isUnchanged(last, observed);
@@ -331,7 +331,7 @@ export class ChainWriter {
   }
 
   /** A new chain never gets the name of one that has vanished. */
-  #nextPlace(): SegmentPlace {
+  #nextPlace(): SegmentPosition {
     const last = this.#last;
     const newest = Math.max(this.#newestChain ?? 0, this.#ancestry?.ancestor?.chain ?? 0);
     return last ? { chain: last.chain, number: last.number + 1 } : { chain: newest + 1, number: 1 };
@@ -396,14 +396,14 @@ export class ChainWriter {
   async #forSegment(
     before: Lineage,
     lineage: Lineage,
-    bases: readonly Base[],
+    bases: readonly BaseBackup[],
     work: Work,
   ): Promise<Lineage> {
     const { last: segment = 0, until_ms: atMs = 0 } = lineage.spans.at(-1) ?? {};
     const added = bases
       .map(({ name, manifest }) => ({ folder: name, id: manifest.backup_id, segment, at_ms: atMs }))
       .filter(({ id }) => !before.bases.some((it) => it.id === id));
-    let kept: readonly NamedBase[] = before.bases;
+    let kept: readonly BaseReference[] = before.bases;
     if (added.length > 0 && kept.length >= namedBases.tidy) {
       const folders = new Set(await this.#store.folders(work));
       kept = kept.filter(({ folder }) => folders.has(folder));
@@ -421,7 +421,7 @@ export class ChainWriter {
 
   async #write(
     content: Pick<SegmentPlan, "place" | "observed" | "lineage" | "hasLocks">,
-    bases: readonly Base[],
+    bases: readonly BaseBackup[],
     work: Work,
   ): Promise<void> {
     const { place, lineage } = content;

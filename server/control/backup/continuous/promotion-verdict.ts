@@ -1,4 +1,4 @@
-import { comparePlaces } from "../../../../storage/backup/files/lineage.ts";
+import { comparePositions } from "../../../../storage/backup/files/lineage.ts";
 import type {
   BranchSignOfLife,
   PromotionRecord,
@@ -61,7 +61,7 @@ function wasAway(record: PromotionRecord, known: Return): boolean {
     // record may be of a promotion that has followed the return.
     const hasNewerSign = stored !== null && stored.at_ms !== seen.at_ms;
     const isLastBefore = (it: Absence) =>
-      comparePlaces(seen, it) >= 0 &&
+      comparePositions(seen, it) >= 0 &&
       !goesOn(seen, { ...it, at_ms: it.fromMs }, intervalMs) &&
       it.fromMs <= seen.at_ms &&
       seen.at_ms < it.untilMs;
@@ -71,7 +71,7 @@ function wasAway(record: PromotionRecord, known: Return): boolean {
   const writtenMs = absence === null || hasMissedRecord ? nowMs : seen.at_ms + intervalMs;
   const earliestMs = Math.max(state.at_ms, seen.at_ms - lateMs);
   return [...known.earlier, ...(absence ? [absence] : [])].some((it) => {
-    const isEarlier = comparePlaces(it, state) < 0;
+    const isEarlier = comparePositions(it, state) < 0;
     const followsState = !isEarlier && !goesOn({ ...it, at_ms: it.fromMs }, state, intervalMs);
     const hasBegun = followsState || it.fromMs <= writtenMs - lateMs;
     // A clock that was set back meanwhile tells nothing about the end.
@@ -82,7 +82,7 @@ function wasAway(record: PromotionRecord, known: Return): boolean {
 
 /** Returns whether a sign follows another by more than the round that may have been on its way. */
 function goesOn(sign: SignOfLife, before: SignOfLife, intervalMs: number): boolean {
-  if (comparePlaces(sign, before) < 0) {
+  if (comparePositions(sign, before) < 0) {
     return false;
   }
   const isFar = sign.chain > before.chain || sign.number > before.number + 1;

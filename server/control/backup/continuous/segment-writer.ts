@@ -1,7 +1,7 @@
 import { Revision, type ShardId } from "../../../../cluster/types.ts";
 import { chainName, segmentId } from "../../../../storage/backup/archive/chains.ts";
 import { noRecords } from "../../../../storage/backup/records/counts.ts";
-import type { Lineage, SegmentPlace } from "../../../../storage/backup/files/lineage.ts";
+import type { Lineage, SegmentPosition } from "../../../../storage/backup/files/lineage.ts";
 import { answerOfLock } from "../../../../storage/backup/records/lock-records.ts";
 import {
   blockBytes,
@@ -26,7 +26,7 @@ import type { StoredSegment, TargetArchive } from "./target-archive.ts";
 
 /** The inputs of one segment. Without `last`, it begins a chain, and has no changes. */
 export interface SegmentPlan {
-  readonly place: SegmentPlace;
+  readonly place: SegmentPosition;
   readonly last: StoredSegment | null;
   readonly observed: ObservedCluster;
   /** It does not count the changes of this segment yet. */

@@ -1,9 +1,9 @@
 import {
   branchOf,
-  eachIn,
+  mapConcurrently,
   headOf,
-  markOf,
-  surveyArchive,
+  headFingerprint,
+  scanArchive,
 } from "../../../../storage/backup/archive/archive.ts";
 import { checkFiles, findBackup } from "../../../../storage/backup/files/catalog.ts";
 import {
@@ -16,7 +16,7 @@ import {
   readHead,
   segmentManifest,
   segmentTarget,
-  writeSign,
+  writeSignOfLife,
 } from "../../../../storage/backup/archive/chains.ts";
 import { openSegment } from "../../../../storage/backup/continuous/open-segment.ts";
 import { batchesOf, outlineOf } from "../../../../storage/backup/continuous/read-segments.ts";
@@ -24,18 +24,18 @@ import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
 import {
   BackupError,
   isRefusedFile,
-  refusalOf,
+  refusedFileOrThrow,
 } from "../../../../storage/backup/targets/backup-error.ts";
 import { GradualCheck } from "../../../../storage/backup/gradual-check.ts";
-import type { Lineage, SegmentPlace } from "../../../../storage/backup/files/lineage.ts";
+import type { Lineage, SegmentPosition } from "../../../../storage/backup/files/lineage.ts";
 import { keyFor, type Manifest, storedBytesOf } from "../../../../storage/backup/files/manifest.ts";
 import type { SegmentRecord } from "../../../../storage/backup/records/segment-records.ts";
 import { type Target, watchReads } from "../../../../storage/backup/targets/target.ts";
 import {
-  type Base,
+  type BaseBackup,
   firstSegmentAfter,
   type Stretch,
-  surveyChain,
+  scanChain,
   unwatchedSpan,
 } from "../../../../storage/backup/archive/timeline.ts";
 import { writeBackup } from "../../../../storage/backup/write.ts";
@@ -43,13 +43,13 @@ import type { Work } from "../schedule/store.ts";
 import { TargetPromotions } from "./target-promotions.ts";
 
 /** A complete segment. Its manifest has the newest lineage of its chain. */
-export interface StoredSegment extends SegmentPlace {
+export interface StoredSegment extends SegmentPosition {
   readonly manifest: Manifest;
   readonly state: SegmentRecord;
 }
 
 /** The newest segment that a chain is known to have had. */
-export interface ChainEnd extends SegmentPlace, ChainHead {
+export interface ChainEnd extends SegmentPosition, ChainHead {
   readonly branch: number;
 }
 
@@ -105,9 +105,9 @@ export class TargetArchive {
     work: Work,
     onRefused: (chain: number, refusal: BackupError) => void = () => {},
   ): Promise<ChainEnd[]> {
-    const ends = await eachIn(this.#parent, await this.#chains(work), async (chain) => {
+    const ends = await mapConcurrently(this.#parent, await this.#chains(work), async (chain) => {
       const head = await readHead(chain, { keys: this.#keys, signal: work.signal }).catch(
-        (error: unknown) => onRefused(chain.number, refusalOf(error)),
+        (error: unknown) => onRefused(chain.number, refusedFileOrThrow(error)),
       );
       work.onProgress();
       return head ? [{ ...head, chain: chain.number, branch: branchOf(head) }] : [];
@@ -116,14 +116,18 @@ export class TargetArchive {
   }
 
   /** Returns the manifest of a segment, or null if it is missing, damaged or refused. */
-  async manifestAt({ chain, number }: SegmentPlace, { signal }: Work): Promise<Manifest | null> {
-    const found = await segmentManifest(this.#chainOf(chain), number, signal).catch(refusalOf);
+  async manifestAt({ chain, number }: SegmentPosition, { signal }: Work): Promise<Manifest | null> {
+    const found = await segmentManifest(this.#chainOf(chain), number, signal).catch(
+      refusedFileOrThrow,
+    );
     return found instanceof BackupError ? null : found;
   }
 
   /** Returns whether no segment follows this one. It takes one request. */
-  async isLast({ chain, number }: SegmentPlace, { signal }: Work): Promise<boolean> {
-    const next = await segmentManifest(this.#chainOf(chain), number + 1, signal).catch(refusalOf);
+  async isLast({ chain, number }: SegmentPosition, { signal }: Work): Promise<boolean> {
+    const next = await segmentManifest(this.#chainOf(chain), number + 1, signal).catch(
+      refusedFileOrThrow,
+    );
     return next instanceof BackupError && next.code !== "target";
   }
 
@@ -149,7 +153,7 @@ export class TargetArchive {
   }
 
   /** Returns the backup in a folder, if it is complete, of this cluster, and has its key. */
-  async base(folder: string, { signal }: Work): Promise<Base | null> {
+  async base(folder: string, { signal }: Work): Promise<BaseBackup | null> {
     const found = await findBackup(folder, this.#parent.below(folder), signal);
     const manifest = found?.manifest;
     const problem =
@@ -160,7 +164,7 @@ export class TargetArchive {
     }
     const isOwn = manifest?.cluster_id === this.#clusterId && problem === null;
     const hasKey = isOwn && (this.#key ? keyFor(manifest, this.#keys) : !manifest.encryption);
-    return hasKey ? (found as Base) : null;
+    return hasKey ? (found as BaseBackup) : null;
   }
 
   /** Returns the names of the folders in the target. */
@@ -170,9 +174,9 @@ export class TargetArchive {
 
   /** Returns the highest revision of the cluster's backups. */
   async highestBackup({ signal }: Work): Promise<number> {
-    const onRefused = (_: Chain, problem: BackupError): void => void refusalOf(problem);
+    const onRefused = (_: Chain, problem: BackupError): void => void refusedFileOrThrow(problem);
     const options = { signal, cluster: this.#clusterId, onRefused };
-    const { backups } = await surveyArchive(this.#parent, options);
+    const { backups } = await scanArchive(this.#parent, options);
     const own = backups.filter(({ manifest }) => manifest?.cluster_id === this.#clusterId);
     return Math.max(0, ...own.map(({ manifest }) => manifest?.revision ?? 0));
   }
@@ -184,13 +188,13 @@ export class TargetArchive {
         throw problem;
       }
     };
-    const { histories } = await surveyArchive(this.#parent, { signal, onRefused });
-    return histories.flatMap((history) => headOf(history) ?? []).map(markOf);
+    const { histories } = await scanArchive(this.#parent, { signal, onRefused });
+    return histories.flatMap((history) => headOf(history) ?? []).map(headFingerprint);
   }
 
   /** Returns what a lineage would say about the segments of a chain that have none. */
   async adopt(last: StoredSegment, { signal }: Work): Promise<Pick<Lineage, "bases" | "spans">> {
-    const { chains } = await surveyArchive(this.#parent, { signal, cluster: this.#clusterId });
+    const { chains } = await scanArchive(this.#parent, { signal, cluster: this.#clusterId });
     const stretches = chains.find(({ chain }) => chain.number === last.chain)?.stretches ?? [];
     const bases = stretches
       .flatMap((stretch) => stretch.bases)
@@ -205,7 +209,12 @@ export class TargetArchive {
    *
    * @param weight the number of inspections for which this one reads
    */
-  async inspect(last: StoredSegment, base: Base, weight: number, work: Work): Promise<Inspection> {
+  async inspect(
+    last: StoredSegment,
+    base: BaseBackup,
+    weight: number,
+    work: Work,
+  ): Promise<Inspection> {
     const subject = `${last.chain} ${base.manifest.backup_id}`;
     if (this.#scrub.subject !== subject) {
       this.#scrub = { ...this.#scrub, subject, next: 0 };
@@ -213,7 +222,7 @@ export class TargetArchive {
     }
     const scrub = this.#scrub;
     scrub.listed = scrub.listed < last.number ? scrub.listed + 1000 : 1;
-    const { stretches, problems, refusal } = await surveyChain(this.#chainOf(last.chain), [base], {
+    const { stretches, problems, refusal } = await scanChain(this.#chainOf(last.chain), [base], {
       ...{ keys: this.#keys, signal: work.signal, listsAfter: scrub.listed - 1 },
     });
     const stretch = stretches.find((it) => it.last >= last.number && it.bases.length > 0);
@@ -228,7 +237,7 @@ export class TargetArchive {
 
   async #readSome(
     stretch: Stretch,
-    base: Base,
+    base: BaseBackup,
     weight: number,
     work: Work,
   ): Promise<Inspection | null> {
@@ -242,7 +251,7 @@ export class TargetArchive {
       const found =
         number === 0
           ? base.manifest
-          : await segmentManifest(chain, number, signal).catch(refusalOf);
+          : await segmentManifest(chain, number, signal).catch(refusedFileOrThrow);
       const bytes = found instanceof BackupError ? 0 : storedBytesOf(found);
       const depth = bytes <= scrubBytesMax ? "bytes" : "sizes";
       const problem =
@@ -284,7 +293,7 @@ export class TargetArchive {
 
   /** Stores a segment. Rejects if its place is taken, so two nodes cannot fork a chain. */
   append(
-    { chain, number }: SegmentPlace,
+    { chain, number }: SegmentPosition,
     stream: AsyncIterable<Uint8Array>,
     lineage: (() => Lineage) | undefined,
     { signal, onProgress }: Work,
@@ -295,7 +304,7 @@ export class TargetArchive {
 
   /** Stores the sign of life of a chain. */
   sign({ chain, manifest }: StoredSegment, { signal }: Work): Promise<void> {
-    return writeSign(this.#chainOf(chain), manifest, { key: this.#key, signal });
+    return writeSignOfLife(this.#chainOf(chain), manifest, { key: this.#key, signal });
   }
 
   async #chains({ signal }: Work): Promise<Chain[]> {

@@ -2,7 +2,7 @@ import type { BackupKey } from "../../../../storage/backup/files/encryption.ts";
 import {
   BackupError,
   isRefusedFile,
-  refusalOf,
+  refusedFileOrThrow,
 } from "../../../../storage/backup/targets/backup-error.ts";
 import {
   type BranchSignOfLife,
@@ -56,7 +56,9 @@ export class TargetPromotions {
   /** Resolves to the last sign of life in each chain of this cluster, or to none if refused. */
   async lastSigns({ signal }: Work): Promise<readonly BranchSignOfLife[]> {
     const options = { keys: this.#key ? [this.#key] : [], signal };
-    const signs = await readLastSigns(this.#target, this.#clusterId, options).catch(refusalOf);
+    const signs = await readLastSigns(this.#target, this.#clusterId, options).catch(
+      refusedFileOrThrow,
+    );
     return signs instanceof BackupError ? [] : signs;
   }
 

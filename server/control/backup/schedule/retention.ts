@@ -1,5 +1,5 @@
 import { recoveryJump } from "../../../../cluster/types.ts";
-import { clusterCharacters } from "../../../../storage/backup/archive/chains.ts";
+import { shortIdLength } from "../../../../storage/backup/archive/chains.ts";
 import type { StoredBackup } from "./store.ts";
 
 /** More steps than a ledger makes between two recoveries. */
@@ -19,13 +19,13 @@ export function backupNumber(epoch: number, step: number): number {
  */
 export function backupName(clusterId: string, number: number, atMs: number): string {
   const time = new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, "");
-  return `${time}-${clusterId.slice(0, clusterCharacters)}-${number}`;
+  return `${time}-${clusterId.slice(0, shortIdLength)}-${number}`;
 }
 
 /** Returns the number in the name of an attempt of this cluster. Null for every other name. */
 export function numberOf(name: string, clusterId: string): number | null {
   const match = /^\d{8}T\d{6}Z-(.+)-(0|[1-9]\d{0,14})$/.exec(name);
-  return match?.[1] === clusterId.slice(0, clusterCharacters) ? Number(match[2]) : null;
+  return match?.[1] === clusterId.slice(0, shortIdLength) ? Number(match[2]) : null;
 }
 
 /** The inputs of retention besides the content of the target. */

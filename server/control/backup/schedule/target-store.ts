@@ -2,7 +2,7 @@ import { allKeysOf } from "../../../../storage/backup/records/counts.ts";
 import { resolve } from "node:path";
 import { deleteBackup, listBackups } from "../../../../storage/backup/files/catalog.ts";
 import { listChains } from "../../../../storage/backup/archive/chains.ts";
-import { surveyArchive } from "../../../../storage/backup/archive/archive.ts";
+import { scanArchive } from "../../../../storage/backup/archive/archive.ts";
 import { expireSegments } from "../../../../storage/backup/continuous/expiry.ts";
 import { type BackupKey, readKeyFile } from "../../../../storage/backup/files/encryption.ts";
 import { type Inventory, takeInventory } from "../../../../storage/backup/archive/inventory.ts";
@@ -84,7 +84,7 @@ export function storeIn(parent: Target, key: BackupKey | null): TargetStore {
       const options = { cluster: expiry.clusterId, keys: key ? [key] : [], signal: work.signal };
       const hasChains = (await listChains(parent, work.signal)).length > 0;
       return hasChains
-        ? expireSegments(await surveyArchive(parent, options), expiry, work)
+        ? expireSegments(await scanArchive(parent, options), expiry, work)
         : { needed: [], foreign: [] };
     },
     inventory: sharedInventory(parent),

@@ -1,5 +1,5 @@
 import type { ClusterMap, MapChange } from "../../../../cluster/sharding/cluster-map.ts";
-import { newGroupSize, planBirths } from "../../../../cluster/sharding/group-sizes.ts";
+import { newGroupSize, planFirstVoters } from "../../../../cluster/sharding/group-sizes.ts";
 import {
   namespaceNamed,
   type NamespaceShardRecord,
@@ -260,7 +260,7 @@ export class NamespaceRequests implements NamespaceOperations {
       const detail = `too few nodes have space for a new namespace (nearly full: ${low.join(", ")})`;
       throw new ServiceError("disk_full", `${detail}; nothing was done`);
     }
-    const [node] = await inSlices(planBirths(map, 1, this.#options), this.#options);
+    const [node] = await inSlices(planFirstVoters(map, 1, this.#options), this.#options);
     if (node === undefined) {
       throw new ServiceError("cluster_refuses", "no active node can take a namespace: add a node");
     }

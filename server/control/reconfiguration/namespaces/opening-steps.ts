@@ -1,6 +1,10 @@
 import type { Sliced } from "../../../../cluster/sharding/arc-plan.ts";
 import type { ClusterMap, MapChange } from "../../../../cluster/sharding/cluster-map.ts";
-import { newGroupSize, planBirths, planGrowth } from "../../../../cluster/sharding/group-sizes.ts";
+import {
+  newGroupSize,
+  planFirstVoters,
+  planGrowth,
+} from "../../../../cluster/sharding/group-sizes.ts";
 import type { NamespaceShardRecord } from "../../../../cluster/sharding/namespace-changes.ts";
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
 import { afterMove } from "../../../../cluster/sharding/replacement.ts";
@@ -65,8 +69,8 @@ function* successorOf(
 ): Sliced<MapChange | null> {
   const isOther = (id: NodeId): boolean => mayTake(id) && id !== voters[0];
   const [node] = [
-    ...(yield* planBirths(map, 1, { mayTake: isOther })),
-    ...(yield* planBirths(map, 1, { mayTake })),
+    ...(yield* planFirstVoters(map, 1, { mayTake: isOther })),
+    ...(yield* planFirstVoters(map, 1, { mayTake })),
   ];
   return node === undefined
     ? null

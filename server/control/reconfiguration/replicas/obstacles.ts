@@ -1,5 +1,5 @@
 import type { ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import type { Health } from "../../../../cluster/sharding/group-sizes.ts";
+import type { PlacementHealth } from "../../../../cluster/sharding/group-sizes.ts";
 import type {
   Reconfiguration,
   TrackedMove,
@@ -121,7 +121,7 @@ export function obstacleToEnd(
 }
 
 /** Returns the state of the nodes for plans. */
-export function healthOf({ survey, silentMs }: Surroundings): Health {
+export function healthOf({ survey, silentMs }: Surroundings): PlacementHealth {
   return {
     mayTake: (id) => silentMs(id) === 0,
     isDown: (shard, id) => silentMs(id) > 0 || survey.group(shard)?.alive.includes(id) === false,

@@ -16,7 +16,7 @@ import {
 import { Machines } from "../../../../cluster/sharding/machines.ts";
 import {
   afterMove,
-  lackOfPlace,
+  capacityAdvice,
   planLeaving,
   spareVoterCount,
 } from "../../../../cluster/sharding/replacement.ts";
@@ -385,7 +385,7 @@ function isSameMove(move: TrackedMove, other: TrackedMove | undefined): boolean 
  */
 export function noPlaceFor(map: ClusterMap, shards: readonly ShardRecord[]): string {
   const [first] = shards;
-  const remedy = lackOfPlace(map, first?.voters ?? [], first?.voters.length ?? 0);
+  const remedy = capacityAdvice(map, first?.voters ?? [], first?.voters.length ?? 0);
   const which = shards.length === 1 ? `shard ${first?.id}` : `${shards.length} shards`;
   return `no other active node can take the replicas of ${which}: ${remedy}, or cancel the job`;
 }

@@ -8,9 +8,9 @@ import {
 } from "../../../../cluster/sharding/arc-plan.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import {
-  type Health,
+  type PlacementHealth,
   newGroupSize,
-  planBirths,
+  planFirstVoters,
   planGrowth,
   planResize,
 } from "../../../../cluster/sharding/group-sizes.ts";
@@ -99,7 +99,7 @@ export function* withPlan(
   reconfiguration: Reconfiguration,
   isConnected: (id: NodeId) => boolean,
 ): Sliced<Reconfiguration> {
-  const health: Health = { mayTake: isConnected, isDown: (_, id) => !isConnected(id) };
+  const health: PlacementHealth = { mayTake: isConnected, isDown: (_, id) => !isConnected(id) };
   const world = { map, silentMs: (id: NodeId) => Number(!isConnected(id)) };
   if (!isRingChange(reconfiguration)) {
     const { from = 0, to = 0 } = reconfiguration.resize ?? {};
@@ -126,7 +126,7 @@ export function* withPlan(
   }
   const shards = idsFrom(nextShardId(map), reconfiguration.ring.count);
   const transfers = (yield* planAdding(owners, shards)).map(plannedTransfer);
-  const nodes = yield* planBirths(map, shards.length, health);
+  const nodes = yield* planFirstVoters(map, shards.length, health);
   const born = shards.map((id, at) => {
     return { id, voters: nodes.slice(at, at + 1), learners: [], weight: 1, tokens: [] };
   });

@@ -5,7 +5,7 @@ import {
   ringChangeBefore,
 } from "../../../../cluster/sharding/reconfiguration.ts";
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
-import { lackOfPlace } from "../../../../cluster/sharding/replacement.ts";
+import { capacityAdvice } from "../../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
 
 /** Returns the shards that these reconfigurations remove. */
@@ -40,6 +40,6 @@ export function tooFewNodes(
   const which = stuck.length === 1 ? `shard ${stuck[0]?.id} needs` : `${stuck.length} shards need`;
   const away = votingNodes(map).find(({ id }) => silentMs(id) > 0);
   const why = away === undefined ? "too few nodes are active:" : `${away.id} is down: start it,`;
-  const remedy = lackOfPlace(map, stuck[0]?.voters ?? [], size);
+  const remedy = capacityAdvice(map, stuck[0]?.voters ?? [], size);
   return `${which} ${size} voters, but ${why} ${remedy}, or cancel the job`;
 }

@@ -8,7 +8,11 @@ import {
 } from "../../../../cluster/sharding/arc-plan.ts";
 import { hashCount } from "../../../../cluster/sharding/arcs.ts";
 import type { MapChange, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import { newGroupSize, planBirths, planGrowth } from "../../../../cluster/sharding/group-sizes.ts";
+import {
+  newGroupSize,
+  planFirstVoters,
+  planGrowth,
+} from "../../../../cluster/sharding/group-sizes.ts";
 import {
   type MoveAttempt,
   isActive,
@@ -206,7 +210,7 @@ class RingStep {
    */
   *#bear(count: number): Sliced<ReconfigurationCommand | null> {
     const { map } = this.#world;
-    const nodes = yield* planBirths(map, count, healthOf(this.#world));
+    const nodes = yield* planFirstVoters(map, count, healthOf(this.#world));
     if (nodes.length === 0) {
       return this.#command({ waiting: "no active node can take a new shard: add a node" });
     }

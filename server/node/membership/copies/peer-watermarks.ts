@@ -1,7 +1,7 @@
 import type {
   Watermark,
   Hello,
-  Start,
+  ProcessStart,
 } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
@@ -16,7 +16,7 @@ export class PeerWatermarks {
   readonly #core: NodeCore;
   readonly #watermarks: Watermarks;
   /** The start of each peer that this process has been connected to. */
-  readonly #starts = new Map<NodeId, Start>();
+  readonly #starts = new Map<NodeId, ProcessStart>();
 
   constructor(core: NodeCore, watermarks: Watermarks) {
     this.#core = core;
