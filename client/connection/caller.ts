@@ -158,6 +158,7 @@ const answerShareMax = 0.25;
  */
 const keylessMs = 30_000;
 const askMs = 1000;
+const slowAnswerMs = 250;
 const closed: FailureDetails = { code: "closed", message: "the client was closed" };
 const unsent: FailureDetails = {
   code: "timeout",
@@ -425,7 +426,8 @@ export class Caller {
       const { signal, closing } = how;
       const signals = signal ? [signal, closing] : [closing];
       const identity = await this.identity(signals, how.deadlineMs);
-      const deadlineMs = Math.min(how.deadlineMs, now() + limitMsOf(request, how.attempt));
+      const startMs = now();
+      const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
       const isPatient = (request.waitMs ?? 0) > 0;
       const attempt = {
         url,
@@ -443,6 +445,9 @@ export class Caller {
         : this.#combiner.sendAlone(sent, attempt, how.closing));
       if (answer === null) {
         return null;
+      }
+      if (!isPatient && now() - startMs >= slowAnswerMs) {
+        this.endpoints.answeredSlowly();
       }
       this.note(endpoint, request, answer);
       this.#wasAccepted ||= answer.status !== 401;

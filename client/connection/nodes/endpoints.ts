@@ -13,10 +13,20 @@ const avoidMs = 2000;
 /** Minimum time between two requests for the state of the cluster. */
 const learnMsMin = 500;
 /**
+ * After such a request, the next one waits up to this multiple of the time until the first answer.
+ * Otherwise every timeout would add load to a cluster that is slow because of its load.
+ */
+const learnPauseFactor = 16;
+/**
  * Number of answers after which the client learns the state of the cluster. A program that makes
  * only one call, such as a command, does not need to know the state.
  */
 const answersBeforeLearning = 2;
+/**
+ * That number after a slow answer, if the client has no zone and enough addresses to fail over. The
+ * cluster is then probably busy with a crowd, and learning would cost it more than a few calls.
+ */
+const answersBeforeLearningIfSlow = 16;
 /** Interval at which a client with a watch or a claim looks for nodes that it does not know. */
 const discoverMs = 30_000;
 /**
@@ -85,7 +95,9 @@ export class Endpoints {
   #current: Endpoint;
   #ring: Ring | null = null;
   #answers = 0;
-  #learnedMs = -Infinity;
+  #answersBeforeLearning = answersBeforeLearning;
+  /** Earliest time of the next `learn` in the background. Null before the first one. */
+  #nextLearnMs: number | null = null;
   #isLearning = false;
   /** Whether the clusters at the addresses may have changed since the last `learn` has begun. */
   #isOutdated = false;
@@ -249,9 +261,17 @@ export class Endpoints {
         shard !== null &&
         this.#ring !== null &&
         this.#ring.shardOf(key) !== shard) ||
-      (servedBy !== null && this.#learnedMs > 0 && this.#of(servedBy) === null);
-    if (this.#answers === answersBeforeLearning || isOutdated || this.#isOutdated) {
+      (servedBy !== null && this.#nextLearnMs !== null && this.#of(servedBy) === null);
+    if (this.#answers === this.#answersBeforeLearning || isOutdated || this.#isOutdated) {
       this.#learn();
+    }
+  }
+
+  /** Records that the answer to a short request has taken long. Call it before `answered`. */
+  answeredSlowly(): void {
+    const canWait = this.#endpoints.length >= 3 && this.#zone === undefined;
+    if (canWait && this.#answers < answersBeforeLearning) {
+      this.#answersBeforeLearning = answersBeforeLearningIfSlow;
     }
   }
 
@@ -342,17 +362,21 @@ export class Endpoints {
   /** Calls `learn` in the background, at most once per `learnMsMin`. */
   #learn(): void {
     const timeMs = now();
-    if (this.#isLearning || timeMs - this.#learnedMs < learnMsMin) {
+    if (this.#isLearning || timeMs < (this.#nextLearnMs ?? timeMs)) {
       return;
     }
     this.#isLearning = true;
     this.#isOutdated = false;
-    this.#learnedMs = timeMs;
+    this.#nextLearnMs = timeMs + learnMsMin;
     // Without an answer, the client keeps the known addresses. The next failure starts another
     // attempt.
     const learning = this.learn()
       .catch(() => {})
       .finally(() => (this.#isLearning = false));
+    void this.#seeing.then(() => {
+      const pauseMs = (now() - timeMs) * learnPauseFactor * Math.random();
+      this.#nextLearnMs = timeMs + Math.max(learnMsMin, pauseMs);
+    });
     if (this.#zone !== undefined && this.#seen === null) {
       this.#firstLearning = learning;
     }
