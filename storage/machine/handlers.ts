@@ -44,10 +44,9 @@ interface Tables extends KeyCommandsOptions, Omit<TransactionStepsOptions, "expi
 
 /** Returns the functions that apply commands to these tables. */
 export function handlersOf(tables: Tables): Handlers {
-  const { store, locks, groups, queues, idempotency, restore, transactions, ledger } = tables;
-  const { arcSteps } = tables;
+  const { store, locks, groups, queues, idempotency, restore, ledger, arcSteps } = tables;
   const keyCommands = new KeyCommands(tables);
-  const end = (due: PostponedExpiration): void =>
+  const end = (due: PostponedExpiration) =>
     store.stored.ending(() => expire(due, tables, keyCommands));
   const steps = new TransactionSteps({ ...tables, expire: end });
   return {
@@ -56,7 +55,7 @@ export function handlersOf(tables: Tables): Handlers {
     increment: (command) => keyCommands.increment(command),
     append: (command) => keyCommands.append(command),
     touch: (command) => keyCommands.touch(command),
-    transaction: (command) => transactions.run(command),
+    transaction: (command) => tables.transactions.run(command),
     txn_prepare: (command) => steps.prepare(command),
     txn_decide: (command) => steps.decide(command),
     txn_finish: done((command) => steps.finish(command)),
