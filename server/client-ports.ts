@@ -5,7 +5,7 @@ import { HttpServer } from "./protocols/http/server.ts";
 
 /** Builds the server for HTTP. */
 export function httpServerOf(node: WiredNode): HttpServer {
-  const { config, log, version, audit, nodeToken, cluster, insight } = node;
+  const { config, log, version, audit, nodeToken, cluster, diagnostics } = node;
   return new HttpServer({
     config,
     log,
@@ -19,9 +19,9 @@ export function httpServerOf(node: WiredNode): HttpServer {
     audit,
     nodeToken,
     budget: cluster.budget,
-    observer: insight,
+    observer: diagnostics,
     tracer: node.tracing?.tracer ?? null,
-    insight,
+    diagnostics,
     backupHistory: node.backups,
     compactor: node.upkeep.compactions,
   });
@@ -38,5 +38,5 @@ export async function loadEtcdServer(node: WiredNode): Promise<EtcdServer> {
     audit,
     instruments: metrics.instruments,
   };
-  return etcdServerOf(node.cluster, own, node.insight);
+  return etcdServerOf(node.cluster, own, node.diagnostics);
 }

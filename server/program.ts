@@ -32,7 +32,7 @@ import {
   mayAdviseMove,
 } from "./node/process/start-failures.ts";
 import type * as Supervised from "./node/process/supervised.ts";
-import type { Node, NodeControls } from "./node.ts";
+import type { NodeProcess, NodeControls } from "./node-process.ts";
 import type { Log } from "./base/runtime/log.ts";
 import { memoryLimit } from "./base/runtime/machine-limits.ts";
 import { systemTimers } from "./base/runtime/timers.ts";
@@ -218,8 +218,8 @@ class Program {
     };
     this.#isClosed = false;
     this.#reloader.starting(config);
-    const { Node } = await import("./node.ts");
-    const node = await Node.start(config, {
+    const { NodeProcess } = await import("./node-process.ts");
+    const node = await NodeProcess.start(config, {
       version,
       outputs: this.#outputs,
       logsRequests: () => this.#settings.logRequests,
@@ -249,7 +249,7 @@ class Program {
     void removed.promise.then(() => this.#leave(node, config));
   }
 
-  async #startAgainWhenDue(node: Node, config: Config): Promise<void> {
+  async #startAgainWhenDue(node: NodeProcess, config: Config): Promise<void> {
     const reason = await Promise.race([
       // The check at the start removes the damaged files, and the other nodes restore their data.
       node.damaged.then(() => "starting again to repair a damaged file"),
@@ -263,7 +263,7 @@ class Program {
   }
 
   /** Lets the next start find the data directory, and other programs find the node. */
-  #makeFindable(config: Config, { url }: Node): void {
+  #makeFindable(config: Config, { url }: NodeProcess): void {
     const warning = this.#isFurther ? null : linkDefaultData(config);
     if (warning !== null) {
       this.#log.warn({}, warning);
@@ -273,7 +273,7 @@ class Program {
     );
   }
 
-  async #leave(node: Node | null, config: Config): Promise<void> {
+  async #leave(node: NodeProcess | null, config: Config): Promise<void> {
     this.#isEnding = true;
     await this.#stop(node, "removed from the cluster");
     if (rejoins(config)) {
@@ -345,7 +345,7 @@ class Program {
   }
 
   /** Stops the node in order. Ends the process with an error if that fails or takes too long. */
-  async #stop(node: Node | null, reason: string): Promise<void> {
+  async #stop(node: NodeProcess | null, reason: string): Promise<void> {
     this.#log.info({ reason }, "stopping");
     this.#node = without({ type: "working", text: reason });
     const timer = systemTimers.after(this.#settings.shutdownTimeoutMs + stopGraceMs, () =>

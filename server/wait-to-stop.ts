@@ -7,7 +7,7 @@ import * as https from "node:https";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { pause, systemTimers } from "./base/runtime/timers.ts";
-import type { Contact } from "./node/process/contact.ts";
+import type { ContactFile } from "./node/process/contact.ts";
 
 interface Cluster {
   readonly nodes: readonly { readonly node_id: string }[];
@@ -31,12 +31,12 @@ const [folder = "", seconds = ""] = process.argv.slice(2);
 /** For each shard without a leader, the time at which that was first seen. */
 let leaderlessSinceMs = new Map<number, number>();
 
-function readContacts(): readonly Contact[] {
+function readContacts(): readonly ContactFile[] {
   const names = readdirSync(folder).filter((name) => name.endsWith(".json"));
-  return names.map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as Contact);
+  return names.map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")) as ContactFile);
 }
 
-async function ask<Answer>({ url, tokenFile }: Contact, path: string): Promise<Answer> {
+async function ask<Answer>({ url, tokenFile }: ContactFile, path: string): Promise<Answer> {
   const options = {
     headers: { authorization: `Bearer ${readFileSync(tokenFile, "utf8").trim()}` },
     signal: AbortSignal.timeout(requestMs),
@@ -56,7 +56,10 @@ async function ask<Answer>({ url, tokenFile }: Contact, path: string): Promise<A
 }
 
 /** Asks one node why the nodes of this service must not stop. Resolves to null if they may. */
-async function objectionOf(contact: Contact, all: readonly Contact[]): Promise<string | null> {
+async function objectionOf(
+  contact: ContactFile,
+  all: readonly ContactFile[],
+): Promise<string | null> {
   const { nodes, shards } = await ask<Cluster>(contact, "/v1/cluster");
   // A process that was removed has left its file behind.
   const ids = nodes.map((node) => node.node_id).filter((id) => all.some((it) => it.id === id));

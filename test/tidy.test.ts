@@ -148,14 +148,14 @@ describe("A planted violation is found:", () => {
     ["server/protocols/http/kit/problems.ts", "../kv/routes.ts"],
     ["server/protocols/http/kv/routes.ts", "../locks/routes.ts"],
     ["server/protocols/http/kv/routes.ts", "../app.ts"],
-    ["server/protocols/http/app.ts", "../../node.ts"],
+    ["server/protocols/http/app.ts", "../../node-process.ts"],
     ["client/client.ts", "../cluster/raft/raft.ts"],
     ["client/client.ts", "../server/base/api/errors.ts"],
     ["client/connection/caller.ts", "../calls/keys/put.ts"],
     ["client/index.ts", "./cli/main.ts"],
-    ["server/node.ts", "../scripts/bench/main.ts"],
-    ["server/node.ts", "../test/tidy.ts"],
-    ["server/node.ts", "../client/client.ts"],
+    ["server/node-process.ts", "../scripts/bench/main.ts"],
+    ["server/node-process.ts", "../test/tidy.ts"],
+    ["server/node-process.ts", "../client/client.ts"],
     ["scripts/bench/main.ts", "../../test/tidy.ts"],
   ];
   for (const [importer, imported] of forbidden) {
@@ -200,8 +200,8 @@ describe("A planted violation is found:", () => {
 
   const misplaced: readonly (readonly [importer: string, dependency: string])[] = [
     ["cluster/multiraft/interfaces/store.ts", "level"],
-    ["server/node.ts", "classic-level"],
-    ["server/node.ts", "@grpc/grpc-js"],
+    ["server/node-process.ts", "classic-level"],
+    ["server/node-process.ts", "@grpc/grpc-js"],
     ["server/routing/router.ts", "fastify"],
     ["server/routing/router.ts", "@fastify/swagger"],
     ["server/protocols/http/app.ts", "prom-client"],
@@ -472,7 +472,7 @@ test("Code that follows the rules has no findings", () => {
     'import { App } from "./http/app.ts";',
     'import { once } from "node:events";',
   ];
-  assert.deepEqual(found("server/node.ts", ...node), []);
+  assert.deepEqual(found("server/node-process.ts", ...node), []);
   assert.deepEqual(found("server/protocols/http/app.ts", 'import { fastify } from "fastify";'), []);
   assert.deepEqual(found("server/telemetry/metrics.ts", 'import prom from "prom-client";'), []);
   assert.deepEqual(found("storage/disk/database.ts", 'import { Level } from "level";'), []);

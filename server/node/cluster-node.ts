@@ -72,7 +72,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     calls: router.calls,
     replicas: namespaceReplicas,
     gatekeeper: data.keyspace.checks,
-    openGrants: data.keyspace.openGrants,
+    rightsMonitor: data.keyspace.rightsMonitor,
     map: () => meta.newestMap,
     catchUp: () => core.access.catchUp(),
     featureLevel: () => router.featureLevel,

@@ -7,7 +7,7 @@ import { Call } from "../data/keyspace/call.ts";
 import { Keyspace } from "../data/keyspace/keyspace.ts";
 import { ChunkCollector, type ChunkCollectorOptions } from "../data/large/collector.ts";
 import { type LargeLimits, largeLimits } from "../data/large/large-limits.ts";
-import { checkUploadRoom } from "../data/large/room.ts";
+import { checkDiskSpace } from "../data/large/disk-space.ts";
 import { Transfers } from "../data/large/transfers.ts";
 import { UploadCleanup } from "../data/large/upload-cleanup.ts";
 import { LockRequests } from "../data/locks/lock-requests.ts";
@@ -19,12 +19,12 @@ import { TakeRequests } from "../data/queues/take-requests.ts";
 import { TransactionCoordinator } from "../data/transactions/coordinator.ts";
 import { Finisher } from "../data/transactions/finisher.ts";
 import { Resolutions } from "../data/transactions/resolutions.ts";
-import { currentMsOf, NodeWatchAccess } from "../data/watch/access.ts";
+import { currentMsOf, NodeWatchReader } from "../data/watch/reader.ts";
 import type { IdIssuer } from "../data/watch/positions.ts";
 import { WatchService } from "../data/watch/service.ts";
 import { lossOf } from "../routing/failures.ts";
 import type { NodeCore } from "../routing/node-core.ts";
-import { RollCalls } from "../routing/roll-calls.ts";
+import { LostPollDetector } from "../routing/lost-polls.ts";
 import type { WholeCore } from "./core.ts";
 import type { ClusterNodeOptions } from "./replicas/node-options.ts";
 import { isClosedForWrites } from "../../storage/commands/closure.ts";
@@ -104,7 +104,7 @@ export function buildData(
         limits: collector.limits,
         sizes: env.config,
         era: () => meta.recovery?.term ?? 0,
-        checkRoom: async (bytes) => checkUploadRoom(bytes, await loads.all(), router.table),
+        checkRoom: async (bytes) => checkDiskSpace(bytes, await loads.all(), router.table),
       }),
     limits: env.config,
     leaderAddress: (shard) => {
@@ -157,15 +157,15 @@ function censusOf({ env, meta, multiRaft, budget }: WholeCore, keyspace: Keyspac
 
 function watchesOf(core: WholeCore): WatchService {
   const { env, hub, signals } = core;
-  const rollCalls = new RollCalls({
+  const lostPolls = new LostPollDetector({
     forwarder: core.forwarder,
     isReachable: (peer) => core.multiRaft.peers.isReachable(peer),
     patienceMs: currentMsOf(env.config),
     tickMs: env.config.tickMs,
   });
-  signals.on("tick", () => rollCalls.tick());
+  signals.on("tick", () => lostPolls.tick());
   const watches = new WatchService({
-    access: new NodeWatchAccess(core, rollCalls),
+    access: new NodeWatchReader(core, lostPolls),
     hub,
     timers: env.timers,
     progressMs: watchProgressMs,

@@ -10,12 +10,12 @@ import type { Forwarder } from "./forwarder.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { LocalRead } from "./local-reads.ts";
-import type { Clearance, LocalWrites } from "./local-writes.ts";
+import type { WriteAdmission, LocalWrites } from "./local-writes.ts";
 import { propose, type ProposeOptions } from "./propose.ts";
-import { backlogBytesMax, type RoutedWrite } from "./write.ts";
+import { backlogBytesMax, type RoutedWrite } from "./routed-write.ts";
 
 /** The dependencies of attempts. */
-export interface AttemptsOptions extends ProposeOptions {
+export interface AttemptSenderOptions extends ProposeOptions {
   readonly nodeId: NodeId;
   readonly forwarder: Forwarder;
   readonly leaders: LeaderTable;
@@ -73,10 +73,10 @@ export function routedTo(
 const attemptMs = 1000;
 
 /** Sends a request once: to the replica on this node, or to another node. */
-export class Attempts {
-  readonly #options: AttemptsOptions;
+export class AttemptSender {
+  readonly #options: AttemptSenderOptions;
 
-  constructor(options: AttemptsOptions) {
+  constructor(options: AttemptSenderOptions) {
     this.#options = options;
   }
 
@@ -123,7 +123,7 @@ export class Attempts {
   #writeHere(
     routed: RoutedRequest,
     bytes: Uint8Array,
-    clearance: Clearance,
+    clearance: WriteAdmission,
   ): Promise<AttemptOutcome<AppliedResult>> | AttemptOutcome<never> {
     switch (clearance.type) {
       case "admitted":

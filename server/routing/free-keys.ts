@@ -9,7 +9,7 @@ import { DamagedRead } from "../../storage/disk/lost-ranges.ts";
 import { ServiceError } from "../base/api/errors.ts";
 import { firstTaken, takenKeysMax } from "../base/api/take-limits.ts";
 import { clusterClosed } from "../base/api/restores.ts";
-import { Slots } from "../base/runtime/slots.ts";
+import { Semaphore } from "../base/runtime/semaphore.ts";
 import { KeysLost } from "./damage.ts";
 import type { LocalReads } from "./local-reads.ts";
 
@@ -23,7 +23,7 @@ export interface FreeKeysOptions {
 }
 
 /** The result of a search for one taker. */
-export interface Choice {
+export interface FreeKeyChoice {
   /** In the order of the queue. Empty if no key is free. */
   readonly keys: readonly Uint8Array[];
   /** If no key is free: the last move that had changed the arcs of the shard. */
@@ -36,7 +36,7 @@ export interface Choice {
 interface Taker {
   readonly count: number;
   readonly deadlineMs: number;
-  readonly choose: (choice: Choice | null) => void;
+  readonly choose: (choice: FreeKeyChoice | null) => void;
   readonly fail: (error: unknown) => void;
 }
 
@@ -71,7 +71,7 @@ const keyList = list(bytesField);
  */
 export class FreeKeys {
   readonly #options: FreeKeysOptions;
-  readonly #searches = new Slots(searchesMax);
+  readonly #searches = new Semaphore(searchesMax);
   /** Takers that wait for the next search, by shard and prefix. */
   readonly #takers = new Map<string, Taker[]>();
   /**
@@ -100,7 +100,7 @@ export class FreeKeys {
     if (!this.#options.leads(shard)) {
       return null;
     }
-    const choice = await new Promise<Choice | null>((choose, fail) => {
+    const choice = await new Promise<FreeKeyChoice | null>((choose, fail) => {
       const name = `${shard} ${latin1Of(prefix)}`;
       const waiting = this.#takers.get(name);
       const taker = { count: Math.min(count, takenKeysMax), deadlineMs, choose, fail };
@@ -247,7 +247,7 @@ function sharesOf(
  * digits of the last move, if there was one. A space follows them if the queue is settled. Earlier
  * releases ignore it, and never send it.
  */
-function encodeChoice({ keys, lastMove, isUnsettled }: Choice, count: number): Uint8Array {
+function encodeChoice({ keys, lastMove, isUnsettled }: FreeKeyChoice, count: number): Uint8Array {
   if (count > 1 && keys.length > 0) {
     return Buffer.concat([Uint8Array.of(2), encodeWith(keyList.write, keys)]);
   }
@@ -256,7 +256,7 @@ function encodeChoice({ keys, lastMove, isUnsettled }: Choice, count: number): U
 }
 
 /** Decodes the result of `FreeKeys.choose`. */
-export function decodeChoice(bytes: Uint8Array): Choice {
+export function decodeChoice(bytes: Uint8Array): FreeKeyChoice {
   const rest = bytes.subarray(1);
   if (bytes[0] === 0) {
     return { keys: [], lastMove: Number(latin1Of(rest)), isUnsettled: rest.at(-1) !== 0x20 };

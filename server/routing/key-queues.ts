@@ -16,7 +16,7 @@ export interface KeyQueuesOptions {
 }
 
 /** The answer to a command that wants to be proposed. */
-export type Turn =
+export type QueueTurn =
   /** `end` must be called when the command was applied, or will not be applied. */
   | { readonly type: "granted"; readonly end: () => void }
   /** `home` is that of the transaction in the way. Null if the command waited behind others. */
@@ -29,12 +29,12 @@ interface Ticket {
   readonly request: RequestId | null;
   readonly locks: readonly KeyLock[];
   /** Ends the wait. Null if the command does not wait. */
-  answer: ((turn: Turn) => void) | null;
+  answer: ((turn: QueueTurn) => void) | null;
 }
 
 /** Maximum number of commands that wait on a node. */
 const waitingMax = 4096;
-const atOnce: Turn = { type: "granted", end: () => {} };
+const atOnce: QueueTurn = { type: "granted", end: () => {} };
 
 /**
  * Lets commands wait on the leader until transactions have unlocked their keys, first come, first
@@ -57,7 +57,7 @@ export class KeyQueues {
     command: Command,
     request: RequestId | null,
     waitMs: () => number,
-  ): Turn | Promise<Turn> {
+  ): QueueTurn | Promise<QueueTurn> {
     const { led, timers } = this.#options;
     const machine = led(shard);
     const wouldLock = command.type === "txn_prepare";
@@ -131,7 +131,7 @@ export class KeyQueues {
   }
 
   /** Returns the reason why a command cannot be proposed now, or null. */
-  #obstacleOf(ticket: Ticket): Extract<Turn, { type: "locked" }> | null {
+  #obstacleOf(ticket: Ticket): Extract<QueueTurn, { type: "locked" }> | null {
     const { shard, command, request, locks } = ticket;
     const machine = this.#options.led(shard);
     // A repetition must not wait for the locks of its first copy, or behind those who do.
@@ -151,7 +151,7 @@ export class KeyQueues {
       : null;
   }
 
-  #isHopeless(obstacle: Extract<Turn, { type: "locked" }> | null): boolean {
+  #isHopeless(obstacle: Extract<QueueTurn, { type: "locked" }> | null): boolean {
     return obstacle !== null && obstacle.home !== null && this.#options.isLost(obstacle.home);
   }
 
@@ -171,7 +171,7 @@ export class KeyQueues {
     return false;
   }
 
-  #granted(ticket: Ticket): Turn {
+  #granted(ticket: Ticket): QueueTurn {
     return { type: "granted", end: () => this.#remove(ticket) };
   }
 

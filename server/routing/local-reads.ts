@@ -14,7 +14,7 @@ import type { PreparedPart } from "../../storage/transactions/rows.ts";
 import { restoreIncomplete } from "../base/api/restores.ts";
 import type { Consistency, RequestContext } from "../base/api/service.ts";
 import { runWork } from "../base/runtime/long-work.ts";
-import { Slots } from "../base/runtime/slots.ts";
+import { Semaphore } from "../base/runtime/semaphore.ts";
 import { pause, type Timers } from "../base/runtime/timers.ts";
 import type { WorkObserver } from "../base/api/work-observer.ts";
 import { KeysLost } from "./damage.ts";
@@ -74,7 +74,7 @@ const lookMsMax = 100;
 /** Serves reads from the replicas on this node, at every level of consistency. */
 export class LocalReads {
   readonly #options: LocalReadsOptions;
-  readonly #scans = new Slots(scansMax);
+  readonly #scans = new Semaphore(scansMax);
   readonly #pace: ScanPace;
 
   constructor(options: LocalReadsOptions) {

@@ -6,8 +6,8 @@ import type { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { noEstimate } from "../../storage/machine/stored-bytes.ts";
 import type { ServiceError } from "../base/api/errors.ts";
 import { lockWaitMs, type Shortage } from "./failures.ts";
-import type { KeyQueues, Turn } from "./key-queues.ts";
-import { bytesHeldFor, weightOf } from "./write.ts";
+import type { KeyQueues, QueueTurn } from "./key-queues.ts";
+import { bytesHeldFor, weightOf } from "./routed-write.ts";
 
 /** The dependencies of `LocalWrites`. */
 export interface LocalWritesOptions {
@@ -37,17 +37,17 @@ export interface LocalWrite {
 }
 
 /** Says whether a write may be proposed. Only an admitted write can be applied. */
-export type Clearance =
+export type WriteAdmission =
   /** `end` must be called when the write was applied, or will not be applied. */
   | { readonly type: "admitted"; readonly weight: number; readonly end: () => void }
-  | Extract<Turn, { type: "locked" }>
+  | Extract<QueueTurn, { type: "locked" }>
   | { readonly type: "forbidden" }
   /** The write needs rows that are damaged on this node. */
   | { readonly type: "damaged" }
   /** `error` is that of `hold`. */
   | { readonly type: "overloaded"; readonly shortage?: Shortage; readonly error?: ServiceError };
 
-const overloaded: Clearance = { type: "overloaded" };
+const overloaded: WriteAdmission = { type: "overloaded" };
 
 /**
  * Prepares writes for their proposal: reads their rows from a cold disk, waits for locked keys,
@@ -66,7 +66,7 @@ export class LocalWrites {
   }
 
   /** Returns a promise only if the write has to wait. */
-  admit(write: LocalWrite): Clearance | Promise<Clearance> {
+  admit(write: LocalWrite): WriteAdmission | Promise<WriteAdmission> {
     const { machine, clock } = this.#options;
     const loading = machine(write.shard)?.ahead.ofCommand(write.envelope.command) ?? null;
     if (loading === null) {
@@ -80,11 +80,11 @@ export class LocalWrites {
         );
   }
 
-  #queue(write: LocalWrite, hasWaited: boolean): Clearance | Promise<Clearance> {
+  #queue(write: LocalWrite, hasWaited: boolean): WriteAdmission | Promise<WriteAdmission> {
     const { queues, clock } = this.#options;
     const { shard, envelope, request, deadlineMs } = write;
     const waitMs = (): number => lockWaitMs(deadlineMs - clock());
-    let turn: Turn | Promise<Turn>;
+    let turn: QueueTurn | Promise<QueueTurn>;
     try {
       turn = queues.enter(shard, envelope.command, request, waitMs);
     } catch (error) {
@@ -101,11 +101,11 @@ export class LocalWrites {
     return turn.then((late) => this.#take(write, late, true));
   }
 
-  #take(write: LocalWrite, turn: Turn, hasWaited: boolean): Clearance {
+  #take(write: LocalWrite, turn: QueueTurn, hasWaited: boolean): WriteAdmission {
     if (turn.type === "locked") {
       return turn;
     }
-    let clearance: Clearance = { type: "forbidden" };
+    let clearance: WriteAdmission = { type: "forbidden" };
     try {
       clearance = hasWaited && !write.isStillAllowed() ? clearance : this.#weigh(write, turn.end);
       return clearance;
@@ -118,7 +118,7 @@ export class LocalWrites {
     }
   }
 
-  #weigh({ shard, envelope, bytes, hold }: LocalWrite, endTurn: () => void): Clearance {
+  #weigh({ shard, envelope, bytes, hold }: LocalWrite, endTurn: () => void): WriteAdmission {
     const { machine, shortageFor } = this.#options;
     const shortage = shortageFor(shard, envelope);
     if (shortage !== null) {
@@ -140,7 +140,7 @@ export class LocalWrites {
 }
 
 /** Returns the refusal of a write that needs damaged rows. Throws any other error again. */
-function asDamaged(error: unknown): Clearance {
+function asDamaged(error: unknown): WriteAdmission {
   if (error instanceof DamagedRead) {
     return { type: "damaged" };
   }

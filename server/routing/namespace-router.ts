@@ -1,17 +1,17 @@
 import type { AppliedResult } from "../../cluster/multiraft/interfaces/state-machine.ts";
 import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { RequestContext } from "../base/api/service.ts";
-import { type AttemptOutcome, type Attempts, routedTo, retryAnywhere } from "./attempts.ts";
+import { type AttemptOutcome, type AttemptSender, routedTo, retryAnywhere } from "./attempts.ts";
 import { tooMuchQueued } from "./failures.ts";
 import type { RequestWindow } from "./request-window.ts";
 import type { RetryLoop } from "./retry-loop.ts";
-import { bytesHeldFor, type Encoder, RoutedWrite } from "./write.ts";
+import { bytesHeldFor, type CommandEncoder, RoutedWrite } from "./routed-write.ts";
 
 /** The dependencies of `NamespaceRouter`. */
 export interface NamespaceRouterOptions {
   readonly nodeId: NodeId;
   readonly window: RequestWindow;
-  readonly attempts: Attempts;
+  readonly attempts: AttemptSender;
   readonly retries: RetryLoop;
 }
 
@@ -20,7 +20,7 @@ export interface OpaqueWrite<Command, T> {
   readonly command: Command;
   /** Returns the context with the client's present rights. Throws if they do not suffice. */
   readonly admit: (context: RequestContext) => RequestContext;
-  readonly encode: Encoder<Command>;
+  readonly encode: CommandEncoder<Command>;
   /** Returns null if the shard has forgotten the request id. */
   readonly decode: (result: AppliedResult) => T | null;
 }

@@ -2,7 +2,12 @@ import type { NodeId, ShardId } from "../../cluster/types.ts";
 import type { Query } from "../../storage/commands/queries.ts";
 import type { Consistency } from "../base/api/service.ts";
 import type { Timers } from "../base/runtime/timers.ts";
-import { type Attempts, decodeRead, type EncodedRead, type RoutedRequest } from "./attempts.ts";
+import {
+  type AttemptSender,
+  decodeRead,
+  type EncodedRead,
+  type RoutedRequest,
+} from "./attempts.ts";
 import { encodeForwardedQuery, maxStalenessOf } from "./forwarded-query.ts";
 import { type LocalRead, trailingMs } from "./local-reads.ts";
 import type { RetryLoopOptions, RoutingTable } from "./retry-loop.ts";
@@ -36,12 +41,12 @@ const restFactor = 10;
  */
 export class NearReads {
   readonly #options: NearReadsOptions;
-  readonly #attempts: Attempts;
+  readonly #attempts: AttemptSender;
   readonly #table: () => RoutingTable;
   /** The time until which each node is left out. Infinity while its answer is overdue. */
   readonly #restsUntilMs = new Map<NodeId, number>();
 
-  constructor(options: NearReadsOptions, attempts: Attempts, table: () => RoutingTable) {
+  constructor(options: NearReadsOptions, attempts: AttemptSender, table: () => RoutingTable) {
     this.#options = options;
     this.#attempts = attempts;
     this.#table = table;

@@ -28,7 +28,7 @@ import type { Router } from "./router.ts";
 /** Everything that a feature gets from its node. It is complete before the first feature exists. */
 export interface NodeCore {
   readonly env: NodeEnv;
-  readonly replicas: Replicas;
+  readonly replicas: NodeReplicas;
   readonly meta: MetaShard;
   readonly router: Router;
   readonly peers: PeerCalls;
@@ -77,7 +77,7 @@ export interface NodeEnv {
 }
 
 /** The replicas on this node. */
-export interface Replicas {
+export interface NodeReplicas {
   readonly multiRaft: MultiRaft;
   readonly store: DatabaseLogStore;
   /** Memory of this node for the deadlines of keys. */

@@ -35,7 +35,7 @@ export interface Proposal {
  * The outcome of a proposal. `overloaded` and `not_applied` mean that the command will never be
  * applied. After `not_applied`, the router may try another node.
  */
-export type Proposed =
+export type ProposalResult =
   | { readonly type: "applied"; readonly result: AppliedResult }
   | { readonly type: "overloaded" | "not_applied" | "unknown" };
 
@@ -47,7 +47,7 @@ export type Proposed =
 export function propose(
   { multiRaft, majorities, clock, work, tracing }: ProposeOptions,
   { shard, command, weight, span: kind, trace }: Proposal,
-  done: (proposed: Proposed) => void,
+  done: (proposed: ProposalResult) => void,
 ): void {
   if (majorities.isLost(shard)) {
     done({ type: "not_applied" });
@@ -69,7 +69,7 @@ export function propose(
   }
 }
 
-function proposedOf(outcome: ProposalOutcome): Proposed {
+function proposedOf(outcome: ProposalOutcome): ProposalResult {
   switch (outcome.type) {
     case "applied":
       return outcome;

@@ -11,15 +11,15 @@ import { ServiceError } from "../base/api/errors.ts";
 import { type Account, type Budget, Holding } from "../base/budget/budget.ts";
 import { lockedReason, reasonOf } from "./failures.ts";
 import { decodeForwardedQuery } from "./forwarded-query.ts";
-import { propose, type Proposed, type ProposeOptions } from "./propose.ts";
+import { propose, type ProposalResult, type ProposeOptions } from "./propose.ts";
 import type { ClientRights } from "./client-rights.ts";
 import type { LeaderTable } from "./leader-table.ts";
 import type { FreeKeys } from "./free-keys.ts";
 import type { LocalReads } from "./local-reads.ts";
-import type { Clearance, LocalWrites } from "./local-writes.ts";
+import type { WriteAdmission, LocalWrites } from "./local-writes.ts";
 import type { PeerCalls } from "./peer-calls.ts";
-import { encodeRoll, isRollCall } from "./roll-calls.ts";
-import { backlogBytesMax, bytesHeldFor } from "./write.ts";
+import { encodeRoll, isRollCall } from "./lost-polls.ts";
+import { backlogBytesMax, bytesHeldFor } from "./routed-write.ts";
 
 /**
  * Answers requests of other nodes for the changes of one shard. The other nodes send these changes
@@ -128,7 +128,7 @@ export class RequestServer {
   }
 
   #write(from: NodeId, request: ForwardRequest, holding: Holding, opaque: Opaque | null): void {
-    const go = (clearance: Clearance | null): void => {
+    const go = (clearance: WriteAdmission | null): void => {
       if (clearance?.type === "admitted") {
         return this.#propose(from, request, holding, clearance);
       }
@@ -161,7 +161,7 @@ export class RequestServer {
     request: ForwardRequest,
     holding: Holding,
     opaque: Opaque | null,
-  ): Clearance | Promise<Clearance> | null {
+  ): WriteAdmission | Promise<WriteAdmission> | null {
     const { localWrites, rights, clock } = this.#options;
     const { shard, payload } = request;
     try {
@@ -194,7 +194,7 @@ export class RequestServer {
     from: NodeId,
     request: ForwardRequest,
     holding: Holding,
-    { weight, end }: Extract<Clearance, { type: "admitted" }>,
+    { weight, end }: Extract<WriteAdmission, { type: "admitted" }>,
   ): void {
     const { shard, payload, trace } = request;
     const proposal = { shard, command: payload, weight, span: "server", trace } as const;
@@ -315,6 +315,6 @@ const statusOf = {
   not_applied: "not_leader",
   overloaded: "overloaded",
   unknown: "unknown",
-} as const satisfies Record<Proposed["type"], ForwardResponse["status"]>;
+} as const satisfies Record<ProposalResult["type"], ForwardResponse["status"]>;
 
 const backlogged = new ServiceError("overloaded", "too many bytes wait for the connection");

@@ -2,7 +2,7 @@ import type { FeatureLevel } from "../../cluster/feature-level.ts";
 import type { Ring } from "../../cluster/sharding/ring.ts";
 import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import type { ServiceError } from "../base/api/errors.ts";
-import { type AttemptOutcome, type AttemptsOptions, type RoutedRequest } from "./attempts.ts";
+import { type AttemptOutcome, type AttemptSenderOptions, type RoutedRequest } from "./attempts.ts";
 import {
   keyLocked,
   keyMoving,
@@ -36,7 +36,7 @@ export interface RoutingTable {
 
 /** The dependencies of `RetryLoop`. */
 export interface RetryLoopOptions extends Pick<
-  AttemptsOptions,
+  AttemptSenderOptions,
   "nodeId" | "multiRaft" | "leaders" | "majorities" | "clock"
 > {
   /** Whether a node is connected and not silent. */

@@ -17,8 +17,8 @@ import { notStarted, ServiceError } from "../base/api/errors.ts";
 import { clusterClosed, readOfClosedCluster, restoreIncomplete } from "../base/api/restores.ts";
 import type { Consistency, RequestContext, Served } from "../base/api/service.ts";
 import {
-  Attempts,
-  type AttemptsOptions,
+  AttemptSender,
+  type AttemptSenderOptions,
   type RoutedRequest,
   routedTo,
   retryAnywhere,
@@ -31,10 +31,10 @@ import type { RequestWindow } from "./request-window.ts";
 import { NamespaceRouter } from "./namespace-router.ts";
 import { NearReads, type NearReadsOptions } from "./near-reads.ts";
 import { type RoutingTable, RetryLoop } from "./retry-loop.ts";
-import { encodeForKeys, RoutedWrite } from "./write.ts";
+import { encodeForKeys, RoutedWrite } from "./routed-write.ts";
 
 /** The dependencies of the router. */
-export interface RouterOptions extends Omit<AttemptsOptions, "epoch">, NearReadsOptions {
+export interface RouterOptions extends Omit<AttemptSenderOptions, "epoch">, NearReadsOptions {
   readonly window: RequestWindow;
   readonly localReads: LocalReads;
   /** See `MetaShard`. */
@@ -55,7 +55,7 @@ export class Router {
   /** Routes the requests to namespaces. */
   readonly calls: NamespaceRouter;
   readonly #options: RouterOptions;
-  readonly #attempts: Attempts;
+  readonly #attempts: AttemptSender;
   readonly #retries: RetryLoop;
   readonly #nearReads: NearReads;
   #table: RoutingTable | null = null;
@@ -63,7 +63,7 @@ export class Router {
 
   constructor(options: RouterOptions) {
     this.#options = options;
-    this.#attempts = new Attempts({ ...options, epoch: () => this.table.epoch });
+    this.#attempts = new AttemptSender({ ...options, epoch: () => this.table.epoch });
     this.#retries = new RetryLoop(options, () => this.table);
     this.#nearReads = new NearReads(options, this.#attempts, () => this.table);
     this.calls = new NamespaceRouter({

@@ -14,13 +14,13 @@ import type { NodeId } from "../../cluster/types.ts";
 import type { BackupStatus } from "../base/api/backups.ts";
 import { requestSeconds } from "./buckets.ts";
 import type { Usage } from "../base/budget/usage.ts";
-import type { Declarations } from "./declarations.ts";
+import type { MetricDeclarations } from "./declarations.ts";
 import type { NamespaceSnapshot, NodeSnapshot, PeerSnapshot } from "./observation.ts";
 
 type Counts = [state: string, count: number][];
 
 /** Declares the metrics of reconfigurations, of their arc moves, and of the number of shards. */
-export function declareReconfigurations(declare: Declarations<NodeSnapshot>) {
+export function declareReconfigurations(declare: MetricDeclarations<NodeSnapshot>) {
   return {
     reconfigurations: declare.computed(
       "jobs",
@@ -88,7 +88,7 @@ export function declareReconfigurations(declare: Declarations<NodeSnapshot>) {
 }
 
 /** Declares the metrics of namespaces. Prometheus uses the label `namespace` for Kubernetes. */
-export function declareNamespaces(declare: Declarations<NodeSnapshot>) {
+export function declareNamespaces(declare: MetricDeclarations<NodeSnapshot>) {
   const perNamespace = (name: string, help: string, read: (each: NamespaceSnapshot) => number) =>
     declare.computed(name, help, ["name"], ({ namespaces }) =>
       namespaces.map((each) => [each.name, read(each)]),
@@ -123,7 +123,7 @@ export function declareNamespaces(declare: Declarations<NodeSnapshot>) {
 }
 
 /** Declares the metrics of the cluster map, and of the place of this node in it. */
-export function declareRing(declare: Declarations<NodeSnapshot>) {
+export function declareRing(declare: MetricDeclarations<NodeSnapshot>) {
   return {
     clusterMembers: declare.computed(
       "cluster_members",
@@ -172,7 +172,9 @@ export function declareRing(declare: Declarations<NodeSnapshot>) {
 }
 
 /** Declares the metrics of stored backups. */
-export function declareBackupHistory(declare: Declarations<{ readonly backups: BackupStatus }>) {
+export function declareBackupHistory(
+  declare: MetricDeclarations<{ readonly backups: BackupStatus }>,
+) {
   return {
     backupAgeSeconds: declare.computed(
       "backup_age_seconds",
@@ -279,7 +281,9 @@ function newestBackups({ last, verified }: BackupStatus) {
 }
 
 /** Declares the metrics by user. A cluster has at most 1,000 users, and deleted ones disappear. */
-export function declareUsage(declare: Declarations<{ readonly parts: { readonly usage: Usage } }>) {
+export function declareUsage(
+  declare: MetricDeclarations<{ readonly parts: { readonly usage: Usage } }>,
+) {
   return {
     userOperations: declare.computed(
       "user_operations_total",

@@ -13,22 +13,22 @@ export type PlainGauge = Pick<NumberSeries, "set" | "inc" | "samples">;
 /** A histogram without labels. */
 export type PlainHistogram = Pick<HistogramSeries, "observe">;
 /** A metric that each scrape computes anew. Other code can only read its last result. */
-export type Computed = Pick<NumberTally<string>, "samples">;
+export type ComputedMetric = Pick<NumberTally<string>, "samples">;
 
 /** The value of a computed series. True is shown as 1, and false as 0. */
-export type Value = number | boolean | undefined;
+export type MetricValue = number | boolean | undefined;
 
 /** One series of a computed metric: the value of each label, and then its own value. */
-export type Row<Names extends readonly string[]> = readonly [
+export type MetricRow<Names extends readonly string[]> = readonly [
   ...{ [At in keyof Names]: string | number },
-  Value,
+  MetricValue,
 ];
 
 /**
  * Declares metrics of each type. `name` has no prefix, `help` is one or two sentences. `State` is
  * the input of computed metrics.
  */
-export interface Declarations<State> {
+export interface MetricDeclarations<State> {
   /**
    * Declares a gauge whose series `read` returns for each scrape. A row whose value is undefined
    * gives no series. If the name ends in `_total`, the metric is a counter that `State` keeps.
@@ -37,10 +37,10 @@ export interface Declarations<State> {
     name: string,
     help: string,
     labels: Names,
-    read: (state: State) => Iterable<Row<Names>>,
-  ): Computed;
+    read: (state: State) => Iterable<MetricRow<Names>>,
+  ): ComputedMetric;
   /** Like `computed`, without labels. The one series always exists, and undefined is shown as 0. */
-  plainComputed(name: string, help: string, read: (state: State) => Value): Computed;
+  plainComputed(name: string, help: string, read: (state: State) => MetricValue): ComputedMetric;
   counter<const Name extends string>(name: string, help: string, labels: Name[]): Counter<Name>;
   gauge<const Name extends string>(name: string, help: string, labels: Name[]): Gauge<Name>;
   histogram<const Name extends string>(

@@ -17,7 +17,7 @@ import {
   declareRing,
   declareUsage,
 } from "./cluster-instruments.ts";
-import type { Declarations, Value } from "./declarations.ts";
+import type { MetricDeclarations, MetricValue } from "./declarations.ts";
 import {
   lagBytesOf,
   type NodeSnapshot,
@@ -29,7 +29,7 @@ import type { ShardObserver } from "./shard-observer.ts";
 import { isClosedForWrites } from "../../storage/commands/closure.ts";
 
 /** The state from which a scrape computes its metrics. */
-export interface Scraped extends NodeSnapshot {
+export interface ScrapeState extends NodeSnapshot {
   /** The node's whole `ClusterNode`. To read another of its parts, name that part here. */
   readonly parts: QueueParts & {
     readonly budget: Budget;
@@ -50,7 +50,7 @@ export type Instruments = ReturnType<typeof declareAll>;
  * Declares all metrics of a node, in the order of docs/metrics.md. A metric that shows existing
  * state is `computed`: its entry here is all the code that it needs.
  */
-export function declareAll(declare: Declarations<Scraped>) {
+export function declareAll(declare: MetricDeclarations<ScrapeState>) {
   return {
     ...declareProcess(declare),
     ...declareHttp(declare),
@@ -81,7 +81,7 @@ export function declareAll(declare: Declarations<Scraped>) {
   };
 }
 
-function declareProcess(declare: Declarations<Scraped>) {
+function declareProcess(declare: MetricDeclarations<ScrapeState>) {
   return {
     buildInfo: declare.gauge(
       "build_info",
@@ -110,7 +110,7 @@ function declareProcess(declare: Declarations<Scraped>) {
   };
 }
 
-function declareHttp(declare: Declarations<Scraped>) {
+function declareHttp(declare: MetricDeclarations<ScrapeState>) {
   return {
     httpRequests: declare.counter(
       "http_requests_total",
@@ -169,7 +169,7 @@ function declareHttp(declare: Declarations<Scraped>) {
   };
 }
 
-function declareKeyValue(declare: Declarations<Scraped>) {
+function declareKeyValue(declare: MetricDeclarations<ScrapeState>) {
   return {
     operations: declare.counter("operations_total", "Operations on native keys, by result.", [
       "op",
@@ -219,7 +219,7 @@ function declareKeyValue(declare: Declarations<Scraped>) {
 }
 
 /** Declares the metrics of transactions over several shards. */
-function declareTransactions(declare: Declarations<Scraped>) {
+function declareTransactions(declare: MetricDeclarations<ScrapeState>) {
   const perReplica = perReplicaOf(declare);
   return {
     transactions: declare.counter(
@@ -268,7 +268,7 @@ function declareTransactions(declare: Declarations<Scraped>) {
 }
 
 /** Declares the metrics of large values. */
-function declareLargeValues(declare: Declarations<Scraped>) {
+function declareLargeValues(declare: MetricDeclarations<ScrapeState>) {
   return {
     largeBytes: declare.counter(
       "large_value_bytes_total",
@@ -295,7 +295,7 @@ function declareLargeValues(declare: Declarations<Scraped>) {
   };
 }
 
-function declareShards(declare: Declarations<Scraped>) {
+function declareShards(declare: MetricDeclarations<ScrapeState>) {
   const perReplica = perReplicaOf(declare);
   return {
     shards: declare.computed(
@@ -348,7 +348,7 @@ function declareShards(declare: Declarations<Scraped>) {
   };
 }
 
-function declareReplicas(declare: Declarations<Scraped>) {
+function declareReplicas(declare: MetricDeclarations<ScrapeState>) {
   const perReplica = perReplicaOf(declare);
   return {
     hasLeader: perReplica(
@@ -405,7 +405,7 @@ function declareReplicas(declare: Declarations<Scraped>) {
   };
 }
 
-function declareLag(declare: Declarations<Scraped>) {
+function declareLag(declare: MetricDeclarations<ScrapeState>) {
   const perReplica = perReplicaOf(declare);
   return {
     followerLagEntries: declare.computed(
@@ -450,7 +450,7 @@ function declareLag(declare: Declarations<Scraped>) {
   };
 }
 
-function declareConsensus(declare: Declarations<Scraped>) {
+function declareConsensus(declare: MetricDeclarations<ScrapeState>) {
   const perReplica = perReplicaOf(declare);
   return {
     unplannedElections: declare.counter(
@@ -495,8 +495,8 @@ function declareConsensus(declare: Declarations<Scraped>) {
   };
 }
 
-function declarePeers(declare: Declarations<Scraped>) {
-  const perPeer = (name: string, help: string, read: (peer: PeerSnapshot) => Value) =>
+function declarePeers(declare: MetricDeclarations<ScrapeState>) {
+  const perPeer = (name: string, help: string, read: (peer: PeerSnapshot) => MetricValue) =>
     declare.computed(name, help, ["peer"], ({ peers }) =>
       peers.map((each) => [each.id, read(each)]),
     );
@@ -560,7 +560,7 @@ function declarePeers(declare: Declarations<Scraped>) {
   };
 }
 
-function declareCredentials(declare: Declarations<Scraped>) {
+function declareCredentials(declare: MetricDeclarations<ScrapeState>) {
   return {
     certificateSeconds: declare.gauge(
       "certificate_remaining_seconds",
@@ -585,7 +585,7 @@ function declareCredentials(declare: Declarations<Scraped>) {
   };
 }
 
-function declareSnapshots(declare: Declarations<Scraped>) {
+function declareSnapshots(declare: MetricDeclarations<ScrapeState>) {
   return {
     snapshots: declare.counter("snapshots_total", "Snapshots sent, received and installed.", [
       "op",
@@ -650,7 +650,7 @@ function declareSnapshots(declare: Declarations<Scraped>) {
   };
 }
 
-function declareStorage(declare: Declarations<Scraped>) {
+function declareStorage(declare: MetricDeclarations<ScrapeState>) {
   return {
     slowSyncSeconds: declare.plainGauge(
       "storage_slow_sync_seconds",
@@ -691,7 +691,7 @@ function declareStorage(declare: Declarations<Scraped>) {
   };
 }
 
-function declareDisk(declare: Declarations<Scraped>) {
+function declareDisk(declare: MetricDeclarations<ScrapeState>) {
   return {
     storageBytes: declare.plainComputed(
       "storage_size_bytes",
@@ -728,7 +728,7 @@ function declareDisk(declare: Declarations<Scraped>) {
   };
 }
 
-function declareUpkeep(declare: Declarations<Scraped>) {
+function declareUpkeep(declare: MetricDeclarations<ScrapeState>) {
   return {
     scrubbedBytes: declare.plainCounter(
       "storage_scrubbed_bytes_total",
@@ -755,8 +755,12 @@ function declareUpkeep(declare: Declarations<Scraped>) {
 }
 
 /** Returns a function that declares a metric with one series for each replica on this node. */
-function perReplicaOf(declare: Declarations<Scraped>) {
-  return (name: string, help: string, read: (each: ReplicaSnapshot, node: Scraped) => Value) =>
+function perReplicaOf(declare: MetricDeclarations<ScrapeState>) {
+  return (
+    name: string,
+    help: string,
+    read: (each: ReplicaSnapshot, node: ScrapeState) => MetricValue,
+  ) =>
     declare.computed(name, help, ["shard"], (node) =>
       node.replicas.map((each) => [each.shard, read(each, node)]),
     );

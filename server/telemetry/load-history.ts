@@ -36,7 +36,7 @@ const patienceMs = 1000;
 const sharedForMs = 1000;
 
 /** Intervals whose ages count from `atMs` on the clock of this node. */
-interface Told {
+interface ReceivedIntervals {
   readonly atMs: number;
   readonly intervals: readonly LoadInterval[] | null;
 }
@@ -60,7 +60,8 @@ const historyCall: PeerCall<Uint8Array, readonly LoadInterval[]> = {
 export class LoadHistory {
   readonly #options: LoadHistoryOptions;
   readonly #samples: (Work & { readonly atMs: number })[] = [];
-  #round: { readonly atMs: number; readonly told: Promise<[NodeId, Told][]> } | null = null;
+  #round: { readonly atMs: number; readonly told: Promise<[NodeId, ReceivedIntervals][]> } | null =
+    null;
 
   constructor(options: LoadHistoryOptions) {
     this.#options = options;
@@ -94,10 +95,10 @@ export class LoadHistory {
     );
   }
 
-  async #ask(node: NodeId): Promise<[NodeId, Told]> {
+  async #ask(node: NodeId): Promise<[NodeId, ReceivedIntervals]> {
     const { nodeId, peers, levelOf, clock } = this.#options;
     const level = levelOf(node);
-    let intervals: Told["intervals"] = null;
+    let intervals: ReceivedIntervals["intervals"] = null;
     if (node === nodeId) {
       intervals = this.#own();
     } else if (level !== null && hasFeature(level, "load_history")) {

@@ -7,7 +7,7 @@ import { ownMemoryBytes, processorLimit } from "../base/runtime/machine-limits.t
 import { measureProcessors } from "../base/runtime/processors.ts";
 import type { Instruments } from "./instruments.ts";
 import type { DiskSnapshot } from "./observation.ts";
-import type { Sample } from "./tally.ts";
+import type { MetricSample } from "./tally.ts";
 
 /** Values of the label `op` for operations that read. All other operations write. */
 const reads: ReadonlySet<string> = new Set<Query["type"]>([
@@ -66,7 +66,7 @@ export function diskIdOf({ processCount, machine, nodeId, data }: Config): strin
 }
 
 /** Adds up the histograms of the selected operations. */
-function sumOf(samples: readonly Sample[], selects: (op: string) => boolean): WorkCount {
+function sumOf(samples: readonly MetricSample[], selects: (op: string) => boolean): WorkCount {
   const buckets = new Array<number>(loadBoundsMs.length + 1).fill(0);
   let at = 0;
   for (const { suffix, bound, shared, value } of samples) {

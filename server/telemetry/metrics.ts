@@ -1,18 +1,18 @@
 import prom from "prom-client";
 import type {
-  Computed,
+  ComputedMetric,
   Counter,
-  Declarations,
+  MetricDeclarations,
   Gauge,
   Histogram,
   PlainCounter,
   PlainGauge,
   PlainHistogram,
-  Row,
-  Value,
+  MetricRow,
+  MetricValue,
 } from "./declarations.ts";
-import { declareAll, type Instruments, type Scraped } from "./instruments.ts";
-import { HistogramTally, NumberTally, type Sample } from "./tally.ts";
+import { declareAll, type Instruments, type ScrapeState } from "./instruments.ts";
+import { HistogramTally, NumberTally, type MetricSample } from "./tally.ts";
 
 /**
  * All metrics of a node, which instruments.ts declares. No other file imports prom-client.
@@ -56,7 +56,7 @@ export class Metrics {
   }
 
   /** Computes the metrics that show the state of the node, and returns the body of /metrics. */
-  scrape(node: Scraped): Promise<string> {
+  scrape(node: ScrapeState): Promise<string> {
     this.#declarer.computations.forEach((compute) => compute(node));
     const { unplannedElections, digestMismatches } = this.instruments;
     const held = new Set(node.replicas.map(({ shard }) => String(shard)));
@@ -97,10 +97,10 @@ export interface MetricDefinition {
  * Declares metrics. A `Tally` counts the values of each metric, and the registry of prom-client
  * renders them for a scrape.
  */
-class Declarer implements Declarations<Scraped> {
+class Declarer implements MetricDeclarations<ScrapeState> {
   readonly definitions: MetricDefinition[] = [];
   /** For each computed metric, the function that replaces all its series. */
-  readonly computations: ((node: Scraped) => void)[] = [];
+  readonly computations: ((node: ScrapeState) => void)[] = [];
   readonly #registry: prom.Registry;
 
   constructor(registry: prom.Registry) {
@@ -111,9 +111,9 @@ class Declarer implements Declarations<Scraped> {
     name: string,
     help: string,
     labels: Names,
-    read: (node: Scraped) => Iterable<Row<Names>>,
-  ): Computed {
-    let samples: Sample[] = [];
+    read: (node: ScrapeState) => Iterable<MetricRow<Names>>,
+  ): ComputedMetric {
+    let samples: MetricSample[] = [];
     this.computations.push((node) => {
       const rows = [...read(node)].filter((row) => row.at(-1) !== undefined);
       samples = rows.map((row) => sampleOf(labels, row));
@@ -122,7 +122,11 @@ class Declarer implements Declarations<Scraped> {
     return this.#define(type, name, help, labels, { samples: () => samples });
   }
 
-  plainComputed(name: string, help: string, read: (node: Scraped) => Value): Computed {
+  plainComputed(
+    name: string,
+    help: string,
+    read: (node: ScrapeState) => MetricValue,
+  ): ComputedMetric {
     return this.computed(name, help, [], (node) => [[read(node) ?? 0]]);
   }
 
@@ -155,7 +159,7 @@ class Declarer implements Declarations<Scraped> {
     return this.#define("histogram", name, help, [], new HistogramTally([], buckets)).of({});
   }
 
-  #define<AnyTally extends { samples(): Sample[] }>(
+  #define<AnyTally extends { samples(): MetricSample[] }>(
     type: MetricType,
     shortName: string,
     help: string,
@@ -174,13 +178,13 @@ class Declarer implements Declarations<Scraped> {
   }
 }
 
-function sampleOf(labels: readonly string[], row: readonly (string | Value)[]): Sample {
+function sampleOf(labels: readonly string[], row: readonly (string | MetricValue)[]): MetricSample {
   const shared: Record<string, string> = {};
   labels.forEach((label, at) => (shared[label] = String(row[at])));
   return { suffix: "", bound: null, shared, value: Number(row.at(-1)) };
 }
 
-function promValue(name: string, { suffix, bound, shared, value }: Sample) {
+function promValue(name: string, { suffix, bound, shared, value }: MetricSample) {
   const labels = bound === null ? noLabels : { le: bound };
   return { metricName: name + suffix, labels, sharedLabels: shared, value };
 }

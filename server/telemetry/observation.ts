@@ -24,7 +24,7 @@ import { metaShard, type NodeId, type ShardId } from "../../cluster/types.ts";
 import { KvStateMachine } from "../../storage/machine/kv-state-machine.ts";
 import { NamespaceMachine } from "../../storage/namespace/namespace-machine.ts";
 import type { FailureDetector } from "./failure-detector.ts";
-import type { Troubles } from "./troubles.ts";
+import type { DegradationDetector } from "./degradation.ts";
 import { hasCaughtUp, type HealthSnapshot } from "./health.ts";
 import type { ClusterView, NodeView, ShardView } from "../base/api/service.ts";
 import type { Config } from "../base/config/config.ts";
@@ -56,7 +56,7 @@ export interface ObservationOptions {
   readonly detector: FailureDetector;
   /** Returns whether a node waits with an old copy of its data directory. */
   readonly isOldCopy: (id: NodeId) => boolean;
-  readonly troubles: Pick<Troubles, "isUnstable">;
+  readonly degradation: Pick<DegradationDetector, "isUnstable">;
   readonly clock: () => number;
 }
 
@@ -357,7 +357,7 @@ export class Observation {
       state: node.state,
       role: roleOf(node),
       isConnected: isSelf || (multiRaft.peers.isConnected(node.id) && !isSilent),
-      ...(this.#options.troubles.isUnstable(node.id) && { isLinkUnstable: true }),
+      ...(this.#options.degradation.isUnstable(node.id) && { isLinkUnstable: true }),
       ...(isBanned(node) && { isBanned: true }),
       ...(this.#options.isOldCopy(node.id) && { isOldCopy: true }),
       suspicion: isSelf ? 0 : detector.suspicion(node.id, clock()),
@@ -435,7 +435,7 @@ export class Observation {
       isReader:
         meta.newestMap?.nodes.some((node) => node.id === id && roleOf(node) === "reader") ?? false,
       suspicion: detector.suspicion(id, clock()),
-      isUnstable: this.#options.troubles.isUnstable(id),
+      isUnstable: this.#options.degradation.isUnstable(id),
     }));
   }
 }

@@ -1,5 +1,5 @@
 import type { QueueCensus } from "../data/queues/queue-census.ts";
-import type { Declarations } from "./declarations.ts";
+import type { MetricDeclarations } from "./declarations.ts";
 
 /** The parts of a node that the metrics of queues read. */
 export interface QueueParts {
@@ -7,7 +7,7 @@ export interface QueueParts {
 }
 
 /** Declares the metrics of queues. */
-export function declareQueues(declare: Declarations<{ readonly parts: QueueParts }>) {
+export function declareQueues(declare: MetricDeclarations<{ readonly parts: QueueParts }>) {
   return {
     queueEvents: declare.counter(
       "queue_events_total",

@@ -7,7 +7,7 @@ export type Labels<Name extends string> = Readonly<Record<Name, string>>;
  * One line of a scrape. `shared` contains the labels of the series. All lines of a series have the
  * same object, so prom-client renders the labels only once.
  */
-export interface Sample {
+export interface MetricSample {
   readonly suffix: "" | "_bucket" | "_sum" | "_count";
   readonly bound: number | "+Inf" | null;
   readonly shared: Labels<string>;
@@ -53,7 +53,7 @@ abstract class Tally<Name extends string, Series extends Countable> {
   }
 
   /** Returns the lines of a scrape. Older series come first. */
-  samples(): Sample[] {
+  samples(): MetricSample[] {
     return this.#all.flatMap(({ labels, series }) => series.samples(labels));
   }
 
@@ -65,7 +65,7 @@ abstract class Tally<Name extends string, Series extends Countable> {
 }
 
 interface Countable {
-  samples(shared: Labels<string>): Sample[];
+  samples(shared: Labels<string>): MetricSample[];
 }
 
 interface Branch<Series> {
@@ -89,7 +89,7 @@ export class NumberSeries implements Countable {
     this.#value = value;
   }
 
-  samples(shared: Labels<string>): Sample[] {
+  samples(shared: Labels<string>): MetricSample[] {
     return [{ suffix: "", bound: null, shared, value: this.#value }];
   }
 }
@@ -125,9 +125,9 @@ export class HistogramSeries implements Countable {
     this.#sum += value;
   }
 
-  samples(shared: Labels<string>): Sample[] {
+  samples(shared: Labels<string>): MetricSample[] {
     let count = 0;
-    const samples: Sample[] = [];
+    const samples: MetricSample[] = [];
     this.#counts.forEach((inBucket, at) => {
       count += inBucket;
       const bound = this.#bounds[at] ?? "+Inf";

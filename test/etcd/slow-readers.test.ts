@@ -9,10 +9,10 @@ import type { RequestContext } from "../../server/base/api/service.ts";
 import { Budget, Holding } from "../../server/base/budget/budget.ts";
 import { CallLimits } from "../../server/data/keyspace/call-limits.ts";
 import type { NamespaceShard } from "../../server/data/namespaces/namespace-shard.ts";
-import { AnswerReading } from "../../server/data/namespaces/reading.ts";
+import { AnswerPageReader } from "../../server/data/namespaces/answer-reader.ts";
 import { GrpcWire } from "../../server/protocols/etcd/grpc-wire.ts";
 import { schema } from "../../server/protocols/etcd/messages.ts";
-import { Lobby, PortCall } from "../../server/protocols/etcd/port-call.ts";
+import { PendingCalls, PortCall } from "../../server/protocols/etcd/port-call.ts";
 import { Rpc } from "../../server/protocols/etcd/rpc.ts";
 import { schedulerOf } from "../../server/protocols/shared/fair-scheduler.ts";
 import { longLists } from "../sim/namespaces/long-lists.ts";
@@ -38,11 +38,11 @@ function newCall() {
     clock,
     timeoutMs: 5000,
     closing: new AbortController().signal,
-    lobby: new Lobby(limits),
+    pendingCalls: new PendingCalls(limits),
     scheduler: schedulerOf(budget),
   };
   const call = new PortCall({ id: "", client: "10.0.0.9", account, trace: "" }, options, () => {});
-  return { account, call, lobby: options.lobby };
+  return { account, call, pendingCalls: options.pendingCalls };
 }
 
 /** Returns a call whose client takes nothing until `read` is called. */
@@ -54,7 +54,7 @@ async function unreadCall(context: TestContext, onCrowded = () => {}) {
   context.after(() => [session.destroy(), server.close()]);
   await once(session, "localSettings");
   const request = openCall(session, "Watch/Watch").resume();
-  const { call, lobby } = newCall();
+  const { call, pendingCalls } = newCall();
   const [stream] = (await once(server, "stream")) as [ServerHttp2Stream];
   const rpc = new Rpc(new GrpcWire(stream, {}), call, limits, onCrowded);
   stream.on("error", () => {}).on("close", () => rpc.closed());
@@ -62,7 +62,7 @@ async function unreadCall(context: TestContext, onCrowded = () => {}) {
     rpc,
     request,
     stream,
-    lobby,
+    pendingCalls,
     read: () => session.settings({ initialWindowSize: 1 << 20 }),
   };
 }
@@ -106,8 +106,10 @@ for (const [owners, retires] of [
 ] as const) {
   test(`a full lobby ${retires ? "retires those who fill it" : "leaves a quiet client's connection open"}`, async (context) => {
     let retired = 0;
-    const { rpc, request, stream, lobby } = await unreadCall(context, () => (retired += 1));
-    owners.forEach((owner) => assert.equal(lobby.waiting.open(owner).hold(32 << 20, 1), null));
+    const { rpc, request, stream, pendingCalls } = await unreadCall(context, () => (retired += 1));
+    owners.forEach((owner) =>
+      assert.equal(pendingCalls.waiting.open(owner).hold(32 << 20, 1), null),
+    );
     request.write(Buffer.alloc(32 * 1024));
     await once(stream, "close");
     assert.deepEqual([rpc.outcome, retired], ["Unavailable", retires]);
@@ -115,7 +117,7 @@ for (const [owners, retires] of [
 }
 
 /** Measures a list of two pages. `beforePage` runs in each pass. */
-async function listOf(readsTwice: boolean, beforePage: (reading: AnswerReading) => void) {
+async function listOf(readsTwice: boolean, beforePage: (reading: AnswerPageReader) => void) {
   const { account, call } = newCall();
   const rights = { areLost: false };
   const admit = (context: RequestContext) => {
@@ -126,7 +128,14 @@ async function listOf(readsTwice: boolean, beforePage: (reading: AnswerReading) 
   };
   const shard = { pause: () => setImmediate() } as NamespaceShard;
   const own = { form: longLists(readsTwice), explain: (error: unknown) => error };
-  const reading = new AnswerReading({ shard, call, context: call.context(), clock, admit, ...own });
+  const reading = new AnswerPageReader({
+    shard,
+    call,
+    context: call.context(),
+    clock,
+    admit,
+    ...own,
+  });
   const bytes = Buffer.from("k");
   const numbers = { createRevision: 2, modRevision: 2, version: 1, lease: 0n };
   const source = {

@@ -17,7 +17,7 @@ test("a silent node is shown as not connected after 1.5 s, although its connecti
     },
     detector: { suspicion: () => 0 },
     isOldCopy: () => false,
-    troubles: { isUnstable: () => false },
+    degradation: { isUnstable: () => false },
     transport: { status: () => new Map() },
   } as unknown as ObservationOptions);
   multiRaft.inbox.onPeerConnected(n2);

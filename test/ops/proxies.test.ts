@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { json } from "node:stream/consumers";
 import { describe, test, type TestContext } from "node:test";
 import { chromium } from "playwright-core";
-import { sayClosed } from "../../server/protocols/http/kit/closed.ts";
+import { sayClosed } from "../../server/protocols/http/kit/closed-cluster.ts";
 import { startServer } from "../server/support.ts";
 import { freePorts } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId } from "../../cluster/types.ts";
-import { Troubles } from "../../server/telemetry/troubles.ts";
+import { DegradationDetector } from "../../server/telemetry/degradation.ts";
 
 const peer = NodeId("n2");
 
@@ -11,7 +11,7 @@ class Scene {
   nowMs = 0;
   writeAgeMs = 0;
   peerStalls: number | null = 0;
-  readonly troubles = new Troubles({
+  readonly troubles = new DegradationDetector({
     tickMs: 50,
     clock: () => this.nowMs,
     links: () => new Map([[peer, this.link]]),

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { Ring } from "../../cluster/sharding/ring.ts";
 import { Revision } from "../../cluster/types.ts";
 import { RestoreBatches } from "../../server/control/restore/batches.ts";
-import type { Limits } from "../../server/data/keyspace/limits.ts";
+import type { SizeLimits } from "../../server/data/keyspace/limits.ts";
 import type { RoutingTable } from "../../server/routing/retry-loop.ts";
 import { encodeCommandEnvelope } from "../../storage/commands/command-codec.ts";
 import { featureOf } from "../../storage/commands/command-table.ts";
@@ -67,7 +67,7 @@ test("a restore stores no answer that release 0.5.0 could not replay, until leve
     const names = { name: new Uint8Array(16), resource: key, client: "", fingerprint: "" };
     const records = [{ type: "answer", ...names, outcome } as const];
     const table = { featureLevel, ring } as RoutingTable;
-    return new RestoreBatches(records, table, {} as Limits, 1, () => true).byShard.size;
+    return new RestoreBatches(records, table, {} as SizeLimits, 1, () => true).byShard.size;
   };
   const resultsWith = (job: QueueJobState): CommandResult[] => {
     const facts = { createRevision: revision, modRevision: revision, version: 1, ttlMs: null };

@@ -6,7 +6,7 @@ import { peerCredentials } from "../../cluster/transport/credentials.ts";
 import { GrpcTransport } from "../../cluster/transport/grpc-transport.ts";
 import { NodeId } from "../../cluster/types.ts";
 import { defaultConfig } from "../../server/base/config/config.ts";
-import { Silence } from "../../server/control/reconfiguration/silence.ts";
+import { DeadNodeDetector } from "../../server/control/reconfiguration/dead-nodes.ts";
 import { helloBeforeStart } from "../../server/node/membership/identify.ts";
 import { sendCheckNotices } from "../../server/node/process/check-notices.ts";
 import { DataDirectory } from "../../storage/directory/data-directory.ts";
@@ -21,7 +21,7 @@ test("a node is not replaced while its check advances, but if it repeats or stal
   const map = { nodes: [{ id: n2, state: "active" }] } as unknown as ClusterMap;
   let nowMs = 0;
   let isConnected = false;
-  const silence = new Silence({
+  const silence = new DeadNodeDetector({
     nodeId: NodeId("n1"),
     clock: () => nowMs,
     isConnected: () => isConnected,

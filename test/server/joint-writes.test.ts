@@ -3,7 +3,7 @@ import { describe, test, type TestContext } from "node:test";
 import { isHeavy } from "../../cluster/multiraft/replica/turn-limits.ts";
 import { ServiceError } from "../../server/base/api/errors.ts";
 import type { CommandRequest } from "../../server/data/keyspace/operations.ts";
-import { weightOf } from "../../server/routing/write.ts";
+import { weightOf } from "../../server/routing/routed-write.ts";
 import { mayGrow } from "../../storage/commands/command-table.ts";
 import type { Command } from "../../storage/commands/commands.ts";
 import { noEstimate } from "../../storage/machine/stored-bytes.ts";
@@ -27,14 +27,14 @@ async function start(context: TestContext) {
       request,
       idempotency: keys[at] === undefined ? null : { key: keys[at], fingerprint: "f", client: "c" },
     }));
-    const gathering = server.keyspace.gather();
+    const coalescer = server.keyspace.coalescer();
     const results = writes.map(({ request, idempotency }) =>
-      gathering.execute(request, server.call(), idempotency).then(
+      coalescer.execute(request, server.call(), idempotency).then(
         ({ value }) => value.result.type + (value.replayed ? " again" : ""),
         (error: ServiceError) => error.code,
       ),
     );
-    gathering.send();
+    coalescer.send();
     return Promise.all(results);
   };
   return { server, sent, shard, run };

@@ -126,12 +126,12 @@ test(`long lists agree as pages, as lines and through the client (seed ${seed})`
   const pieces = ["61", "62", "2f", "22", "5c", "00", "ff", "c3a4", "efbfbd", "61".repeat(50)];
   const hexWord = () => Array.from({ length: 5 }, () => random.pick(pieces)).join("");
   const stored = new Map(Array.from({ length: 900 }, () => [hexWord(), hexWord()]));
-  const gathering = server.keyspace.gather();
+  const coalescer = server.keyspace.coalescer();
   const written = [...stored].map(([key, value]) => {
     const put = { ...make.put("", ""), key: fromHex(key), value: fromHex(value) };
-    return gathering.execute(put, server.call(), null);
+    return coalescer.execute(put, server.call(), null);
   });
-  gathering.send();
+  coalescer.send();
   await Promise.all(written);
   const ascending = [...stored].sort(([a], [b]) => (a < b ? -1 : 1));
   const pairOf = ({ keyBytes, value }: Entry) => [toHex(keyBytes), toHex(value)];

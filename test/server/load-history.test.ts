@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeId, Revision } from "../../cluster/types.ts";
 import type { ClusterEvent } from "../../server/base/api/events.ts";
-import { Bursts } from "../../server/base/runtime/bursts.ts";
+import { BurstCounter } from "../../server/base/runtime/bursts.ts";
 import { PeerCalls } from "../../server/routing/peer-calls.ts";
 import { LoadHistory } from "../../server/telemetry/load-history.ts";
 import { SharedEvents } from "../../server/telemetry/shared-events.ts";
@@ -109,7 +109,7 @@ test("a node shares 20 events in a minute, and then says how many it has kept ba
 
 test("a burst is reported when it pauses, lasts long, or is one too many", () => {
   let nowMs = 0;
-  const bursts = new Bursts(() => nowMs);
+  const bursts = new BurstCounter(() => nowMs);
   const reports: string[] = [];
   const add = (name: string) => bursts.add(name, 2, (count) => reports.push(`${name} ${count}`));
   add("short");

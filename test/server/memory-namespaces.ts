@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { changeMap } from "../../cluster/sharding/map-change.ts";
 import { namespacesOf } from "../../cluster/sharding/namespace-changes.ts";
-import { NamespaceRequests } from "../../server/control/reconfiguration/namespaces/admin.ts";
+import { NamespaceRequests } from "../../server/control/reconfiguration/namespaces/requests.ts";
 import type { Namespace, Namespaces } from "../../server/data/keyspace/namespace-service.ts";
 import { forbidden } from "../../server/base/access/authorize.ts";
 import type { Call } from "../../server/data/keyspace/call.ts";

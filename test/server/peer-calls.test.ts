@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers/promises";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import { bytesForm, PeerCalls } from "../../server/routing/peer-calls.ts";
 import { queryNamespaceReplica, queryReplica } from "../../server/routing/replica-reads.ts";
-import { RollCalls } from "../../server/routing/roll-calls.ts";
+import { LostPollDetector } from "../../server/routing/lost-polls.ts";
 import { CodecError } from "../../storage/codec/wire-codec.ts";
 
 function askWith(decode: (bytes: Uint8Array) => unknown): Promise<unknown> {
@@ -30,7 +30,7 @@ test("a malformed answer to a roll call gives up no poll", async (context) => {
   const giveUp = context.mock.fn();
   const call = context.mock.fn(async () => cutOff);
   const forwarder = { waiting: () => new Map([["n2", [1]]]), giveUp, call } as never;
-  new RollCalls({ forwarder, isReachable: () => true, patienceMs: 4, tickMs: 1 }).tick();
+  new LostPollDetector({ forwarder, isReachable: () => true, patienceMs: 4, tickMs: 1 }).tick();
   await setImmediate();
   assert.deepEqual([call.mock.callCount(), giveUp.mock.callCount()], [1, 0]);
 });

@@ -10,7 +10,7 @@ import { type Config, readConfig } from "../../server/base/config/config.ts";
 import { automaticCount, processNumbers } from "../../server/base/config/processes.ts";
 import { createLog } from "../../server/base/runtime/log.ts";
 import { helloBeforeStart } from "../../server/node/membership/identify.ts";
-import { ProcessPlaces } from "../../server/node/process/places.ts";
+import { ProcessIdentities } from "../../server/node/process/process-identities.ts";
 import { settingsOfProcess } from "../../server/node/process/supervised.ts";
 import { activityOfAll, restartPauseMs } from "../../server/node/process/supervisor.ts";
 import { diskIdOf } from "../../server/telemetry/load-meter.ts";
@@ -136,7 +136,7 @@ test("only the processes of one machine say that they share a disk", async (cont
 
 test("members start at once, new processes need a sponsor, and none founds a second cluster", async (context) => {
   const data = await temporaryDirectory(context);
-  const places = new ProcessPlaces(configOf(`--data=${data}`), [1, 2, 3], log);
+  const places = new ProcessIdentities(configOf(`--data=${data}`), [1, 2, 3], log);
   const of = async (number: number, sponsor: number | null) => {
     const place = await places.of(
       number,
@@ -158,7 +158,7 @@ test("a certificate decides which processes start, and gives process 1 its id", 
   const config = configOf(`--data=${folder}/data --tls-dir=${folder}/n7`);
   assert.equal(await certifiedId(config, log), "n7");
   const uncertified = async () =>
-    (await new ProcessPlaces(config, [1, 3, 5], log).check())?.numbers;
+    (await new ProcessIdentities(config, [1, 3, 5], log).check())?.numbers;
   assert.deepEqual(await uncertified(), [5]);
   const renewal = { out: folder, nodes: ["n7"], names: [], cluster: "test", days: 1 };
   await writeCertificates(renewal);
@@ -166,7 +166,7 @@ test("a certificate decides which processes start, and gives process 1 its id", 
   await writeCertificates({ ...renewal, processes: 1 });
   assert.deepEqual(await uncertified(), [3, 5]);
   const long = configOf(`--data=${folder}/data --node-id=${"n".repeat(63)}`);
-  await assert.rejects(new ProcessPlaces(long, [1, 2], log).check(), /too long/);
+  await assert.rejects(new ProcessIdentities(long, [1, 2], log).check(), /too long/);
 });
 
 test("a directory that never joined does not run beyond --processes", async (context) => {
@@ -180,7 +180,7 @@ test("a directory that never joined does not run beyond --processes", async (con
 test("a process receives the role of its sponsor and the addresses of members", async (context) => {
   const data = await temporaryDirectory(context);
   const config = configOf(`--data=${data} --initial-cluster=n1=[::1]:7080,n2=[::1]:6000`);
-  const places = new ProcessPlaces(config, [1, 2, 3], log);
+  const places = new ProcessIdentities(config, [1, 2, 3], log);
   const settingsOf = async (number: number) =>
     settingsOfProcess(
       config,

@@ -106,7 +106,7 @@ test("HEAD and OPTIONS of a probe get the status of GET", async (context) => {
   const server = await startServer(
     {},
     {
-      insight: {
+      diagnostics: {
         liveness: report(true),
         readiness: report(false),
         metrics: () => Promise.resolve(""),

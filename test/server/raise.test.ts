@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../cluster/feature-level.ts";
 import { clockOfNamespace, revisionOfClock } from "../../cluster/jumps.ts";
-import { raiseOf } from "../../server/node/replicas/raise.ts";
+import { raiseOf } from "../../server/node/replicas/revision-raise.ts";
 import { decodeWith } from "../../storage/codec/wire-codec.ts";
 import { envelopeField } from "../../storage/namespace/message-codec.ts";
 

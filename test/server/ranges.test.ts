@@ -53,9 +53,9 @@ describe("ranges of keys", () => {
     context.after(() => own.close());
     const keys = Array.from({ length: 300 }, (_, at) => `{t}${String(at).padStart(3, "0")}`);
     const writes = keys.map((key) => ({ request: make.put(key, ""), idempotency: null }));
-    const gathering = own.keyspace.gather();
-    const written = writes.map(({ request }) => gathering.execute(request, own.call(), null));
-    gathering.send();
+    const coalescer = own.keyspace.coalescer();
+    const written = writes.map(({ request }) => coalescer.execute(request, own.call(), null));
+    coalescer.send();
     await Promise.all(written);
     let queries = 0;
     own.service.intercept = () => void (queries += 1);
@@ -221,7 +221,10 @@ describe("ranges of keys", () => {
   });
 
   test("the merge skips to a key that no shard has read yet", async () => {
-    const gatekeeper = new Gatekeeper({ ...server.parts, openGrants: server.keyspace.openGrants });
+    const gatekeeper = new Gatekeeper({
+      ...server.parts,
+      rightsMonitor: server.keyspace.rightsMonitor,
+    });
     const scan = new MergedScan(gatekeeper, server.call(), {
       prefix: Buffer.from("k/"),
       start: Buffer.from("k/"),

@@ -58,7 +58,7 @@ test("a wait that has succeeded is not reported as refused if the users have lap
     access: { renewed: () => anyone },
     restore: () => null,
     audit: {},
-    openGrants: { begin: () => ({ lost, end: () => {} }) },
+    rightsMonitor: { begin: () => ({ lost, end: () => {} }) },
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
   const take = gatekeeper.runWaiting(
@@ -77,7 +77,7 @@ test("the loss of a right does not hide an unknown outcome of a wait", async () 
     access: { renewed: () => anyone },
     restore: () => null,
     audit: {},
-    openGrants: { begin: () => ({ lost, end: () => {} }) },
+    rightsMonitor: { begin: () => ({ lost, end: () => {} }) },
   } as never);
   const rule = { name: "take", targets: () => [], check: () => null };
   const run = inTurn("outcome_unknown", "no_leader");

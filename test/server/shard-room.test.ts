@@ -4,7 +4,7 @@ import type { ClusterMap } from "../../cluster/sharding/cluster-map.ts";
 import { NodeId, ShardId } from "../../cluster/types.ts";
 import type { ShardChange } from "../../server/base/api/operations.ts";
 import { reconfigurationFor, withPlan } from "../../server/control/reconfiguration/shards/plans.ts";
-import { lackOfRoom } from "../../server/control/reconfiguration/shards/room.ts";
+import { lackOfDiskSpace } from "../../server/control/reconfiguration/shards/disk-estimate.ts";
 import { spaceLimits } from "../../storage/directory/disk-space.ts";
 import { idleLoad } from "../support/loads.ts";
 import { finish, found } from "../support/maps.ts";
@@ -18,7 +18,7 @@ function lackOf(map: ClusterMap, wanted: ShardChange, usableGiB: number): string
   const sizeBytes = 100 * GiB;
   const disk = { sizeBytes, freeBytes: spaceLimits(sizeBytes).lowBytes + usableGiB * GiB };
   const loads = new Map([[NodeId("n2"), { ...idleLoad, disk }]]);
-  return finish(lackOfRoom(map, job, new Map([[ShardId(1), GiB]]), loads));
+  return finish(lackOfDiskSpace(map, job, new Map([[ShardId(1), GiB]]), loads));
 }
 
 test("a higher factor needs room for the new replicas, and a lower one needs none", () => {
@@ -42,7 +42,7 @@ test("processes on one disk need room together, and pods with equal volumes do n
     const loads = diskIds.map((diskId, at) => {
       return [NodeId(`n${at + 1}`), { ...idleLoad, disk, diskId }] as const;
     });
-    return finish(lackOfRoom(map, job, new Map([[ShardId(1), GiB]]), new Map(loads)));
+    return finish(lackOfDiskSpace(map, job, new Map([[ShardId(1), GiB]]), new Map(loads)));
   };
   assert.equal(lackWith(undefined, undefined, undefined), null);
   assert.equal(lackWith("m 1", "m 2", "m 3"), null);

@@ -109,7 +109,7 @@ function partsOf(
   };
 }
 
-function insightWith(events: EventLog): AppOptions["insight"] {
+function diagnosticsWith(events: EventLog): AppOptions["diagnostics"] {
   return {
     liveness: () => healthy,
     readiness: () => healthy,
@@ -182,7 +182,7 @@ export async function startServer(
     tracer: null,
     backupHistory,
     compactor,
-    insight: insightWith(events),
+    diagnostics: diagnosticsWith(events),
     ...options,
   });
   return {

@@ -6,11 +6,11 @@ import { LogIndex, NodeId, Revision, ShardId, Term } from "../../cluster/types.t
 import type { WatchRequest } from "../../server/base/api/service.ts";
 import { systemTimers, type Timers } from "../../server/base/runtime/timers.ts";
 import type {
-  KeyPlaces,
+  KeyOwners,
   PageRequester,
   ScanPage,
-  WatchAccess,
-} from "../../server/data/watch/access.ts";
+  WatchReader,
+} from "../../server/data/watch/reader.ts";
 import type { ChangeSource } from "../../server/data/watch/changes.ts";
 import { WatchHub } from "../../server/data/watch/hub.ts";
 import { WatchService } from "../../server/data/watch/service.ts";
@@ -143,7 +143,7 @@ interface Replica {
 }
 
 /** A node with replicas of some shards and a watch service. */
-export class WatchNode implements WatchAccess {
+export class WatchNode implements WatchReader {
   readonly id: NodeId;
   readonly hub = new WatchHub();
   service: WatchService;
@@ -230,7 +230,7 @@ export class WatchNode implements WatchAccess {
     own.machine.onDurable();
   }
 
-  layout(): KeyPlaces {
+  layout(): KeyOwners {
     const shards = this.#all.shardIds;
     const lastMoves = new Map(shards.map((shard) => [shard, 0]));
     return { shards, lastMoves, lastMove: 0, shardOf: (key) => this.shardOf(key) };

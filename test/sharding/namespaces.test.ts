@@ -35,9 +35,9 @@ const shardOf = (map: ClusterMap) => namespaceNamed(map, "a") ?? assert.fail();
 function step(map: ClusterMap, voters: readonly NodeId[] | null, waitedMs = 0, down = "") {
   const rest = { term: 1, commitIndex: LogIndex(1), cost: 1, isJoint: false, learners: [] };
   const group = voters && { ...rest, shard: first, voters, alive: voters, following: voters };
-  const survey = { group: () => group, hasLeader: () => group !== null };
+  const reports = { group: () => group, hasLeader: () => group !== null };
   const mayTake = (id: NodeId) => !down.includes(id);
-  return finish(openingStep({ map, survey, mayTake, waitedMs }, shardOf(map)));
+  return finish(openingStep({ map, reports, mayTake, waitedMs }, shardOf(map)));
 }
 
 const after = (map: ClusterMap, next: MapChange | null) => change(map, next ?? assert.fail());

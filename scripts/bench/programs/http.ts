@@ -95,7 +95,7 @@ async function ownHttp(): Promise<FastifyInstance> {
     observer: null,
     tracer: null,
     backupHistory: { status: unused, stored: unused, report: unused },
-    insight: {
+    diagnostics: {
       liveness: () => healthy,
       readiness: () => healthy,
       health: unused,

@@ -24,10 +24,10 @@ export interface BackupHistory {
 export type ReportedBackup = Omit<RecordedBackup, "node">;
 
 /** Something that has happened, with the time since then. */
-export type Aged<Event> = Event & { readonly ageMs: number };
+export type WithAge<Event> = Event & { readonly ageMs: number };
 
 /** A complete backup. Only a scheduled one is known to be verified. */
-export type KnownBackup = Aged<RecordedBackup & { readonly kind: "scheduled" | "manual" }>;
+export type KnownBackup = WithAge<RecordedBackup & { readonly kind: "scheduled" | "manual" }>;
 
 /** The state of backups. All nodes know the same, except for `schedule`. */
 export interface BackupStatus {
@@ -43,8 +43,8 @@ export interface BackupStatus {
   readonly last: KnownBackup | null;
   /** The newest scheduled backup. */
   readonly verified: KnownBackup | null;
-  readonly running: Aged<BackupAttempt> | null;
-  readonly failure: Aged<BackupFailure> | null;
+  readonly running: WithAge<BackupAttempt> | null;
+  readonly failure: WithAge<BackupFailure> | null;
   /** Number of attempts that have failed since the last verified scheduled backup. */
   readonly failuresInRow: number;
   /** Null if continuous backup is off. */

@@ -140,7 +140,7 @@ export class ServiceError extends Error {
  * The parts of a `ServiceError` that its answer contains. An object without a stack is created in a
  * fraction of the time.
  */
-export type Failure = Pick<ServiceError, "code" | "message" | "options">;
+export type ErrorAnswer = Pick<ServiceError, "code" | "message" | "options">;
 
 /**
  * Converts any exception to the error that the client gets. The details of unexpected exceptions
@@ -164,7 +164,7 @@ export function shuttingDown(): ServiceError {
 }
 
 /** Returns the answer to a read of a missing key. Reads often find no key, so it must be fast. */
-export function missingKey(shard: ShardId): Failure {
+export function missingKey(shard: ShardId): ErrorAnswer {
   return { code: "not_found", message: "there is no such key", options: { shard } };
 }
 

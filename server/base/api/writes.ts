@@ -4,16 +4,16 @@ import type { RequestContext } from "./service.ts";
 
 /** The context of a request that makes several writes. */
 export interface WritingContext extends RequestContext {
-  readonly writes?: Writes;
+  readonly writes?: WriteTracker;
 }
 
 /** Remembers whether a request of several steps may have changed something. */
-export class Writes {
+export class WriteTracker {
   #hasWritten = false;
 
   /** Runs such a request. After its first write, its error no longer says "not applied". */
-  static async during<T>(request: (writes: Writes) => Promise<T>): Promise<T> {
-    const writes = new Writes();
+  static async during<T>(request: (writes: WriteTracker) => Promise<T>): Promise<T> {
+    const writes = new WriteTracker();
     try {
       return await request(writes);
     } catch (cause) {

@@ -1,6 +1,6 @@
 import { ServiceError } from "../api/errors.ts";
-import { Slots } from "../runtime/slots.ts";
-import { Line } from "./line.ts";
+import { Semaphore } from "../runtime/semaphore.ts";
+import { WaitQueue } from "./wait-queue.ts";
 import { ConnectionCounts, type FilePlan, planFiles } from "./open-files.ts";
 import { Share } from "./share.ts";
 
@@ -120,21 +120,21 @@ export class Account {
    * waiting small commands together. Without this limit, the writes of other clients would
    * therefore wait for thousands of batch writes.
    */
-  readonly batchWrites = new Slots(batchWritesMax);
+  readonly batchWrites = new Semaphore(batchWritesMax);
   /** Number of the owner's requests in progress. `CallLimits` counts them. */
   readonly requests: RequestCounts = { short: 0, waiting: 0 };
   /** Number of those requests that are transfers; see `CallLimits.enterTransfer`. */
   transfers = 0;
   /** The owner's requests that wait for their admission; see `CallLimits.take`. */
-  readonly arrivals = new Line();
+  readonly arrivals = new WaitQueue();
   /** Memory of the owner's resting calls; see `CallLimits.rest`. */
   restingBytes = 0;
   readonly #memory: Share;
   readonly #pool: Pool;
   /** Waiters stand in the line of their kind, so none blocks another for which there is room. */
   readonly #lines = {
-    passing: { small: new Line(), large: new Line() },
-    lasting: { small: new Line(), large: new Line() },
+    passing: { small: new WaitQueue(), large: new WaitQueue() },
+    lasting: { small: new WaitQueue(), large: new WaitQueue() },
   };
   #users = 0;
   /** When the owner last reached its limit. */
@@ -214,7 +214,7 @@ export class Account {
   }
 
   /** Returns the line in which to wait for `bytes`. */
-  lineFor(bytes: number, isLasting = false): Line {
+  lineFor(bytes: number, isLasting = false): WaitQueue {
     const { small, large } = isLasting ? this.#lines.lasting : this.#lines.passing;
     return bytes > smallBytesMax ? large : small;
   }
@@ -321,7 +321,7 @@ export class Holding {
   }
 
   /** Returns the line in which to wait for `take`. */
-  lineFor(bytes: number): Line {
+  lineFor(bytes: number): WaitQueue {
     return this.#account.lineFor(bytes, this.#isLasting);
   }
 

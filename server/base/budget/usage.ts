@@ -2,8 +2,8 @@ import type { AccessState, UserLimit } from "../../../storage/access/access.ts";
 import { ServiceError } from "../api/errors.ts";
 import type { UsageCounts, UserUsage } from "../api/node-load.ts";
 import { pause, type Timers } from "../runtime/timers.ts";
-import { Line } from "./line.ts";
-import { lookAgainMs, StreamLine } from "./stream-line.ts";
+import { WaitQueue } from "./wait-queue.ts";
+import { lookAgainMs, StreamQueue } from "./stream-queue.ts";
 
 /** The dependencies of `Usage`. */
 export interface UsageOptions {
@@ -48,9 +48,9 @@ class Bucket {
 export class UserMeter {
   readonly counts = { operations: 0, inBytes: 0, outBytes: 0, limited: 0 };
   /** The calls that wait until `take` succeeds. */
-  readonly line = new Line();
+  readonly line = new WaitQueue();
   /** The streams that wait before their next bytes. */
-  readonly streams: StreamLine;
+  readonly streams: StreamQueue;
   readonly #user: string;
   readonly #options: UsageOptions;
   readonly #operations = new Bucket();
@@ -67,7 +67,7 @@ export class UserMeter {
   constructor(user: string, options: UsageOptions) {
     this.#user = user;
     this.#options = options;
-    this.streams = new StreamLine(() => this.#streamWaitMs(), options.timers);
+    this.streams = new StreamQueue(() => this.#streamWaitMs(), options.timers);
   }
 
   /** The time on the clock of the limit. */

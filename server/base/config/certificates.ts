@@ -62,7 +62,7 @@ export async function certifiedId({ tlsDir }: Config, log: Log): Promise<NodeId 
 }
 
 /** The further processes whose ids a certificate lacks. */
-export interface Uncertified {
+export interface UncertifiedProcesses {
   readonly numbers: readonly number[];
   readonly reason: string;
 }
@@ -72,7 +72,7 @@ export async function uncertifiedProcesses(
   { tlsDir, nodeId }: Config,
   all: readonly number[],
   log: Log,
-): Promise<Uncertified | null> {
+): Promise<UncertifiedProcesses | null> {
   if (tlsDir === null || all.length < 2) {
     return null;
   }

@@ -17,7 +17,7 @@ export function defaultData(path: string, settingsFile: string | null): string {
   if (settingsFile === null || isPresent(path)) {
     return path;
   }
-  const places = placesOf(path, settingsFile);
+  const places = linkLocations(path, settingsFile);
   const found = places.find((place) => isTrusted(place) && isPresent(place.path));
   if (found === undefined || targetOf(found.path) === resolve(path)) {
     return path;
@@ -36,7 +36,7 @@ export function linkDefaultData({ data, config, given }: Settings): string | nul
   }
   const used = resolve(data);
   const advice = `add FLOTILLA_DATA=${used} to ${config}`;
-  const place = placesOf(data, config).find((each) => isOrBecomesLink(each, used));
+  const place = linkLocations(data, config).find((each) => isOrBecomesLink(each, used));
   if (place === undefined || !existsSync(place.path) || !isSame(place.path, used)) {
     return `a start from another folder would not find the data directory: ${advice}`;
   }
@@ -46,7 +46,7 @@ export function linkDefaultData({ data, config, given }: Settings): string | nul
 }
 
 /** A place for the link to a data directory. */
-interface Place {
+interface LinkLocation {
   readonly path: string;
   /** Its folder, if that is not beside the settings file, and so must belong to this user alone. */
   readonly ownFolder: string | null;
@@ -54,11 +54,11 @@ interface Place {
 }
 
 /** Returns the place beside the settings file, and then those for a folder that is read-only. */
-function placesOf(path: string, settingsFile: string): readonly Place[] {
+function linkLocations(path: string, settingsFile: string): readonly LinkLocation[] {
   const { XDG_STATE_HOME: state, HOME: home, TMPDIR: temporary } = process.env;
   const folder = dirname(settingsFile);
   const name = hash("sha256", resolve(existsSync(folder) ? realpathSync(folder) : folder, path));
-  const own = (ownFolder: string, isLasting: boolean): Place => ({
+  const own = (ownFolder: string, isLasting: boolean): LinkLocation => ({
     ...{ ownFolder, isLasting },
     path: resolve(ownFolder, name.slice(0, 32)),
   });
@@ -71,7 +71,7 @@ function placesOf(path: string, settingsFile: string): readonly Place[] {
 }
 
 /** Another user's link could lead the node to that user's data. */
-function isTrusted({ ownFolder }: Place): boolean {
+function isTrusted({ ownFolder }: LinkLocation): boolean {
   if (ownFolder === null || process.getuid === undefined) {
     return true;
   }
@@ -80,7 +80,7 @@ function isTrusted({ ownFolder }: Place): boolean {
 }
 
 /** Links a free place to a directory. Returns whether the place is taken afterwards. */
-function isOrBecomesLink(place: Place, directory: string): boolean {
+function isOrBecomesLink(place: LinkLocation, directory: string): boolean {
   try {
     mkdirSync(dirname(place.path), { recursive: true, mode: place.ownFolder ? 0o700 : 0o777 });
     if (isTrusted(place) && !isPresent(place.path)) {

@@ -40,7 +40,7 @@ class Refusal extends Error {}
 export function readSettingsFile(path: string, table: SettingsTable): SettingsFile {
   let lines: readonly string[];
   try {
-    lines = textOf(path).split(/\r*\n|[\r\u0085\u2028\u2029]/);
+    lines = readSettingsText(path).split(/\r*\n|[\r\u0085\u2028\u2029]/);
   } catch (error) {
     return { variables: {}, errors: [`the settings file cannot be read: ${messageOf(error)}`] };
   }
@@ -82,7 +82,7 @@ export function readSettingsFile(path: string, table: SettingsTable): SettingsFi
   return { variables, errors };
 }
 
-function textOf(path: string): string {
+function readSettingsText(path: string): string {
   const entry = statSync(path);
   if (!entry.isFile()) {
     throw new Error(`${path} is ${entry.isDirectory() ? "a folder" : "not a regular file"}`);

@@ -37,7 +37,7 @@ export interface IssuerKey {
 }
 
 /** The result of a successful fetch. */
-export interface Keys {
+export interface FetchedKeys {
   readonly all: readonly IssuerKey[];
   /** The time of day at which the fetch began. */
   readonly atMs: number;
@@ -56,7 +56,7 @@ export class LoginIssuer {
   readonly #onFetched: (failure: string | null, before: string | null) => void;
   /** Each `iss` that the discovery has named within a day, and when it last did. */
   readonly #namedAtMs = new Map<string, number>();
-  #keys: Keys | null = null;
+  #keys: FetchedKeys | null = null;
   #published: ReadonlySet<string> = new Set();
   #fetching: Promise<void> | null = null;
   #triedAtMs = -Infinity;
@@ -77,7 +77,7 @@ export class LoginIssuer {
   }
 
   /** The keys of the last successful fetch, or null if there was none within a day. */
-  get keys(): Keys | null {
+  get keys(): FetchedKeys | null {
     return this.#keys !== null && this.#since(this.#keys.atMs) < keptMs ? this.#keys : null;
   }
 

@@ -13,7 +13,7 @@ import {
   LoginIssuer,
   type IssuerSource,
   type IssuerKey,
-  type Keys,
+  type FetchedKeys,
   readAuthorities,
 } from "./issuer.ts";
 
@@ -32,7 +32,7 @@ const checksOfClientMax = 128;
 const keylessMax = 1024;
 const dateMsMax = Date.UTC(9999, 0);
 
-/** The dependencies of `Verifier`. */
+/** The dependencies of `JwtVerifier`. */
 export interface VerifierOptions {
   readonly log: Log;
   readonly wallClock: () => number;
@@ -45,7 +45,7 @@ export async function openVerifier(
   settings: LoginSettings,
   env: Environment,
   options: VerifierOptions,
-): Promise<Verifier> {
+): Promise<JwtVerifier> {
   const { loginCaFile: caFile, loginKubernetesDir: folder } = settings;
   if (caFile !== null) {
     await readAuthorities(caFile).catch(blame("loginCaFile"));
@@ -61,7 +61,7 @@ export async function openVerifier(
     const files = { caFile: join(folder, "ca.crt"), tokenFile: join(folder, "token") };
     sources.push({ name: kubernetesIssuer, url, ...files });
   }
-  return new Verifier(sources, settings.loginAudience ?? "", options);
+  return new JwtVerifier(sources, settings.loginAudience ?? "", options);
 }
 
 function apiServerOf({
@@ -76,7 +76,7 @@ function apiServerOf({
 }
 
 /** Verifies JWTs with the keys of their issuers, and remembers the accepted ones. */
-export class Verifier implements LoginVerifier {
+export class JwtVerifier implements LoginVerifier {
   readonly names: readonly string[];
   readonly #issuers: readonly LoginIssuer[];
   readonly #audiences: readonly string[];
@@ -304,7 +304,7 @@ export class Verifier implements LoginVerifier {
 }
 
 /** Returns the keys that may have signed a JWT. Both the JWT and a key may lack a `kid`. */
-function keysOf(keys: Keys | null, kid: unknown): readonly IssuerKey[] {
+function keysOf(keys: FetchedKeys | null, kid: unknown): readonly IssuerKey[] {
   const fits = (key: IssuerKey) => kid === undefined || key.kid === undefined || key.kid === kid;
   return keys?.all.filter(fits) ?? [];
 }

@@ -13,7 +13,7 @@ interface Burst {
 }
 
 /** Adds up counts that follow each other closely, so that many requests get one report. */
-export class Bursts {
+export class BurstCounter {
   readonly #clock: () => number;
   readonly #open = new Map<string, Burst>();
 

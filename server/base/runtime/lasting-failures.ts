@@ -30,8 +30,8 @@ export class LastingFailures {
   failed(work: string, fields: object, message: string, durationMs = 0): void {
     const nowMs = this.#clock();
     const known = this.#streaks.get(work);
-    const goesOn = known !== undefined && nowMs - durationMs - known.lastMs < patienceMs;
-    const streak = goesOn ? known : { lastMs: nowMs, warnAtMs: nowMs + patienceMs };
+    const isSameStreak = known !== undefined && nowMs - durationMs - known.lastMs < patienceMs;
+    const streak = isSameStreak ? known : { lastMs: nowMs, warnAtMs: nowMs + patienceMs };
     streak.lastMs = nowMs;
     this.#streaks.set(work, streak);
     if (nowMs < streak.warnAtMs) {

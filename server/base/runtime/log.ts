@@ -52,14 +52,14 @@ export function createLog(options: LogOptions): Log {
 
 /** Converts each line of JSON to a line for people. */
 function readable(destination: DestinationStream): DestinationStream {
-  return { write: (line) => destination.write(`${textOf(line)}\n`) };
+  return { write: (line) => destination.write(`${humanReadable(line)}\n`) };
 }
 
 /**
  * Returns a log line for people: time, level, node, message and details. An unexpected error is
  * followed by its stack.
  */
-function textOf(line: string): string {
+function humanReadable(line: string): string {
   const { time, level, node, msg, error, ...fields } = JSON.parse(line) as Record<string, unknown>;
   const details = Object.entries(fields).map(([name, value]) => `  ${name}=${shown(value)}`);
   const head = `${shown(time)} ${shown(level).toUpperCase().padEnd(5)} ${shown(node)}: ${shown(msg)}`;

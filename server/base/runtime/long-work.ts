@@ -1,10 +1,10 @@
-import { Slots } from "./slots.ts";
+import { Semaphore } from "./semaphore.ts";
 import { pause, soon, systemTimers as timers } from "./timers.ts";
 
 /** Size above which values take about a millisecond or more to read, parse or write. */
 const longWorkBytes = 256 * 1024;
 
-const slots = new Slots(1);
+const slots = new Semaphore(1);
 /** Time until which no further work begins. */
 let restUntilMs = 0;
 

@@ -12,10 +12,10 @@ import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader, votingNodes } from "../../../cluster/sharding/readers.ts";
 import { isInUse } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import { type LeaderLoopOptions, Loop } from "./replicas/loop.ts";
+import { type LeaderLoopOptions, BackgroundLoop } from "./replicas/background-loop.ts";
 import { idleCost } from "./shard-costs.ts";
-import { inSlices } from "./shards/slices.ts";
-import { Survey } from "./replicas/survey.ts";
+import { inSlices } from "./shards/time-slices.ts";
+import { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of the balancer. */
 export interface BalancerOptions extends LeaderLoopOptions {
@@ -46,7 +46,7 @@ const unevenMs = 10 * 60_000;
  */
 export class Balancer {
   readonly #options: BalancerOptions;
-  readonly #loop: Loop;
+  readonly #loop: BackgroundLoop;
   /**
    * Ids, machines and zones of the active nodes, and the time since which they are unchanged. Empty
    * while no reconfiguration may start.
@@ -64,7 +64,7 @@ export class Balancer {
 
   constructor(options: BalancerOptions) {
     this.#options = options;
-    this.#loop = new Loop(options, "balance the replicas");
+    this.#loop = new BackgroundLoop(options, "balance the replicas");
   }
 
   /** Starts a reconfiguration if one is needed. Call this periodically. */
@@ -105,8 +105,8 @@ export class Balancer {
 
   async #balance(map: ClusterMap): Promise<void> {
     const { ask, clock } = this.#options;
-    const survey = new Survey(map, await ask());
-    const costs = new Map(map.shards.map(({ id }) => [id, survey.group(id)?.cost ?? idleCost]));
+    const reports = new GroupReports(map, await ask());
+    const costs = new Map(map.shards.map(({ id }) => [id, reports.group(id)?.cost ?? idleCost]));
     const moves = await this.#plan(map, costs, false);
     if (moves.length > 0) {
       return this.#start(map, moves);

@@ -8,8 +8,8 @@ import {
 } from "../../../cluster/sharding/reconfiguration.ts";
 import { NodeChooser } from "../../../cluster/sharding/replacement.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { ReconfigurationCommand } from "./replicas/steps.ts";
-import type { Survey } from "./replicas/survey.ts";
+import type { ReconfigurationCommand } from "./replicas/move-steps.ts";
+import type { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of `BrokenReplicas`. */
 export interface BrokenReplicasOptions {
@@ -50,19 +50,22 @@ export class BrokenReplicas {
     return clock() - (this.#since.get(`${shard}/${id}`) ?? Infinity) > patienceMs;
   }
 
-  /** Returns the command that moves one broken replica, or null. Call it with each new survey. */
+  /**
+   * Returns the command that moves one broken replica, or null. Call it with each new set of
+   * reports.
+   */
   nextChange(
     map: ClusterMap,
     reconfigurations: readonly Reconfiguration[],
-    survey: Survey,
+    reports: GroupReports,
   ): ReconfigurationCommand | null {
     const { clock, isConnected } = this.#options;
     const nowMs = clock();
     const broken = map.shards.flatMap((shard) => {
-      const following = survey.group(shard.id)?.following ?? shard.voters;
+      const following = reports.group(shard.id)?.following ?? shard.voters;
       return shard.voters
         .filter((id) => !following.includes(id) && isConnected(id))
-        .filter((id) => survey.isCopying(shard.id, id) !== true)
+        .filter((id) => reports.isCopying(shard.id, id) !== true)
         .map((id) => ({ shard, id, place: `${shard.id}/${id}` }));
     });
     const before = this.#since;

@@ -10,19 +10,19 @@ import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { Timer } from "../../base/runtime/timers.ts";
 import type { Alignment } from "./arcs/alignment.ts";
 import { BrokenReplicas } from "./broken-replicas.ts";
-import { type LeaderLoopOptions, Loop } from "./replicas/loop.ts";
+import { type LeaderLoopOptions, BackgroundLoop } from "./replicas/background-loop.ts";
 import { ArcRunner, type ArcRunnerOptions } from "./shards/arc-runner.ts";
 import { ShardSteps } from "./shards/shard-steps.ts";
-import type { Silence } from "./silence.ts";
-import { type ReconfigurationCommand, nextStep, type World } from "./replicas/steps.ts";
-import { Survey } from "./replicas/survey.ts";
+import type { DeadNodeDetector } from "./dead-nodes.ts";
+import { type ReconfigurationCommand, nextStep, type StepInputs } from "./replicas/move-steps.ts";
+import { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of the mover. */
 export interface MoverOptions extends LeaderLoopOptions, Pick<ArcRunnerOptions, "runArcMove"> {
   readonly alignment: Alignment;
   readonly reconfigurations: () => readonly Reconfiguration[];
   /** Returns for how long other nodes have been silent. */
-  readonly silence: Silence;
+  readonly deadNodes: DeadNodeDetector;
   readonly isConnected: (id: NodeId) => boolean;
   /** Time without a connection to a node after which its replicas are replaced. */
   readonly replaceAfterMs: number;
@@ -58,7 +58,7 @@ const slowMs = 3000;
  */
 export class Mover {
   readonly #options: MoverOptions;
-  readonly #loop: Loop;
+  readonly #loop: BackgroundLoop;
   readonly #refusals: LastingFailures;
   readonly #broken: BrokenReplicas;
   readonly #runner: ArcRunner;
@@ -69,8 +69,8 @@ export class Mover {
   #hasNews = false;
   /** Number of consecutive steps that had nothing to do. */
   #idleSteps = 0;
-  /** Time of the next survey while there is no other work. */
-  #surveyMs = 0;
+  /** Time at which the nodes are asked for reports again, if there is no other work. */
+  #nextReportsMs = 0;
   /**
    * The states of the moves of each active reconfiguration, and the time since which they are
    * unchanged.
@@ -79,16 +79,16 @@ export class Mover {
 
   constructor(options: MoverOptions) {
     this.#options = options;
-    this.#loop = new Loop(options, "make the next step of a job");
+    this.#loop = new BackgroundLoop(options, "make the next step of a job");
     this.#refusals = new LastingFailures(options);
     const patienceMs = brokenFactor * options.replaceAfterMs;
     this.#broken = new BrokenReplicas({ ...options, patienceMs });
-    this.#runner = new ArcRunner(options, () => this.hurry());
+    this.#runner = new ArcRunner(options, () => this.wake());
     this.#shards = new ShardSteps(options, this.#runner);
   }
 
   /** Makes the next step without a pause. */
-  hurry(): void {
+  wake(): void {
     this.#hasNews = true;
     this.#idleSteps = 0;
     this.#pause(0);
@@ -152,43 +152,43 @@ export class Mover {
   }
 
   #hasWork(): boolean {
-    const { clock, map, reconfigurations, silence } = this.#options;
+    const { clock, map, reconfigurations, deadNodes } = this.#options;
     const current = map();
     return (
       current !== null &&
       hasFeature(current.featureLevel, "jobs") &&
       (reconfigurations().some(isActive) ||
-        silence.hasNews(current, reconfigurations()) ||
+        deadNodes.hasNews(current, reconfigurations()) ||
         this.#shards.hasNews(current, reconfigurations()) ||
-        clock() >= this.#surveyMs)
+        clock() >= this.#nextReportsMs)
     );
   }
 
   /** Makes one step. Resolves to the answer of the meta shard, or null if nothing was due. */
   async #step(): Promise<MetaOutcome | null> {
-    const { ask, map, reconfigurations, silence, propose, replaceAfterMs, clock } = this.#options;
-    this.#surveyMs = clock() + replaceAfterMs;
-    const reports = await ask();
+    const { ask, map, reconfigurations, deadNodes, propose, replaceAfterMs, clock } = this.#options;
+    this.#nextReportsMs = clock() + replaceAfterMs;
+    const byNode = await ask();
     const current = map();
     if (current === null) {
       return null;
     }
-    const survey = new Survey(current, reports);
+    const reports = new GroupReports(current, byNode);
     this.#noteStages(reconfigurations());
-    const world: World = {
+    const inputs: StepInputs = {
       map: current,
       reconfigurations: reconfigurations(),
-      survey,
-      silentMs: (id) => silence.ofNode(id),
+      reports,
+      silentMs: (id) => deadNodes.ofNode(id),
       patienceMs: Math.min(patienceMaxMs, replaceAfterMs),
       isLost: (shard, id) => this.#broken.isLost(shard, id),
       isSlow: ({ id }) => clock() - (this.#stages.get(id)?.sinceMs ?? Infinity) > slowMs,
     };
     const command =
-      silence.nextChange(current, reconfigurations(), survey) ??
-      this.#broken.nextChange(current, reconfigurations(), survey) ??
-      nextStep(world) ??
-      (await this.#shards.next(world));
+      deadNodes.nextChange(current, reconfigurations(), reports) ??
+      this.#broken.nextChange(current, reconfigurations(), reports) ??
+      nextStep(inputs) ??
+      (await this.#shards.next(inputs));
     if (command === null) {
       return null;
     }

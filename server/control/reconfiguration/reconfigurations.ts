@@ -26,9 +26,9 @@ import { Balancer } from "./balancer.ts";
 import { ReconfigurationRequests } from "./requests.ts";
 import { ReplacedReplicas } from "./replaced-replicas.ts";
 import { Mover } from "./mover.ts";
-import { type NamespaceArchive, NamespaceRequests } from "./namespaces/admin.ts";
+import { type NamespaceArchive, NamespaceRequests } from "./namespaces/requests.ts";
 import { namespaceEvents } from "./namespaces/events.ts";
-import { Openings } from "./namespaces/openings.ts";
+import { NamespaceOpener } from "./namespaces/opener.ts";
 import {
   decodeNodeReport,
   encodeNodeReport,
@@ -37,7 +37,7 @@ import {
 } from "./replicas/node-report.ts";
 import { ShardCosts } from "./shard-costs.ts";
 import { LocalShards } from "./shards/local-shards.ts";
-import { Silence } from "./silence.ts";
+import { DeadNodeDetector } from "./dead-nodes.ts";
 
 /** The functions through which the parts of this folder use the node. */
 type ReconfigurationsOptions = ReturnType<typeof optionsOf>;
@@ -55,10 +55,10 @@ export class Reconfigurations {
   readonly requests: ReconfigurationRequests;
   readonly namespaces: NamespaceRequests;
   readonly alignment: Alignment;
-  readonly #openings: Openings;
+  readonly #openings: NamespaceOpener;
   readonly #options: ReconfigurationsOptions;
   readonly #onRemoved: () => void;
-  readonly #silence: Silence;
+  readonly #deadNodes: DeadNodeDetector;
   readonly #mover: Mover;
   readonly #replaced: ReplacedReplicas;
   readonly #events: ReconfigurationEvents;
@@ -81,11 +81,11 @@ export class Reconfigurations {
     this.alignment = options.alignment;
     const { nodeId, multiRaft } = options;
     const isConnected = (id: NodeId): boolean => id === nodeId || multiRaft.peers.isConnected(id);
-    this.#silence = new Silence({ ...options, isConnected });
+    this.#deadNodes = new DeadNodeDetector({ ...options, isConnected });
     this.#mover = new Mover({
       ...options,
       isConnected,
-      silence: this.#silence,
+      deadNodes: this.#deadNodes,
       ask: () => this.#ask(),
     });
     this.#replaced = new ReplacedReplicas({
@@ -116,7 +116,7 @@ export class Reconfigurations {
       archive,
       catchUp: () => this.#catchUp(),
     });
-    this.#openings = new Openings({ ...options, mayTake, ask: () => this.#ask() });
+    this.#openings = new NamespaceOpener({ ...options, mayTake, ask: () => this.#ask() });
     this.#local = new LocalShards(options);
     core.peers.serve(groupsCall, (withOutlines) => this.#ownReport(withOutlines));
     core.signals.on("reconfigurations", () => this.#onChange());
@@ -136,7 +136,7 @@ export class Reconfigurations {
     const last = this.#options.reconfigurations().at(-1);
     if (last !== undefined && last.id > this.#lastSeenId && isActive(last) && isRingChange(last)) {
       this.#lastSeenId = last.id;
-      this.#mover.hurry();
+      this.#mover.wake();
     }
     this.#events.update(this.#options.reconfigurations());
   }
@@ -145,13 +145,13 @@ export class Reconfigurations {
   heard({ hello, checkedBytes }: HelloRequest): void {
     const record = this.#options.map()?.nodes.find(({ id }) => id === hello.nodeId);
     if (checkedBytes !== undefined && record?.instanceId === hello.instanceId) {
-      this.#silence.checking(hello.nodeId, checkedBytes);
+      this.#deadNodes.checking(hello.nodeId, checkedBytes);
     }
   }
 
   /** Makes the next step, if one is due. Must be called with each tick. */
   tick(): void {
-    this.#silence.tick(this.#options.map());
+    this.#deadNodes.tick(this.#options.map());
     this.#mover.check();
     this.#local.check();
     this.#openings.check();

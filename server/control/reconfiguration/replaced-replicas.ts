@@ -3,8 +3,8 @@ import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import { Loop, type LoopOptions } from "./replicas/loop.ts";
-import { Survey } from "./replicas/survey.ts";
+import { BackgroundLoop, type LoopOptions } from "./replicas/background-loop.ts";
+import { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of `ReplacedReplicas`. */
 export interface ReplacedReplicasOptions extends LoopOptions {
@@ -24,11 +24,11 @@ const askEveryMs = 1000;
  */
 export class ReplacedReplicas {
   readonly #options: ReplacedReplicasOptions;
-  readonly #loop: Loop;
+  readonly #loop: BackgroundLoop;
 
   constructor(options: ReplacedReplicasOptions) {
     this.#options = options;
-    this.#loop = new Loop(options, "check old replicas");
+    this.#loop = new BackgroundLoop(options, "check old replicas");
   }
 
   /**
@@ -64,19 +64,19 @@ export class ReplacedReplicas {
 
   async #tell(): Promise<void> {
     const { ask, map, nodeId, multiRaft } = this.#options;
-    const reports = await ask();
+    const byNode = await ask();
     const current = map();
     if (current === null) {
       return;
     }
-    const survey = new Survey(current, reports);
+    const reports = new GroupReports(current, byNode);
     for (const replica of this.#unwanted(current)) {
-      const group = survey.group(replica.shard);
+      const group = reports.group(replica.shard);
       const members = [...(group?.voters ?? []), ...(group?.learners ?? [])];
       if (group === null || group.isJoint || members.includes(nodeId)) {
         continue;
       }
-      const [leader, report] = [...reports].find(([, { led }]) => led.includes(group)) ?? [];
+      const [leader, report] = [...byNode].find(([, { led }]) => led.includes(group)) ?? [];
       const outline = report?.outlines?.[report.led.indexOf(group)];
       if (leader !== undefined && outline !== undefined && replica.terms.wouldLoseTo(outline)) {
         this.#options.onContradicted(replica.shard, leader);

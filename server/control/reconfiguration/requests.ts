@@ -21,18 +21,18 @@ import type {
   StopObjection,
 } from "../../base/api/operations.ts";
 import type { KeyedChange, MapChangeCommand } from "../../base/api/meta-changes.ts";
-import { Writes } from "../../base/api/writes.ts";
+import { WriteTracker } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { NodeReport } from "./replicas/node-report.ts";
 import { reconfigurationFor, sameReconfiguration, withPlan } from "./shards/plans.ts";
-import { tooLateText } from "./shards/reasons.ts";
-import { lackOfRoom } from "./shards/room.ts";
-import { inSlices } from "./shards/slices.ts";
-import { withState } from "./silence.ts";
-import { noPlaceFor } from "./replicas/steps.ts";
-import { Survey } from "./replicas/survey.ts";
+import { tooLateText } from "./shards/wait-reasons.ts";
+import { lackOfDiskSpace } from "./shards/disk-estimate.ts";
+import { inSlices } from "./shards/time-slices.ts";
+import { withState } from "./dead-nodes.ts";
+import { noPlaceFor } from "./replicas/move-steps.ts";
+import { GroupReports } from "./replicas/group-reports.ts";
 
 /** The dependencies of the requests. */
 export interface ReconfigurationRequestsOptions {
@@ -181,7 +181,7 @@ export class ReconfigurationRequests implements ClusterOperations {
     steps: readonly NodeStep[],
   ): Promise<Reconfiguration[]> {
     const ids = nodesOn(this.#map(), name).map(({ id }) => id);
-    return Writes.during(async (writes) => {
+    return WriteTracker.during(async (writes) => {
       const results: (Reconfiguration | null)[] = [];
       for (const [at, step] of steps.entries()) {
         for (const id of ids) {
@@ -289,7 +289,7 @@ export class ReconfigurationRequests implements ClusterOperations {
       options.isConnected,
     );
     const reconfiguration = await inSlices(steps, options);
-    const lack = await inSlices(lackOfRoom(map, reconfiguration, sizes, loads), options);
+    const lack = await inSlices(lackOfDiskSpace(map, reconfiguration, sizes, loads), options);
     if (lack !== null) {
       throw new ServiceError("cluster_refuses", lack);
     }
@@ -297,11 +297,11 @@ export class ReconfigurationRequests implements ClusterOperations {
   }
 
   async canStop(nodes: readonly NodeId[]): Promise<StopAnswer> {
-    const reports = await this.#options.ask();
+    const byNode = await this.#options.ask();
     const map = this.#map();
     nodes.forEach((id) => nodeOf(map, id));
-    const survey = new Survey(map, reports);
-    const objections = (ids: readonly NodeId[]) => objectionsToStop(map, survey, new Set(ids));
+    const reports = new GroupReports(map, byNode);
+    const objections = (ids: readonly NodeId[]) => objectionsToStop(map, reports, new Set(ids));
     return {
       objections: objections(nodes),
       alone: [...new Set(nodes)].filter((id) => objections([id]).length === 0),
@@ -344,7 +344,7 @@ export class ReconfigurationRequests implements ClusterOperations {
   }
 
   prefer(id: ShardId, leader: NodeId, deadlineMs: number, once?: KeyedChange): Promise<void> {
-    return Writes.during(async (writes) => {
+    return WriteTracker.during(async (writes) => {
       // Two voters need two steps; see `orderFor`.
       for (let step = 0, first: NodeId | undefined; first !== leader; step++) {
         first = await writes.of(this.#reorder(id, leader, deadlineMs, once?.step(String(step))));
@@ -413,7 +413,7 @@ export class ReconfigurationRequests implements ClusterOperations {
     decide: (map: ClusterMap, reconfigurations: readonly Reconfiguration[]) => Decision<T>,
   ): Promise<T> {
     const { clock, propose } = this.#options;
-    return Writes.during(async (writes) => {
+    return WriteTracker.during(async (writes) => {
       for (;;) {
         const earlier = once === undefined ? null : await once.recall();
         if (earlier !== null) {
@@ -526,14 +526,14 @@ function endedRemovals(
  */
 function objectionsToStop(
   map: ClusterMap,
-  survey: Survey,
+  reports: GroupReports,
   nodes: ReadonlySet<NodeId>,
 ): readonly StopObjection[] {
   if (nodes.size > 0 && map.nodes.every((node) => isReader(node) || !nodes.has(node.id))) {
     return [];
   }
   return map.shards.flatMap(({ id: shard }) => {
-    const group = survey.group(shard);
+    const group = reports.group(shard);
     if (group === null) {
       return { shard, detail: "it has no leader, or its leader does not answer" };
     }

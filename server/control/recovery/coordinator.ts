@@ -13,7 +13,7 @@ import type {
   RecoveryChoices,
 } from "../../base/api/recovery.ts";
 import { lackOfUsersText, lacksUsers } from "../../base/api/restores.ts";
-import { Writes } from "../../base/api/writes.ts";
+import { WriteTracker } from "../../base/api/writes.ts";
 import type { Alignment } from "../reconfiguration/arcs/alignment.ts";
 import { withRestoreLosses } from "../restore/losses.ts";
 import type { Closures } from "../restore/closures.ts";
@@ -87,7 +87,7 @@ export class MajorityRecovery implements RecoveryService {
     deadlineMs: number,
     { minRevision = 0, halfLoaded = [] }: RecoveryChoices = {},
   ): Promise<RecoveryResult> {
-    return Writes.during(async (writes) => {
+    return WriteTracker.during(async (writes) => {
       const { recovery } = this.#core.meta;
       const isNews = recovery?.id !== id;
       if (isNews) {
@@ -105,7 +105,7 @@ export class MajorityRecovery implements RecoveryService {
     id: string,
     isNews: boolean,
     deadlineMs: number,
-    writes: Writes,
+    writes: WriteTracker,
   ): Promise<RecoveryResult> {
     const { meta } = this.#core;
     for (;;) {
@@ -179,7 +179,7 @@ export class MajorityRecovery implements RecoveryService {
     id: string,
     empty: readonly ShardId[],
     { minRevision, halfLoaded }: Required<RecoveryChoices>,
-    writes: Writes,
+    writes: WriteTracker,
   ): Promise<void> {
     const census = await this.#census(this.#map());
     if ([...census.nodes.values()].some(({ recoveryId }) => recoveryId === id)) {
@@ -229,7 +229,7 @@ export class MajorityRecovery implements RecoveryService {
     census: NodeStates,
     recovery: Recovery,
     deadlineMs: number,
-    writes: Writes,
+    writes: WriteTracker,
   ): Promise<boolean> {
     const revived = ({ shard }: Revival) =>
       intactReplicas(census, shard).filter(({ lastTerm }) => lastTerm >= recovery.term);
@@ -269,7 +269,11 @@ export class MajorityRecovery implements RecoveryService {
     return revivals.every((revival) => revived(revival).some(({ isLeader }) => isLeader));
   }
 
-  async #revive(recovery: Recovery, revivals: readonly Revival[], writes: Writes): Promise<void> {
+  async #revive(
+    recovery: Recovery,
+    revivals: readonly Revival[],
+    writes: WriteTracker,
+  ): Promise<void> {
     const states = await Promise.all(
       [...Map.groupBy(revivals, ({ node }) => node)].map(([node, own]) =>
         this.#ask(node, { recovery, shards: own.map(({ shard }) => shard), lost: [] }),

@@ -26,7 +26,7 @@ import {
   checkedKey,
   checkValue,
   isHeaderValue,
-  type Limits,
+  type SizeLimits,
 } from "../../data/keyspace/limits.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
 import {
@@ -73,7 +73,7 @@ export class RestoreBatches {
   /** Number of keys whose TTL group is on another shard. They get the group's time as their own. */
   ungrouped = 0;
   readonly #table: RoutingTable;
-  readonly #limits: Limits;
+  readonly #limits: SizeLimits;
   readonly #attempt: number | null;
   readonly #groups = new Map<string, GroupRecord>();
   /** The content type of the last key. Most keys have that of their predecessor. */
@@ -86,7 +86,7 @@ export class RestoreBatches {
   constructor(
     records: readonly BackupRecord[],
     table: RoutingTable,
-    limits: Limits,
+    limits: SizeLimits,
     attempt: number | null,
     isWanted: (group: Uint8Array) => boolean,
   ) {
@@ -280,7 +280,7 @@ const chunkBytesMax = 1024 * 1024;
 function restoredManifest(
   key: Uint8Array,
   large: LargeValue,
-  limits: Limits,
+  limits: SizeLimits,
   attempt: number | null,
 ): LargeValue {
   if (large.chunkBytes > chunkBytesMax || chunksOf(large) > chunksMax) {
@@ -293,7 +293,7 @@ function restoredManifest(
 /** Returns a record of a large value as the cluster stores it. Throws if it is refused. */
 function restoredPart(
   record: UploadRecord | ChunkRecord,
-  limits: Limits,
+  limits: SizeLimits,
   attempt: number | null,
 ): UploadRecord | ChunkRecord {
   if (record.type === "upload") {

@@ -1,7 +1,7 @@
 import { deadlineBytes } from "../../../storage/machine/deadlines/deadlines.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
-import { inMiB, roomsOf, sharesOf } from "../../data/large/room.ts";
+import { inMiB, capacitiesOf, sharesOf } from "../../data/large/disk-space.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
 
@@ -19,7 +19,7 @@ export function checkCapacity(
 ): void {
   const allDeadlineBytes = size.deadlines * deadlineBytes + size.deadlineKeyBytes;
   const shares = sharesOf(table);
-  for (const { name, needed, usable } of roomsOf(shares, loads, size.diskBytes)) {
+  for (const { name, needed, usable } of capacitiesOf(shares, loads, size.diskBytes)) {
     if (needed > usable) {
       const lack = `node ${name} needs about ${inMiB(needed)} of disk space for this backup, and can use ${inMiB(usable)}`;
       throw new ServiceError("cluster_refuses", `${lack}: give it a larger disk. ${otherwise}`);

@@ -6,7 +6,7 @@ import type {
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
 import type { MetaDecision } from "../../base/api/meta-changes.ts";
-import { Writes } from "../../base/api/writes.ts";
+import { WriteTracker } from "../../base/api/writes.ts";
 
 /** The way to the mark in the meta shard. */
 export interface MarksOptions {
@@ -43,7 +43,7 @@ export class RestoreMarks {
   async change(
     decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
     beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
-    writes: Writes = new Writes(),
+    writes: WriteTracker = new WriteTracker(),
   ): Promise<RestoreMark> {
     for (let tries = 0; tries < triesMax; tries++) {
       const before = await this.read();

@@ -4,7 +4,7 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RequestContext } from "../../base/api/service.ts";
-import type { NamespaceRequests } from "../reconfiguration/namespaces/admin.ts";
+import type { NamespaceRequests } from "../reconfiguration/namespaces/requests.ts";
 import type { LoadStep, Namespace } from "../../data/keyspace/namespace-service.ts";
 import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";

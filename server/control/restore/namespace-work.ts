@@ -17,7 +17,7 @@ import {
 import type { FencedStep } from "../../../storage/namespace/messages.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ContentsPage, NamespaceLoadRequest } from "../../base/api/restores.ts";
-import { Writes, type WritingContext } from "../../base/api/writes.ts";
+import { WriteTracker, type WritingContext } from "../../base/api/writes.ts";
 import type { LoadStep } from "../../data/keyspace/namespace-service.ts";
 import { checkedHead, dropStepsOf, loadStepsOf } from "./namespace-loads.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
@@ -38,12 +38,12 @@ export function fateOfIncomplete(name: string | undefined): string {
 export class NamespaceWork {
   readonly #loader: NamespaceLoader;
   readonly #context: WritingContext;
-  readonly #writes: Writes;
+  readonly #writes: WriteTracker;
 
   constructor(loader: NamespaceLoader, context: WritingContext) {
     this.#loader = loader;
     this.#context = context;
-    this.#writes = context.writes ?? new Writes();
+    this.#writes = context.writes ?? new WriteTracker();
   }
 
   /**

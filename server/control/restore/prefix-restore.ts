@@ -11,9 +11,9 @@ import {
   restoreIncomplete,
 } from "../../base/api/restores.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
-import { Bursts } from "../../base/runtime/bursts.ts";
+import { BurstCounter } from "../../base/runtime/bursts.ts";
 import { quoted } from "../../data/keyspace/deletion-log.ts";
-import type { Limits } from "../../data/keyspace/limits.ts";
+import type { SizeLimits } from "../../data/keyspace/limits.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { Router } from "../../routing/router.ts";
 import { RestoreBatches } from "./batches.ts";
@@ -28,7 +28,7 @@ export interface PrefixRestoreOptions extends Pick<
   "clock" | "mark" | "onEvent"
 > {
   readonly router: Router;
-  readonly limits: Limits;
+  readonly limits: SizeLimits;
   readonly audit: AuditLog;
 }
 
@@ -40,7 +40,7 @@ export class PrefixRestore {
   readonly #options: PrefixRestoreOptions;
   readonly #marks: RestoreMarks;
   readonly #uploads: UploadFence;
-  readonly #restored: Bursts;
+  readonly #restored: BurstCounter;
   #era = 0;
   /** The last restore that the audit log has from this node, and when it wrote. */
   #reported = { name: "", atMs: -Infinity };
@@ -49,7 +49,7 @@ export class PrefixRestore {
     this.#options = options;
     this.#marks = marks;
     this.#uploads = new UploadFence(options.clock);
-    this.#restored = new Bursts(options.clock);
+    this.#restored = new BurstCounter(options.clock);
   }
 
   /** Must be called with each tick. `era` is that of the last recovery, or null at the start. */

@@ -15,7 +15,7 @@ import type {
   StandbyState,
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
-import { Writes, type WritingContext } from "../../base/api/writes.ts";
+import { WriteTracker, type WritingContext } from "../../base/api/writes.ts";
 import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { eventOf, RestoreMarks } from "./marks.ts";
@@ -181,5 +181,5 @@ export class Restorer implements Restores<RequestContext> {
 }
 
 function writing<T>(context: RequestContext, work: (context: WritingContext) => Promise<T>) {
-  return Writes.during((writes) => work({ ...context, writes }));
+  return WriteTracker.during((writes) => work({ ...context, writes }));
 }

@@ -17,9 +17,9 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { nodeItself } from "../../base/api/principal.ts";
 import type { ContentsPage, ContentsRequest, RestoreCounts } from "../../base/api/restores.ts";
 import { holdFreely, type RequestContext } from "../../base/api/service.ts";
-import { Writes, type WritingContext } from "../../base/api/writes.ts";
+import { WriteTracker, type WritingContext } from "../../base/api/writes.ts";
 import type { Router } from "../../routing/router.ts";
-import { Slots } from "../../base/runtime/slots.ts";
+import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { RestoreBatch, RestoreBatches } from "./batches.ts";
 import { chunksOf, type LargeValue } from "../../../storage/commands/large-manifest.ts";
 import { chunkKeyOf } from "../../../storage/commands/large-commands.ts";
@@ -56,7 +56,7 @@ const noName = new Uint8Array(0);
 export class ShardWork {
   readonly #router: RestoreRouter;
   readonly #context: RequestContext;
-  readonly #writes: Writes;
+  readonly #writes: WriteTracker;
   readonly #chosen: readonly ShardId[] | null;
 
   /**
@@ -67,7 +67,7 @@ export class ShardWork {
   constructor(router: RestoreRouter, context: WritingContext, shards?: readonly ShardId[]) {
     this.#chosen = shards ?? null;
     this.#router = router;
-    this.#writes = context.writes ?? new Writes();
+    this.#writes = context.writes ?? new WriteTracker();
     this.#context = { ...context, principal: nodeItself, hold: holdFreely };
   }
 
@@ -267,7 +267,7 @@ export class ShardWork {
   /** Counts like `load` without `overwrites`, but changes nothing. */
   compare(loads: RestoreBatches, incomplete?: readonly string[]): Promise<RestoreCounts> {
     // One shard at a time, because the existing values can be large.
-    const slots = new Slots(1);
+    const slots = new Semaphore(1);
     return count(loads, (shard, load, counts) =>
       slots.run(async () => {
         for await (const [, outcome] of this.#outcomes(shard, load.keys, incomplete)) {
@@ -406,7 +406,7 @@ async function count(
 
 /** Works on all items. Rejects with the first failure, but only when no work is left running. */
 async function eachOf<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
-  const slots = new Slots(shardsAtOnce);
+  const slots = new Semaphore(shardsAtOnce);
   const failures: unknown[] = [];
   const attempt = async (item: T): Promise<void> => {
     if (failures.length === 0) {

@@ -8,7 +8,7 @@ import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
 import type { IndependentWrite } from "./joint-command.ts";
 import { executeAll, servedOf, type WriteAnswer } from "./joint-writes.ts";
-import { checkOperations, type Limits } from "./limits.ts";
+import { checkOperations, type SizeLimits } from "./limits.ts";
 import { commandOf, type Operation } from "./operations.ts";
 import { type SuccessOf, successOf } from "./results.ts";
 import { requireOneShard } from "./shard-rules.ts";
@@ -75,13 +75,13 @@ interface Found extends Asked {
  */
 export class Batch {
   readonly #gatekeeper: Gatekeeper;
-  readonly #limits: Limits;
+  readonly #limits: SizeLimits;
   readonly #request: BatchRequest;
   readonly #call: Call;
   /** Number of bytes that are left for values in the answer. */
   #room: number;
 
-  constructor(gatekeeper: Gatekeeper, limits: Limits, request: BatchRequest, call: Call) {
+  constructor(gatekeeper: Gatekeeper, limits: SizeLimits, request: BatchRequest, call: Call) {
     this.#gatekeeper = gatekeeper;
     this.#limits = limits;
     this.#request = request;

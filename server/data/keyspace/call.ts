@@ -6,9 +6,9 @@ import { StageTimes } from "../../base/api/stage-times.ts";
 import { type Account, Holding } from "../../base/budget/budget.ts";
 import type { CallMeter } from "../../base/budget/call-meter.ts";
 import type { LastingConnection } from "../../base/budget/lasting-connection.ts";
-import type { Line } from "../../base/budget/line.ts";
+import type { WaitQueue } from "../../base/budget/wait-queue.ts";
 import type { UserMeter, Usage } from "../../base/budget/usage.ts";
-import type { Slots } from "../../base/runtime/slots.ts";
+import type { Semaphore } from "../../base/runtime/semaphore.ts";
 import { systemTimers, type Timers } from "../../base/runtime/timers.ts";
 import { type AdmissionKind, type CallLimits, requestBytes } from "./call-limits.ts";
 
@@ -233,7 +233,7 @@ export class Call {
    * Waits in a line until `take` returns true. Returns null if it does so at once. Rejects with
    * `overloaded` after `waitMs`, which may be infinite, or when the call is over.
    */
-  waitIn(line: Line, take: () => boolean, waitMs: number): Promise<void> | null {
+  waitIn(line: WaitQueue, take: () => boolean, waitMs: number): Promise<void> | null {
     if (line.length === 0 && take()) {
       return null;
     }
@@ -290,7 +290,7 @@ export class Call {
   }
 
   /** Runs the writes of the client's batches; see `Account.batchWrites`. */
-  get batchWrites(): Slots {
+  get batchWrites(): Semaphore {
     return this.#account.batchWrites;
   }
 

@@ -8,7 +8,7 @@ import { choicesOf, type KeyedChoices } from "./choices.ts";
 import { isUnknown } from "./deletion-log.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
 import { KeyDeletions } from "./key-deletions.ts";
-import type { Limits } from "./limits.ts";
+import type { SizeLimits } from "./limits.ts";
 import { MergedScan } from "./merged-scan.ts";
 import { requireShardOfFence } from "./shard-rules.ts";
 
@@ -24,7 +24,7 @@ export interface DeletePrefixRequest {
 }
 
 /** The effect of a deletion by prefix. */
-export interface Deleted {
+export interface DeletePrefixResult {
   /** Number of keys that have certainly been deleted. */
   readonly count: number;
   /** Set if further keys may have been deleted. */
@@ -50,11 +50,11 @@ const choiceBytes = stateLimits.answerBytesMax - 9 * 1024;
  */
 export async function deletePrefix(
   gatekeeper: Gatekeeper,
-  limits: Limits,
+  limits: SizeLimits,
   { prefix, start, limit, fence, idempotency = null }: DeletePrefixRequest,
   call: Call,
   onDeleted: (count: number, isExact: boolean) => void,
-): Promise<Deleted> {
+): Promise<DeletePrefixResult> {
   // An empty prefix would delete everything, and is usually a variable without a value in a script.
   if (prefix.length === 0) {
     throw new ServiceError("bad_request", "DELETE needs a key, or a ?prefix= that is not empty");
@@ -88,7 +88,7 @@ async function deleteScanned(
   scan: MergedScan,
   start: Uint8Array,
   limit: number,
-): Promise<Deleted> {
+): Promise<DeletePrefixResult> {
   let count = 0;
   let next: Uint8Array | null = start;
   for (let left = limit; left > 0 && next !== null;) {
@@ -134,7 +134,7 @@ async function deleteOnce(
   { choices, call, scanFrom }: Chooser,
   start: Uint8Array,
   limit: number,
-): Promise<Deleted> {
+): Promise<DeletePrefixResult> {
   let count = 0;
   let replayed = true;
   let next: Uint8Array | null = start;

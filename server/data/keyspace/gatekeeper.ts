@@ -43,14 +43,14 @@ import { isKeyMoving } from "../../routing/failures.ts";
 import type { Router } from "../../routing/router.ts";
 import type { WatchService } from "../watch/service.ts";
 import { BulkPace, type BulkPaceOptions } from "./bulk-pace.ts";
-import { type Dispatch, type IndependentWrite, JointCommand } from "./joint-command.ts";
+import { type CommandSender, type IndependentWrite, JointCommand } from "./joint-command.ts";
 import { isRefusal } from "../../base/api/writes.ts";
-import type { OpenGrant, OpenGrants } from "./open-grants.ts";
+import type { MonitoredGrant, RightsMonitor } from "./rights-monitor.ts";
 import { firstOfOneShard, routingKeyOf, type ShardMap } from "./shard-rules.ts";
 import { type LargeCommand, routingKeyOfLarge } from "../../../storage/commands/large-commands.ts";
 
 /** Runs a command that the gatekeeper has allowed. */
-export type Coordinated = (
+export type CoordinatedRun = (
   context: RequestContext,
   idempotency: IdempotencyKey | null,
 ) => Promise<Served<CommandOutcome>>;
@@ -64,7 +64,7 @@ export interface GatekeeperOptions extends BulkPaceOptions {
    * Returns the function that runs a command over several shards, or null if the command goes to
    * the log of one shard. Throws if the command cannot run.
    */
-  readonly coordinate: (command: Command, hasIdempotencyKey: boolean) => Coordinated | null;
+  readonly coordinate: (command: Command, hasIdempotencyKey: boolean) => CoordinatedRun | null;
   /** Resolves when the router has its first table. */
   readonly known: Promise<unknown>;
   readonly watches: Pick<WatchService, "watch">;
@@ -78,7 +78,7 @@ export interface GatekeeperOptions extends BulkPaceOptions {
   readonly hold?: () => Promise<void> | null;
   /** Returns whether this node knows that the cluster is closed. */
   readonly isClosed?: () => boolean;
-  readonly openGrants: OpenGrants;
+  readonly rightsMonitor: RightsMonitor;
   readonly audit: AuditLog;
 }
 
@@ -144,7 +144,7 @@ export class Gatekeeper {
   executeTogether(
     writes: readonly IndependentWrite[],
     shared: RequestContext,
-    dispatch: Dispatch | null = null,
+    dispatch: CommandSender | null = null,
   ): readonly Promise<Served<CommandOutcome>>[] {
     const direct = this.#options.router;
     const router: Pick<Router, "execute"> =
@@ -313,7 +313,7 @@ export class Gatekeeper {
       check: (principal) => authorizeWatch(principal, filter),
     };
     const present = await this.confirm(rule, context);
-    const { openGrants, access, isClosed } = this.#options;
+    const { rightsMonitor, access, isClosed } = this.#options;
     if (isClosed?.() === true) {
       // An undo may have ended a moment ago.
       await access.catchUp();
@@ -321,7 +321,7 @@ export class Gatekeeper {
         throw clusterClosed();
       }
     }
-    const grant = openGrants.begin(present.principal, rule.check, isClosed);
+    const grant = rightsMonitor.begin(present.principal, rule.check, isClosed);
     const signal = AbortSignal.any([request.signal, grant.lost]);
     try {
       const stream = this.#options.watches.watch({ ...request, signal });
@@ -417,8 +417,8 @@ export class Gatekeeper {
     gone: AbortSignal,
     run: (gone: AbortSignal, present: RequestContext) => Promise<T>,
   ): Promise<T> {
-    const { openGrants, isClosed } = this.#options;
-    const grant = openGrants.begin(present.principal, check, isClosed);
+    const { rightsMonitor, isClosed } = this.#options;
+    const grant = rightsMonitor.begin(present.principal, check, isClosed);
     try {
       const result = await run(AbortSignal.any([gone, grant.lost]), present);
       if (grant.lost.reason?.code === "no_leader") {
@@ -518,7 +518,7 @@ function entryOf(
 }
 
 /** Ends a watch with an error when the client has lost the right to it. */
-async function* untilLost(stream: WatchStream, { lost, end }: OpenGrant): WatchStream {
+async function* untilLost(stream: WatchStream, { lost, end }: MonitoredGrant): WatchStream {
   try {
     yield* stream;
   } finally {

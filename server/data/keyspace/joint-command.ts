@@ -23,7 +23,7 @@ export interface IndependentWrite {
 type Answer = Served<CommandOutcome>;
 
 /** Sends one command with `send`, possibly later or with another context. */
-export type Dispatch = (
+export type CommandSender = (
   send: (context: RequestContext) => Promise<Answer>,
   context: RequestContext,
 ) => Promise<Answer>;

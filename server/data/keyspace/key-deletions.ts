@@ -1,10 +1,10 @@
 import type { Fence, IdempotencyKey } from "../../../storage/commands/commands.ts";
 import { errorForClient, ServiceError } from "../../base/api/errors.ts";
-import { Slots } from "../../base/runtime/slots.ts";
+import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { Call } from "./call.ts";
 import { isUnknown } from "./deletion-log.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
-import type { Dispatch } from "./joint-command.ts";
+import type { CommandSender } from "./joint-command.ts";
 import { groupsOf, servedOf } from "./joint-writes.ts";
 import { successOf } from "./results.ts";
 
@@ -29,7 +29,7 @@ export class KeyDeletions {
   readonly #call: Call;
   readonly #fence: Fence | null;
   readonly #onDeleted: (count: number, isExact: boolean) => void;
-  readonly #slots = new Slots(commandsMax);
+  readonly #slots = new Semaphore(commandsMax);
   #hasAnswer = false;
 
   /** @param onDeleted gets the number of keys that each `run` has deleted by itself */
@@ -88,7 +88,7 @@ export class KeyDeletions {
    * Gives each command a deadline of its own, and counts its memory only while it runs. None begins
    * after the client has gone, because it may have finished elsewhere and written new keys.
    */
-  #dispatcher(mayEndEarly: boolean): Dispatch {
+  #dispatcher(mayEndEarly: boolean): CommandSender {
     const call = this.#call;
     return (send, context) =>
       this.#slots.run(async () => {

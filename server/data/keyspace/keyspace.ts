@@ -24,12 +24,16 @@ import { Batch, type BatchAnswer, type BatchRequest } from "./batch.ts";
 import type { Call, ListenerParts } from "./call.ts";
 import { choicesOf, type KeyedChoices } from "./choices.ts";
 import { type CountPage, countKeys, countListed } from "./count.ts";
-import { type Deleted, deletePrefix, type DeletePrefixRequest } from "./delete-prefix.ts";
+import {
+  type DeletePrefixResult,
+  deletePrefix,
+  type DeletePrefixRequest,
+} from "./delete-prefix.ts";
 import { checkDeletion, DeletionLog, type DeletionLogOptions } from "./deletion-log.ts";
-import { Gathering } from "./gathering.ts";
+import { WriteCoalescer } from "./write-coalescer.ts";
 import { Gatekeeper, type GatekeeperOptions } from "./gatekeeper.ts";
 import { KeyedRequest } from "./keyed-request.ts";
-import { checkedKey, checkLockValue, checkSizes, type Limits } from "./limits.ts";
+import { checkedKey, checkLockValue, checkSizes, type SizeLimits } from "./limits.ts";
 import { Listing, type ScanRequest } from "./listing.ts";
 import {
   acquired,
@@ -40,16 +44,16 @@ import {
 } from "./locks.ts";
 import { waitForKey, type WaitRequest } from "./long-poll.ts";
 import { commandOf, type CommandRequest } from "./operations.ts";
-import { OpenGrants } from "./open-grants.ts";
-import { type Executed, successOf } from "./results.ts";
+import { RightsMonitor } from "./rights-monitor.ts";
+import { type CommandAnswer, successOf } from "./results.ts";
 import { requireFeature } from "./shard-rules.ts";
 import type { LargeValues } from "./large-values.ts";
 import { type MomentRouter, Moments } from "./moments.ts";
 
 /** The parts of a node that the keyspace uses. */
-export interface KeyspaceOptions extends Omit<GatekeeperOptions, "openGrants"> {
+export interface KeyspaceOptions extends Omit<GatekeeperOptions, "rightsMonitor"> {
   readonly router: GatekeeperOptions["router"] & MomentRouter;
-  readonly limits: Limits & AdmissionLimits;
+  readonly limits: SizeLimits & AdmissionLimits;
   readonly budget: Budget;
   readonly usage?: Usage;
   /** Builds the part that transfers large values. */
@@ -83,11 +87,11 @@ const selectorsMax = 100;
  * whether the operation may have been applied.
  */
 export class Keyspace {
-  readonly limits: Limits;
+  readonly limits: SizeLimits;
   /** Counts and limits the calls of all protocols together. */
   readonly callLimits: CallLimits;
   /** Ends open calls whose clients have lost their rights. */
-  readonly openGrants: OpenGrants;
+  readonly rightsMonitor: RightsMonitor;
   /** Records deletions by prefix. */
   readonly deletions: DeletionLog;
   /** Uploads and downloads values that are too large for one command. */
@@ -115,8 +119,8 @@ export class Keyspace {
     this.#usage = options.usage;
     this.#router = options.router;
     this.callLimits = new CallLimits(options.limits, options.budget, options.onRefused);
-    this.openGrants = new OpenGrants(options.access, options.timers);
-    this.#gatekeeper = new Gatekeeper({ ...options, openGrants: this.openGrants });
+    this.rightsMonitor = new RightsMonitor(options.access, options.timers);
+    this.#gatekeeper = new Gatekeeper({ ...options, rightsMonitor: this.rightsMonitor });
     this.checks = this.#gatekeeper;
     this.large = options.large(this.#gatekeeper);
     this.deletions = new DeletionLog({ onEvent: () => {}, ...options });
@@ -174,7 +178,7 @@ export class Keyspace {
     request: Request,
     call: Call,
     idempotency: IdempotencyKey | null = null,
-  ): Promise<Executed<Request["type"]>> {
+  ): Promise<CommandAnswer<Request["type"]>> {
     checkSizes(request, this.limits);
     this.#gatekeeper.bulk.small();
     if (request.type === "transaction") {
@@ -196,9 +200,9 @@ export class Keyspace {
       : null;
   }
 
-  /** Begins to gather the writes of several calls; see `Gathering`. */
-  gather(): Gathering {
-    return new Gathering(this.#gatekeeper, this.limits);
+  /** Begins to gather the writes of several calls; see `WriteCoalescer`. */
+  coalescer(): WriteCoalescer {
+    return new WriteCoalescer(this.#gatekeeper, this.limits);
   }
 
   /** Lets the shard of `key` forget the answer that it keeps for an idempotency key. */
@@ -287,7 +291,7 @@ export class Keyspace {
   }
 
   /** Deletes the first keys with a prefix. */
-  async deletePrefix(request: DeletePrefixRequest, call: Call): Promise<Deleted> {
+  async deletePrefix(request: DeletePrefixRequest, call: Call): Promise<DeletePrefixResult> {
     const limit = Math.min(request.limit, this.limits.pageItemsMax);
     const { prefix } = request;
     // Count each step, because a later step may fail after keys are gone.

@@ -1,7 +1,7 @@
 import type { IdempotencyKey, PutCommand } from "../../../storage/commands/commands.ts";
 import type { LargeValue } from "../../../storage/commands/large-manifest.ts";
 import type { Call } from "./call.ts";
-import type { Executed } from "./results.ts";
+import type { CommandAnswer } from "./results.ts";
 
 /** A put whose value arrives piece by piece. */
 export interface UploadRequest {
@@ -15,7 +15,7 @@ export interface UploadRequest {
 }
 
 /** The answer to an upload. */
-export type Uploaded = Executed<"put"> & Pick<LargeValue, "sizeBytes" | "sha256">;
+export type UploadResult = CommandAnswer<"put"> & Pick<LargeValue, "sizeBytes" | "sha256">;
 
 /** The bytes `start <= position < end` of one version of a large value. */
 export interface DownloadRequest {
@@ -41,7 +41,7 @@ export interface LargeValues {
     request: UploadRequest,
     call: Call,
     idempotency?: IdempotencyKey | null,
-  ): Promise<Uploaded>;
+  ): Promise<UploadResult>;
   /**
    * Stores the chunks of a value. While `commit` runs, they can be downloaded, and a put of the key
    * with the manifest makes the value appear. Without such a put, the chunks are deleted.

@@ -4,7 +4,7 @@ import type { Config } from "../../base/config/config.ts";
 import type { CommandRequest, Operation, TransactionRequest } from "./operations.ts";
 
 /** The settings that limit the size of requests and answers. */
-export type Limits = Pick<
+export type SizeLimits = Pick<
   Config,
   | "keyBytesMax"
   | "valueBytesMax"
@@ -16,7 +16,7 @@ export type Limits = Pick<
 >;
 
 /** Returns the name of a key, a lock, a queue or a TTL group. Throws if it is empty or too long. */
-export function checkedKey(key: Uint8Array, { keyBytesMax }: Limits): Uint8Array {
+export function checkedKey(key: Uint8Array, { keyBytesMax }: SizeLimits): Uint8Array {
   if (key.length === 0) {
     throw new ServiceError("bad_key", "the key is empty; keys have at least 1 byte");
   }
@@ -31,7 +31,7 @@ export function checkedKey(key: Uint8Array, { keyBytesMax }: Limits): Uint8Array
 }
 
 /** Throws if a key, a value or the number of parts of a command is beyond its limit. */
-export function checkSizes(request: CommandRequest, limits: Limits): void {
+export function checkSizes(request: CommandRequest, limits: SizeLimits): void {
   if (request.type === "transaction") {
     checkTransaction(request, limits);
   } else {
@@ -39,7 +39,7 @@ export function checkSizes(request: CommandRequest, limits: Limits): void {
   }
 }
 
-function checkTransaction(request: TransactionRequest, limits: Limits): void {
+function checkTransaction(request: TransactionRequest, limits: SizeLimits): void {
   const { compares, success, failure } = request;
   const parts = compares.length + success.length + failure.length;
   if (parts === 0) {
@@ -55,7 +55,7 @@ function checkTransaction(request: TransactionRequest, limits: Limits): void {
 }
 
 /** Throws if a list of operations is beyond a limit. Errors name an operation as `${list} 3`. */
-export function checkOperations(all: readonly Operation[], list: string, limits: Limits): void {
+export function checkOperations(all: readonly Operation[], list: string, limits: SizeLimits): void {
   if (all.length > limits.batchOperationsMax) {
     const detail = `a request has at most ${limits.batchOperationsMax} operations`;
     throw new ServiceError("bad_request", detail);
@@ -66,7 +66,7 @@ export function checkOperations(all: readonly Operation[], list: string, limits:
 function checkOperation(
   operation: Exclude<CommandRequest, TransactionRequest> | Operation,
   where: string,
-  limits: Limits,
+  limits: SizeLimits,
 ): void {
   if ("lock" in operation) {
     checkedKey(operation.lock, limits);
@@ -81,7 +81,7 @@ function checkOperation(
 }
 
 /** Throws if a value is too large. The error calls it the value of `where`. */
-export function checkValue({ length }: Uint8Array, where: string, limits: Limits): void {
+export function checkValue({ length }: Uint8Array, where: string, limits: SizeLimits): void {
   if (length > limits.valueBytesMax) {
     const detail = `the value of ${where} has ${length} bytes; this node accepts up to`;
     throw valueTooLarge(detail, limits.valueBytesMax, adviceForLarge(limits));
@@ -89,22 +89,22 @@ export function checkValue({ length }: Uint8Array, where: string, limits: Limits
 }
 
 /** Returns the error for a value in one piece that was refused before its end arrived. */
-export function unreadValueTooLarge(limits: Limits): ServiceError {
+export function unreadValueTooLarge(limits: SizeLimits): ServiceError {
   const end = ` bytes${adviceForLarge(limits)}`;
   return valueTooLarge("this node accepts values of up to", limits.valueBytesMax, end);
 }
 
-function adviceForLarge(limits: Limits): string {
+function adviceForLarge(limits: SizeLimits): string {
   return takesLargeValues(limits) ? " here; store a larger value with a PUT of its own" : "";
 }
 
 /** Returns the maximum size of any value, large or not. */
-export function anyValueBytesMax({ valueBytesMax, largeValueBytesMax }: Limits): number {
+export function anyValueBytesMax({ valueBytesMax, largeValueBytesMax }: SizeLimits): number {
   return Math.max(valueBytesMax, largeValueBytesMax);
 }
 
 /** Returns whether a value may be larger than `valueBytesMax`. */
-export function takesLargeValues({ valueBytesMax, largeValueBytesMax }: Limits): boolean {
+export function takesLargeValues({ valueBytesMax, largeValueBytesMax }: SizeLimits): boolean {
   return largeValueBytesMax > valueBytesMax;
 }
 

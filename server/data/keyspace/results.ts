@@ -27,7 +27,7 @@ type Refusal = Result<
 export type SuccessOf<Type extends Command["type"]> = Exclude<ResultOf<Type>, Refusal>;
 
 /** The answer to a command of this type that its shard has not refused. */
-export type Executed<Type extends Command["type"]> = Served<
+export type CommandAnswer<Type extends Command["type"]> = Served<
   Omit<CommandOutcome, "result"> & { readonly result: SuccessOf<Type> }
 >;
 
@@ -35,13 +35,13 @@ export type Executed<Type extends Command["type"]> = Served<
 export function successOf<Type extends Command["type"]>(
   type: Type,
   served: Served<CommandOutcome>,
-): Executed<Type> {
+): CommandAnswer<Type> {
   const refusal = refusalOf(type, served) ?? retryRefusalOf(served);
   if (refusal !== null) {
     throw refusal;
   }
   // The types of the state machine prove `ResultOf`, but the encoding between nodes loses them.
-  return served as Executed<Type>;
+  return served as CommandAnswer<Type>;
 }
 
 /** Returns the error for a key that does not meet a condition. */

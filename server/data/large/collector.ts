@@ -7,7 +7,7 @@ import {
 import type { LargeTables } from "../../../storage/large/large-tables.ts";
 import type { ListedUpload } from "../../../storage/large/uploads.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
-import { Slots } from "../../base/runtime/slots.ts";
+import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { UploadCleanup } from "./upload-cleanup.ts";
 import type { LargeLimits } from "./large-limits.ts";
 
@@ -27,15 +27,15 @@ export interface ChunkCollectorOptions {
 }
 
 /** The state of an upload, and the time since which this leader has seen it. */
-interface Seen {
+interface UploadObservation {
   readonly stage: UploadStage;
   readonly renewals: number;
   readonly sinceMs: number;
 }
 
 /** The progress in one shard. It ends with the leadership, so a new leader restarts all times. */
-interface Progress {
-  seen: ReadonlyMap<string, Seen>;
+interface ShardSweep {
+  seen: ReadonlyMap<string, UploadObservation>;
   /** `Uploads.writes` when the table was last found empty. */
   emptyAt: number | null;
   lookedMs: number;
@@ -61,8 +61,8 @@ export class ChunkCollector {
   readonly cleanup: UploadCleanup;
   readonly limits: LargeLimits;
   readonly #options: ChunkCollectorOptions;
-  readonly #deletions = new Slots(deletionsMax);
-  #shards = new Map<LargeTables, Progress>();
+  readonly #deletions = new Semaphore(deletionsMax);
+  #shards = new Map<LargeTables, ShardSweep>();
   #tickedMs = -Infinity;
 
   constructor(options: ChunkCollectorOptions) {
@@ -82,7 +82,7 @@ export class ChunkCollector {
     const known = this.#shards;
     this.#shards = new Map();
     for (const [shard, tables] of leads()) {
-      const progress = known.get(tables) ?? newProgress(nowMs);
+      const progress = known.get(tables) ?? newSweep(nowMs);
       this.#shards.set(tables, progress);
       // Snapshots and arc moves bring rows without a command.
       if (
@@ -99,7 +99,7 @@ export class ChunkCollector {
 
   #start(
     shard: ShardId,
-    { running }: Progress,
+    { running }: ShardSweep,
     name: "look" | "delete" | "sweep",
     task: () => Promise<void>,
   ): void {
@@ -112,13 +112,13 @@ export class ChunkCollector {
   }
 
   /** Lets uploads expire that nobody has kept, and begins to delete garbage. */
-  async #look(shard: ShardId, { uploads }: LargeTables, progress: Progress): Promise<void> {
+  async #look(shard: ShardId, { uploads }: LargeTables, progress: ShardSweep): Promise<void> {
     const { shardOf, cleanup, limits, isNeeded, clock } = this.#options;
     const { writes } = uploads;
     const all = await uploads.list(uploadsMax);
     const nowMs = clock();
     const own = all.filter(({ key }) => shardOf(key) === shard);
-    const seen = new Map<string, Seen>();
+    const seen = new Map<string, UploadObservation>();
     const expired: ListedUpload[] = [];
     for (const upload of own.filter(({ stage }) => stage !== "garbage")) {
       const { id, stage, renewals } = upload;
@@ -171,7 +171,7 @@ export class ChunkCollector {
   }
 
   /** Deletes some chunks whose home has forgotten them: they have arrived after their deletion. */
-  async #sweep(shard: ShardId, { chunks }: LargeTables, progress: Progress): Promise<void> {
+  async #sweep(shard: ShardId, { chunks }: LargeTables, progress: ShardSweep): Promise<void> {
     const { shardOf, cleanup, work, clock } = this.#options;
     progress.sweptMs = clock();
     const listed = await chunks.list(progress.swept, sweepStep.chunks);
@@ -195,7 +195,7 @@ function* chunksOf({ key, id, chunks }: ListedUpload): Generator<ChunkName> {
   }
 }
 
-function newProgress(nowMs: number): Progress {
+function newSweep(nowMs: number): ShardSweep {
   return {
     seen: new Map(),
     emptyAt: null,

@@ -2,7 +2,7 @@ import { bytesOfChunk } from "../../../storage/commands/large-manifest.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
-import { clientGone, keepsPerLife, persist, repeat, type TransferOptions } from "./steps.ts";
+import { clientGone, keepsPerLife, withRetries, repeat, type TransferOptions } from "./retries.ts";
 import type { DownloadRequest } from "../keyspace/large-values.ts";
 
 /** A chunk that is being read. The promise never rejects, because nobody may wait for it. */
@@ -88,7 +88,7 @@ export class Download {
     const ask = async (type: "stale" | "linearizable", context: RequestContext) =>
       (await this.#options.gatekeeper.queryStep(query, { type }, context)).value.bytes;
     // Chunks never change, so any replica that has one may serve it.
-    const bytes = await persist(
+    const bytes = await withRetries(
       this.#options,
       this.#call,
       part,

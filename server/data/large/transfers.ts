@@ -2,20 +2,20 @@ import { hash } from "node:crypto";
 import { assert } from "../../../cluster/assert.ts";
 import { type IdempotencyKey, isMet } from "../../../storage/commands/commands.ts";
 import { type LargeValue, uploadIdLength } from "../../../storage/commands/large-manifest.ts";
-import { Slots } from "../../base/runtime/slots.ts";
+import { Semaphore } from "../../base/runtime/semaphore.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
 import type {
   DownloadRequest,
   LargeValues,
-  Uploaded,
+  UploadResult,
   UploadRequest,
 } from "../keyspace/large-values.ts";
-import { anyValueBytesMax, checkSizes, type Limits } from "../keyspace/limits.ts";
+import { anyValueBytesMax, checkSizes, type SizeLimits } from "../keyspace/limits.ts";
 import { conditionFailed } from "../keyspace/results.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
 import { Download } from "./download.ts";
-import type { TransferOptions } from "./steps.ts";
+import type { TransferOptions } from "./retries.ts";
 import { tooLarge, Upload } from "./upload.ts";
 
 /** The parts of a node that uploads and downloads use. */
@@ -23,7 +23,7 @@ export interface TransfersOptions extends Omit<
   TransferOptions,
   "gatekeeper" | "bytesMax" | "chunkSlots"
 > {
-  readonly sizes: Limits;
+  readonly sizes: SizeLimits;
   /** A name that no other process has or will have. The ids of uploads derive from it. */
   readonly origin: string;
   /** Rejects if the disks cannot take a value of this size. */
@@ -41,7 +41,7 @@ export class Transfers implements LargeValues {
 
   constructor(gatekeeper: Gatekeeper, options: TransfersOptions) {
     this.#gatekeeper = gatekeeper;
-    const chunkSlots = new Slots(options.limits.nodeChunksInFlight);
+    const chunkSlots = new Semaphore(options.limits.nodeChunksInFlight);
     this.#options = {
       ...options,
       gatekeeper,
@@ -54,7 +54,7 @@ export class Transfers implements LargeValues {
     request: UploadRequest,
     call: Call,
     idempotency: IdempotencyKey | null = null,
-  ): Promise<Uploaded> {
+  ): Promise<UploadResult> {
     return (await this.#prepare(request, call, idempotency)).run(this.#newId, idempotency);
   }
 

@@ -11,11 +11,11 @@ import {
   clientGone,
   inSlot,
   keepsPerLife,
-  persist,
+  withRetries,
   repeat,
   type TransferOptions,
-} from "./steps.ts";
-import type { Uploaded, UploadRequest } from "../keyspace/large-values.ts";
+} from "./retries.ts";
+import type { UploadResult, UploadRequest } from "../keyspace/large-values.ts";
 
 /** Size of the largest reservation, relative to `reservedChunks`. */
 const reserveFactorMax = 16;
@@ -53,7 +53,7 @@ export class Upload {
   }
 
   /** The fingerprint of `idempotency` covers the request without its body. */
-  run(newId: () => string, idempotency: IdempotencyKey | null): Promise<Uploaded> {
+  run(newId: () => string, idempotency: IdempotencyKey | null): Promise<UploadResult> {
     return this.stage(newId, async (large) => {
       const served = successOf("put", await this.#commit(large, idempotency));
       this.#isLive = !served.value.replayed;
@@ -179,7 +179,7 @@ export class Upload {
     const chunks =
       this.#reserved +
       Math.min(this.#reserved, reserveFactorMax * this.#options.limits.reservedChunks);
-    await persist(this.#options, this.#call, this.#part, async () => {
+    await withRetries(this.#options, this.#call, this.#part, async () => {
       if (!(await this.#sendKeep(chunks))) {
         throw new ServiceError("no_leader", "the shard of the key does not answer");
       }
@@ -203,7 +203,7 @@ export class Upload {
 
   async #step(part: HeldPart, next: () => LargeCommand): Promise<void> {
     try {
-      await persist(this.#options, this.#call, part, async (context) => {
+      await withRetries(this.#options, this.#call, part, async (context) => {
         const command = next();
         const refusal = command.type === "chunk_put" ? part.hold(command.bytes.length) : null;
         if (refusal !== null) {
@@ -233,7 +233,7 @@ export class Upload {
     const idempotency = given === null ? own : withContent(given, large);
     let unknown: ServiceError | null = null;
     try {
-      return await persist(this.#options, this.#call, this.#part, async (context) => {
+      return await withRetries(this.#options, this.#call, this.#part, async (context) => {
         this.#checkEra();
         try {
           const served = await this.#options.gatekeeper.execute(command, context, idempotency);

@@ -17,7 +17,7 @@ import { plainRange } from "./ranges.ts";
 import { rangeOfKey } from "./rights.ts";
 
 /** A call that takes part in a lock or an election, or observes one. */
-export interface Contest {
+export interface ContenderCall {
   readonly namespace: Namespace;
   readonly call: Call;
   /** Ends the call, because it can no longer wait for changes. */
@@ -25,12 +25,12 @@ export interface Contest {
 }
 
 /** A key, or the lack of one, at a revision. */
-export interface Found {
+export interface KeyAtRevision {
   readonly kv: KeyValue | undefined;
   readonly revision: number;
 }
 
-type Won = Found & { readonly kv: KeyValue };
+type Won = KeyAtRevision & { readonly kv: KeyValue };
 
 /** As in etcd, a contender without a lease gets one that nobody renews. */
 const ownLeaseSeconds = 60;
@@ -41,16 +41,16 @@ const keyIsPut = "the key of the contender is stored";
 /** The keys `NAME/LEASE` of one lock or election. The oldest key holds the lock, or leads. */
 export class Contenders {
   readonly #range: NamespaceRange;
-  readonly #contest: Contest;
+  readonly #contest: ContenderCall;
 
-  constructor(contest: Contest, name: Uint8Array) {
+  constructor(contest: ContenderCall, name: Uint8Array) {
     const start = Buffer.concat([name, Buffer.from("/")]);
     this.#range = { start, end: endOfPrefix(start) };
     this.#contest = contest;
   }
 
   /** Resolves to the oldest key at a revision. 0 stands for the present. */
-  async first(revision: number): Promise<Found> {
+  async first(revision: number): Promise<KeyAtRevision> {
     const answer = await this.#run(read(this.#range, { sortOrder: "ascend", revision }));
     return { kv: kvOf(answer), revision: revision || answer.revision };
   }
@@ -186,12 +186,12 @@ export class Contenders {
 
 /** Lets a call wait for changes of keys. From its first wait on, the call counts as a watcher. */
 class ChangeWait {
-  readonly #contest: Contest;
+  readonly #contest: ContenderCall;
   #watches: WatchSet | null = null;
   #lastId = 0n;
   #waiting: { readonly afterId: bigint; readonly wake: (revision: number) => void } | null = null;
 
-  constructor(contest: Contest) {
+  constructor(contest: ContenderCall) {
     this.#contest = contest;
   }
 

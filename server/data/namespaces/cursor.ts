@@ -1,49 +1,49 @@
 import type { HistoryPosition } from "../../../storage/namespace/requests.ts";
-import { type Bounded, RangeIndex } from "./range-index.ts";
+import { type HasKeyRange, RangeIndex } from "./range-index.ts";
 import {
   type EventSource,
   readPage,
   readRevisions,
-  Revisions,
+  RevisionEvents,
   type RevisionPart,
   type WantedEvents,
 } from "./revisions.ts";
 
-/** Events of a follower's range. A follower reads its part of a large revision by itself. */
-export type Offer = {
-  /** The same for all followers that get an offer from one read, and otherwise different. */
+/** Events of a watcher's range. A watcher reads its part of a large revision by itself. */
+export type EventOffer = {
+  /** The same for all watchers that get an offer from one read, and otherwise different. */
   readonly read: symbol;
-  /** Whether the follower is catching up. */
+  /** Whether the watcher is catching up. */
   readonly isLate: boolean;
 } & (
-  | { readonly revisions: Revisions }
+  | { readonly revisions: RevisionEvents }
   | { readonly span: RevisionPart; readonly revision: number }
 );
 
 /** A watch, as the feed sees it. */
-export interface FeedReader extends WantedEvents, Bounded {
-  /** The follower needs no revision below this one, and none below that of its cursor. */
+export interface FeedWatcher extends WantedEvents, HasKeyRange {
+  /** The watcher needs no revision below this one, and none below that of its cursor. */
   next: number;
-  cursor: Cursor | null;
-  /** Returns false if the follower has no room. It is then removed, and can be added again. */
-  take(offer: Offer): boolean;
-  /** Called when the follower has caught up. */
+  cursor: HistoryCursor | null;
+  /** Returns false if the watcher has no room. It is then removed, and can be added again. */
+  take(offer: EventOffer): boolean;
+  /** Called when the watcher has caught up. */
   arrive(): void;
-  /** Called when a sweep has passed the follower, or its position was skipped. It must leave. */
+  /** Called when a sweep has passed the watcher, or its position was skipped. It must leave. */
   expire(compacted: number, revision: number): void;
-  /** Called when no events can be read any more. The follower must leave. */
+  /** Called when no events can be read any more. The watcher must leave. */
   fail(error: unknown): void;
 }
 
-/** One position in the history, which is read once for all followers that are there. */
-export class Cursor {
-  /** The first revision that the followers have not got. */
+/** One position in the history, which is read once for all watchers that are there. */
+export class HistoryCursor {
+  /** The first revision that the watchers have not got. */
   next: number;
   /** Whether `next` is a large revision that is partly read, so that a newcomer would miss keys. */
   isInside = false;
-  readonly followers = new Set<FeedReader>();
-  readonly #index = new RangeIndex<FeedReader>();
-  /** Covers all followers so far. A read in progress does not cover those that join meanwhile. */
+  readonly watchers = new Set<FeedWatcher>();
+  readonly #index = new RangeIndex<FeedWatcher>();
+  /** Covers all watchers so far. A read in progress does not cover those that join meanwhile. */
   #wanted: WantedEvents;
 
   constructor(next: number, wanted: WantedEvents) {
@@ -51,27 +51,27 @@ export class Cursor {
     this.#wanted = wanted;
   }
 
-  /** Adds a follower that needs no revision below `next`, and takes it from its last cursor. */
-  add(follower: FeedReader): void {
-    follower.cursor?.delete(follower);
-    follower.cursor = this;
-    this.followers.add(follower);
-    this.#index.add(follower);
+  /** Adds a watcher that needs no revision below `next`, and takes it from its last cursor. */
+  add(watcher: FeedWatcher): void {
+    watcher.cursor?.delete(watcher);
+    watcher.cursor = this;
+    this.watchers.add(watcher);
+    this.#index.add(watcher);
     const { start, end, wantPrevious } = this.#wanted;
-    const isLonger = end !== null && (!follower.end || Buffer.compare(follower.end, end) > 0);
+    const isLonger = end !== null && (!watcher.end || Buffer.compare(watcher.end, end) > 0);
     this.#wanted = {
-      start: Buffer.compare(follower.start, start) < 0 ? follower.start : start,
-      end: isLonger ? follower.end : end,
-      wantPrevious: wantPrevious || follower.wantPrevious,
+      start: Buffer.compare(watcher.start, start) < 0 ? watcher.start : start,
+      end: isLonger ? watcher.end : end,
+      wantPrevious: wantPrevious || watcher.wantPrevious,
     };
   }
 
-  /** Removes a follower, which keeps its position. */
-  delete(follower: FeedReader): void {
-    follower.next = Math.max(follower.next, this.next);
-    follower.cursor = null;
-    this.followers.delete(follower);
-    this.#index.delete(follower);
+  /** Removes a watcher, which keeps its position. */
+  delete(watcher: FeedWatcher): void {
+    watcher.next = Math.max(watcher.next, this.next);
+    watcher.cursor = null;
+    this.watchers.delete(watcher);
+    this.#index.delete(watcher);
   }
 
   /** Offers the next revisions below `until`. Resolves to the revision of the replica. */
@@ -90,25 +90,25 @@ export class Cursor {
     } else {
       this.#endSkipped(revisions);
       const offer = { read: Symbol(), isLate, revisions };
-      for (const follower of this.#index.matching(revisions.sortedKeys)) {
-        this.#offer(follower, offer, revisions.next);
+      for (const watcher of this.#index.matching(revisions.sortedKeys)) {
+        this.#offer(watcher, offer, revisions.next);
       }
       this.next = revisions.next;
     }
     return revisions.revision;
   }
 
-  #offer(follower: FeedReader, offer: Offer, next: number): void {
-    // An earlier offer may have closed the stream of this follower.
-    if (follower.cursor === this && follower.next < next && !follower.take(offer)) {
-      this.delete(follower);
+  #offer(watcher: FeedWatcher, offer: EventOffer, next: number): void {
+    // An earlier offer may have closed the stream of this watcher.
+    if (watcher.cursor === this && watcher.next < next && !watcher.take(offer)) {
+      this.delete(watcher);
     }
   }
 
-  /** Looks at the keys of a large revision, and tells each follower where its events are. */
+  /** Looks at the keys of a large revision, and tells each watcher where its events are. */
   async #crossLarge(source: EventSource, isLate: boolean): Promise<number> {
     const wanted = { ...this.#wanted, wantPrevious: false };
-    const spans = new Map<FeedReader, RevisionPart>();
+    const spans = new Map<FeedWatcher, RevisionPart>();
     const first = this.next;
     const next = this.next + 1;
     for (let from: HistoryPosition = { revision: first, sub: 0 }; ; await source.shard.pause()) {
@@ -117,13 +117,13 @@ export class Cursor {
       if (oldest > first) {
         return revision;
       }
-      const { sortedKeys } = new Revisions(page, page.events, next);
-      for (const follower of this.#index.matching(sortedKeys)) {
-        spans.set(follower, { from: spans.get(follower)?.from ?? from, to });
+      const { sortedKeys } = new RevisionEvents(page, page.events, next);
+      for (const watcher of this.#index.matching(sortedKeys)) {
+        spans.set(watcher, { from: spans.get(watcher)?.from ?? from, to });
       }
       if (to.revision > first) {
         const common = { read: Symbol(), isLate, revision };
-        spans.forEach((span, follower) => this.#offer(follower, { ...common, span }, next));
+        spans.forEach((span, watcher) => this.#offer(watcher, { ...common, span }, next));
         this.next = next;
         return revision;
       }
@@ -132,28 +132,28 @@ export class Cursor {
   }
 
   /**
-   * Ends the followers that go on after a skipped revision. Their clients have seen changes that
+   * Ends the watchers that go on after a skipped revision. Their clients have seen changes that
    * were lost with a copy of a data directory.
    */
-  #endSkipped({ skips, revision }: Revisions): void {
+  #endSkipped({ skips, revision }: RevisionEvents): void {
     for (const { first, end } of skips) {
-      for (const follower of this.followers) {
-        const next = Math.max(follower.next, this.next);
+      for (const watcher of this.watchers) {
+        const next = Math.max(watcher.next, this.next);
         if (next > first && next < end) {
-          follower.expire(end, revision);
+          watcher.expire(end, revision);
         }
       }
     }
   }
 
-  /** Ends the followers that need a swept revision, and moves on to the first of the others. */
-  #skipSwept({ oldest, compacted, revision }: Revisions): void {
+  /** Ends the watchers that need a swept revision, and moves on to the first of the others. */
+  #skipSwept({ oldest, compacted, revision }: RevisionEvents): void {
     let next = revision + 1;
-    for (const follower of this.followers) {
-      if (follower.next < oldest) {
-        follower.expire(compacted, revision);
+    for (const watcher of this.watchers) {
+      if (watcher.next < oldest) {
+        watcher.expire(compacted, revision);
       } else {
-        next = Math.min(next, follower.next);
+        next = Math.min(next, watcher.next);
       }
     }
     this.next = next;

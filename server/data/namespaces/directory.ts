@@ -7,7 +7,7 @@ import { pause } from "../../base/runtime/timers.ts";
 import type { Namespace, Namespaces, StepCall } from "../keyspace/namespace-service.ts";
 import { OpenNamespace, type OpenNamespaceOptions } from "./open-namespace.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
-import { Bursts } from "../../base/runtime/bursts.ts";
+import { BurstCounter } from "../../base/runtime/bursts.ts";
 
 /** The dependencies of `NamespaceDirectory`. */
 export interface NamespaceDirectoryOptions extends OpenNamespaceOptions {
@@ -27,12 +27,12 @@ export class NamespaceDirectory implements Namespaces {
   #map: ClusterMap | null = null;
   #records: ReadonlyMap<ShardId, NamespaceRecord> = new Map();
   readonly #opened = new Map<string, OpenNamespace>();
-  readonly #deleted: Bursts;
+  readonly #deleted: BurstCounter;
   #creating: Promise<unknown> | null = null;
 
   constructor(options: NamespaceDirectoryOptions) {
     this.#options = options;
-    this.#deleted = new Bursts(options.clock);
+    this.#deleted = new BurstCounter(options.clock);
   }
 
   /** Reports the deletions of ranges that have ended. */

@@ -1,11 +1,11 @@
 import { ServiceError } from "../../base/api/errors.ts";
 import { pause, type Timer, type Timers } from "../../base/runtime/timers.ts";
-import { Cursor, type FeedReader } from "./cursor.ts";
+import { HistoryCursor, type FeedWatcher } from "./cursor.ts";
 import type { EventSource } from "./revisions.ts";
 import { allKeys } from "./rights.ts";
 
-/** The dependencies of a `Feed`. */
-export interface FeedOptions extends EventSource {
+/** The dependencies of a `NamespaceFeed`. */
+export interface NamespaceFeedOptions extends EventSource {
   readonly timers: Timers;
   /** Throws if the namespace has been deleted. */
   readonly checkExists: () => void;
@@ -32,15 +32,15 @@ function isTemporary(error: unknown): boolean {
  * Reads the events of a namespace for all watches on this node. Those that keep up share the live
  * cursor. The others share late cursors, which merge when they meet, and end in the live one.
  */
-export class Feed {
-  readonly #options: FeedOptions;
-  #live: Cursor | null = null;
+export class NamespaceFeed {
+  readonly #options: NamespaceFeedOptions;
+  #live: HistoryCursor | null = null;
   /** In the order of their turns. */
-  readonly #late = new Set<Cursor>();
-  /** The followers that get a cursor before the next late read. */
-  readonly #waiting = new Set<FeedReader>();
-  /** The followers that wait until `#gathered` fires. */
-  readonly #gathering = new Set<FeedReader>();
+  readonly #late = new Set<HistoryCursor>();
+  /** The watchers that get a cursor before the next late read. */
+  readonly #waiting = new Set<FeedWatcher>();
+  /** The watchers that wait until `#gathered` fires. */
+  readonly #gathering = new Set<FeedWatcher>();
   #gathered: Timer | null = null;
   #isCatchingUp = false;
   /** The revision that a replica has reported last. */
@@ -49,25 +49,25 @@ export class Feed {
   readonly #alarms = new Map<() => void, number>();
   #alarmMin = Infinity;
 
-  constructor(options: FeedOptions) {
+  constructor(options: NamespaceFeedOptions) {
     this.#options = options;
   }
 
-  /** The revision up to which all followers that have arrived have got their events. */
+  /** The revision up to which all watchers that have arrived have got their events. */
   get revision(): number {
     return (this.#live?.next ?? 1) - 1;
   }
 
-  /** Adds a new follower. `revision` is the present one. */
-  add(follower: FeedReader, revision: number): void {
+  /** Adds a new watcher. `revision` is the present one. */
+  add(watcher: FeedWatcher, revision: number): void {
     this.#head = revision;
-    if (follower.next > revision) {
+    if (watcher.next > revision) {
       this.#startLive(revision + 1);
     }
-    if (revision - follower.next < nearRevisions) {
-      return this.resume(follower);
+    if (revision - watcher.next < nearRevisions) {
+      return this.resume(watcher);
     }
-    this.#gathering.add(follower);
+    this.#gathering.add(watcher);
     if (this.#gathered === null) {
       this.#gather(1);
     }
@@ -85,20 +85,20 @@ export class Feed {
     });
   }
 
-  /** Adds a follower again that has refused an offer. */
-  resume(follower: FeedReader): void {
-    if (!this.#arrive(follower, follower.next)) {
-      this.#waiting.add(follower);
+  /** Adds a watcher again that has refused an offer. */
+  resume(watcher: FeedWatcher): void {
+    if (!this.#arrive(watcher, watcher.next)) {
+      this.#waiting.add(watcher);
       if (!this.#isCatchingUp) {
         void this.#catchUp();
       }
     }
   }
 
-  leave(follower: FeedReader): void {
-    follower.cursor?.delete(follower);
-    this.#waiting.delete(follower);
-    this.#gathering.delete(follower);
+  leave(watcher: FeedWatcher): void {
+    watcher.cursor?.delete(watcher);
+    this.#waiting.delete(watcher);
+    this.#gathering.delete(watcher);
   }
 
   /** Calls `wake` once, when the live cursor has passed a revision. Null cancels that. */
@@ -111,27 +111,27 @@ export class Feed {
     }
   }
 
-  /** Moves a follower at this position to the live cursor, unless that cursor is past it. */
-  #arrive(follower: FeedReader, next: number): boolean {
+  /** Moves a watcher at this position to the live cursor, unless that cursor is past it. */
+  #arrive(watcher: FeedWatcher, next: number): boolean {
     const live = this.#live;
     if (live === null || next < live.next + Number(live.isInside)) {
       return false;
     }
-    live.add(follower);
-    follower.arrive();
+    live.add(watcher);
+    watcher.arrive();
     return true;
   }
 
   #startLive(next: number): void {
     if (this.#live === null) {
-      this.#live = new Cursor(next, { ...allKeys, wantPrevious: true });
+      this.#live = new HistoryCursor(next, { ...allKeys, wantPrevious: true });
       void this.#follow(this.#live);
     }
   }
 
-  async #follow(live: Cursor): Promise<void> {
+  async #follow(live: HistoryCursor): Promise<void> {
     const { shard } = this.#options;
-    for (await shard.pause(); live.followers.size > 0; await shard.pause()) {
+    for (await shard.pause(); live.watchers.size > 0; await shard.pause()) {
       await this.#advance(live, Infinity);
       if (this.revision >= this.#alarmMin) {
         const alarms = [...this.#alarms];
@@ -159,8 +159,8 @@ export class Feed {
       if ((await this.#advance(cursor, until)) && cursor.next > this.#head) {
         this.#startLive(cursor.next);
       }
-      for (const follower of cursor.followers) {
-        if (!this.#arrive(follower, cursor.next)) {
+      for (const watcher of cursor.watchers) {
+        if (!this.#arrive(watcher, cursor.next)) {
           this.#late.add(cursor);
           break;
         }
@@ -169,37 +169,37 @@ export class Feed {
     this.#isCatchingUp = false;
   }
 
-  /** A follower shares a cursor behind it if that at most doubles its way to the present. */
+  /** A watcher shares a cursor behind it if that at most doubles its way to the present. */
   #placeWaiting(): void {
     const waiting = [...this.#waiting].sort((a, b) => a.next - b.next);
     const ahead = [...this.#late].sort((a, b) => b.next - a.next);
-    let cursor: Cursor | undefined;
+    let cursor: HistoryCursor | undefined;
     this.#waiting.clear();
-    for (const follower of waiting.filter((each) => !this.#arrive(each, each.next))) {
-      const { next } = follower;
+    for (const watcher of waiting.filter((each) => !this.#arrive(each, each.next))) {
+      const { next } = watcher;
       while ((ahead.at(-1)?.next ?? Infinity) <= next) {
         cursor = ahead.pop();
       }
       if (cursor === undefined || next - cursor.next > Math.max(nearRevisions, this.#head - next)) {
-        cursor = new Cursor(next, follower);
+        cursor = new HistoryCursor(next, watcher);
         this.#late.add(cursor);
       }
-      cursor.add(follower);
+      cursor.add(watcher);
     }
   }
 
-  /** Leaves one late cursor at each position that has followers. Returns them in order. */
-  #merged(): readonly Cursor[] {
+  /** Leaves one late cursor at each position that has watchers. Returns them in order. */
+  #merged(): readonly HistoryCursor[] {
     const sorted = [...this.#late].sort(
-      (a, b) => a.next - b.next || b.followers.size - a.followers.size,
+      (a, b) => a.next - b.next || b.watchers.size - a.watchers.size,
     );
-    const kept: Cursor[] = [];
+    const kept: HistoryCursor[] = [];
     for (const cursor of sorted) {
       const last = kept.at(-1);
       if (last?.next === cursor.next) {
-        cursor.followers.forEach((follower) => last.add(follower));
+        cursor.watchers.forEach((watcher) => last.add(watcher));
       }
-      if (cursor.followers.size > 0) {
+      if (cursor.watchers.size > 0) {
         kept.push(cursor);
       } else {
         this.#late.delete(cursor);
@@ -209,7 +209,7 @@ export class Feed {
   }
 
   /** Resolves to false if the read has failed. */
-  async #advance(cursor: Cursor, until: number): Promise<boolean> {
+  async #advance(cursor: HistoryCursor, until: number): Promise<boolean> {
     const isLate = cursor !== this.#live;
     try {
       const waitMs = isLate ? retryMs : pollMs;
@@ -220,7 +220,7 @@ export class Feed {
         this.#options.checkExists();
         await (isTemporary(error) ? pause(this.#options.timers, retryMs) : Promise.reject(error));
       } catch (lasting) {
-        cursor.followers.forEach((follower) => follower.fail(lasting));
+        cursor.watchers.forEach((watcher) => watcher.fail(lasting));
       }
       return false;
     }

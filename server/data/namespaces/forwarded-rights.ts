@@ -7,13 +7,13 @@ import type { NamespaceQuery } from "../../../storage/namespace/messages.ts";
 import type { NamespaceMachine } from "../../../storage/namespace/namespace-machine.ts";
 import type { Principal } from "../../base/api/principal.ts";
 import type { NamespaceRightsCheck } from "../../routing/client-rights.ts";
-import type { Replicas } from "../../routing/node-core.ts";
+import type { NodeReplicas } from "../../routing/node-core.ts";
 import { NamespaceRights, needsOf, type RangeNeed, rangeOfKey } from "./rights.ts";
 
 /** Returns the check of the commands and queries that other nodes send to a namespace here. */
 export function namespaceCheckOf(
   map: () => ClusterMap | null,
-  replicas: Replicas,
+  replicas: NodeReplicas,
 ): NamespaceRightsCheck {
   return (principal, { shard, kind, payload }) => {
     const record = map()?.shards.find(({ id }) => id === shard)?.namespace;

@@ -24,7 +24,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { clusterClosed } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { NamespaceRouter } from "../../routing/namespace-router.ts";
-import type { Encoder } from "../../routing/write.ts";
+import type { CommandEncoder } from "../../routing/routed-write.ts";
 import { pause, type Timers } from "../../base/runtime/timers.ts";
 import type { NamespaceReplicas } from "./replicas.ts";
 
@@ -74,7 +74,7 @@ export class NamespaceShard {
     }
     const ofMap = this.#options.featureLevel();
     const level = hasFeature(ofMap, "long_deletions") ? ofMap : undefined;
-    const encode: Encoder<NamespaceCommand> = (_, request) =>
+    const encode: CommandEncoder<NamespaceCommand> = (_, request) =>
       encodeWithSingleCopy(envelopeField.write, { level, request, command });
     const write = { command, admit, encode, decode: outcomeOf };
     let isHeld = false;

@@ -36,23 +36,23 @@ import type {
   WatchClient,
   WatchSet,
 } from "../keyspace/namespace-service.ts";
-import type { OpenGrants } from "../keyspace/open-grants.ts";
-import { Answers } from "./answers.ts";
-import { Feed } from "./feed.ts";
+import type { RightsMonitor } from "../keyspace/rights-monitor.ts";
+import { AnswerBuilder } from "./answer-builder.ts";
+import { NamespaceFeed } from "./feed.ts";
 import {
   type RequiredState,
   NamespaceShard,
   type NamespaceShardOptions,
 } from "./namespace-shard.ts";
 import { RangeRead } from "./ranges.ts";
-import { AnswerReading } from "./reading.ts";
+import { AnswerPageReader } from "./answer-reader.ts";
 import { allKeys, NamespaceRights, needsOf, rangeOfKey } from "./rights.ts";
-import { Watches } from "./watches.ts";
+import { StreamWatches } from "./watches.ts";
 
 /** The parts of a node that every namespace uses. */
 export interface OpenNamespaceOptions extends NamespaceShardOptions {
   readonly gatekeeper: Pick<Gatekeeper, "run" | "admit" | "confirm">;
-  readonly openGrants: OpenGrants;
+  readonly rightsMonitor: RightsMonitor;
   readonly isDiskLow: (shard: ShardId) => boolean;
   readonly random: () => number;
   readonly clock: () => number;
@@ -72,7 +72,7 @@ export class OpenNamespace implements Namespace {
   readonly #record: () => NamespaceRecord;
   readonly #shard: NamespaceShard;
   readonly #rights: NamespaceRights;
-  readonly #feed: Feed;
+  readonly #feed: NamespaceFeed;
   readonly #renewals: Renewals;
   readonly #written: RecentRevision;
   readonly #compacted: RecentRevision;
@@ -94,7 +94,7 @@ export class OpenNamespace implements Namespace {
     this.#shard = new NamespaceShard(shard, options);
     this.#rights = new NamespaceRights(this.name);
     this.#renewals = new Renewals(this.#shard);
-    this.#feed = new Feed({ ...options, shard: this.#shard, checkExists: record });
+    this.#feed = new NamespaceFeed({ ...options, shard: this.#shard, checkExists: record });
     this.#written = new RecentRevision(options.clock);
     this.#compacted = new RecentRevision(options.clock);
   }
@@ -117,8 +117,8 @@ export class OpenNamespace implements Namespace {
     const readingOf = (
       context: RequestContext,
       explain: (error: unknown) => unknown,
-    ): AnswerReading =>
-      new AnswerReading({ shard: this.#shard, call, context, form, clock, admit, explain });
+    ): AnswerPageReader =>
+      new AnswerPageReader({ shard: this.#shard, call, context, form, clock, admit, explain });
     if (!mayWrite(request)) {
       const isLong = parts.some((part) => part.type === "range" && !isOneKey(part.start, part.end));
       const explain = (error: unknown): unknown =>
@@ -140,7 +140,7 @@ export class OpenNamespace implements Namespace {
       };
       const reading = readingOf(context, explain);
       try {
-        const answer = await reading.run(() => new Answers(reading, verdict).to(request));
+        const answer = await reading.run(() => new AnswerBuilder(reading, verdict).to(request));
         this.#noteRanges(answer);
         return this.#noteWrite(answer);
       } catch (cause) {
@@ -275,7 +275,7 @@ export class OpenNamespace implements Namespace {
         return result;
       });
     const own = { shard: this.#shard, feed: this.#feed, rights: this.#rights, status, withRule };
-    return new Watches({ ...this.#options, ...own }, client, call);
+    return new StreamWatches({ ...this.#options, ...own }, client, call);
   }
 
   async load(step: LoadStep, call: StepCall): Promise<AtRevision> {
@@ -300,7 +300,7 @@ export class OpenNamespace implements Namespace {
   async #read(
     request: KeyRequest,
     context: RequestContext,
-    begin: () => AnswerReading,
+    begin: () => AnswerPageReader,
   ): Promise<KeyAnswer<LongList>> {
     const reads = request.type === "txn" ? [...request.success, ...request.failure] : [request];
     const isConfirmed = !reads.every((each) => each.type === "range" && each.isSerializable);
@@ -313,7 +313,7 @@ export class OpenNamespace implements Namespace {
             return new RangeRead(reading, request, { ...freshness, at: null }).answer();
           }
           const verdict = await reading.ask({ type: "verdict", request }, freshness);
-          return new Answers(reading, verdict).to(request);
+          return new AnswerBuilder(reading, verdict).to(request);
         });
       } catch (error) {
         if (!isOvertaken(request, error)) {

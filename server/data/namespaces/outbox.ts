@@ -1,11 +1,11 @@
 import type { HeldPart } from "../../base/api/service.ts";
 import type { WaitingPart } from "../keyspace/call.ts";
 import type { WatchMessage } from "../keyspace/namespace-service.ts";
-import type { Offer } from "./cursor.ts";
-import type { Revisions } from "./revisions.ts";
+import type { EventOffer } from "./cursor.ts";
+import type { RevisionEvents } from "./revisions.ts";
 
 /** Returns a message when its turn has come, or null if there is nothing to send. */
-export type Letter = () => WatchMessage | null;
+export type PendingMessage = () => WatchMessage | null;
 
 /** The dependencies of an `StreamOutbox`. */
 export interface OutboxOptions {
@@ -31,7 +31,7 @@ const reserveWaitMs = 60_000;
 /** Sends the messages of a stream in order, each when the client has room for it. */
 export class StreamOutbox {
   readonly #options: OutboxOptions;
-  readonly #letters = new Set<Letter>();
+  readonly #letters = new Set<PendingMessage>();
   #room: PromiseWithResolvers<void> | null = null;
   /** The last read of which the stream has taken events, and the last whose memory it counts. */
   #taken: symbol | null = null;
@@ -56,7 +56,7 @@ export class StreamOutbox {
    * that catch up, because those that keep up would otherwise use all room.
    * @param sizeOf returns the size of the events that the letter takes from a read
    */
-  accepts(offer: Offer, sizeOf: (revisions: Revisions) => number): boolean {
+  accepts(offer: EventOffer, sizeOf: (revisions: RevisionEvents) => number): boolean {
     const { read, isLate } = offer;
     if (this.#isReserving || (this.#room === null && !this.#reserveFor(offer, sizeOf))) {
       return false;
@@ -75,7 +75,7 @@ export class StreamOutbox {
     return true;
   }
 
-  post(letter: Letter): void {
+  post(letter: PendingMessage): void {
     if (this.#room !== null) {
       this.#letters.add(letter);
       return;
@@ -98,7 +98,7 @@ export class StreamOutbox {
    * Returns false if the memory for a message must be awaited. The stream holds no events
    * meanwhile, and afterwards keeps the memory for its next message.
    */
-  #reserveFor(offer: Offer, sizeOf: (revisions: Revisions) => number): boolean {
+  #reserveFor(offer: EventOffer, sizeOf: (revisions: RevisionEvents) => number): boolean {
     const coveredBytes = Math.max(freeBytes, this.#reservedBytes);
     const mayExceed = "revisions" in offer && offer.revisions.bytes > coveredBytes;
     const bytes = mayExceed ? sizeOf(offer.revisions) : 0;
@@ -140,7 +140,7 @@ export class StreamOutbox {
     this.#options.onRoom();
   }
 
-  #send(letter: Letter): Promise<void> | null {
+  #send(letter: PendingMessage): Promise<void> | null {
     const message = this.#isClosed ? null : letter();
     return message && this.#options.send(message);
   }

@@ -1,7 +1,7 @@
 import { firstFrom } from "../../../storage/namespace/key-tree.ts";
 
 /** Something that has a range of keys. The bounds have one character per byte. */
-export interface Bounded {
+export interface HasKeyRange {
   readonly bounds: readonly [start: string, end: string];
 }
 
@@ -18,7 +18,7 @@ interface Node<Item> {
 }
 
 /** A set that finds the items whose ranges contain given keys, without visiting the others. */
-export class RangeIndex<Item extends Bounded> {
+export class RangeIndex<Item extends HasKeyRange> {
   readonly #ofKey = new Map<string, Set<Item>>();
   #root: Node<Item> | null = null;
 
@@ -69,7 +69,7 @@ export class RangeIndex<Item extends Bounded> {
 /** Changes the items that have some bounds. Returns the new root of the subtree. */
 function edited<Item>(
   root: Node<Item> | null,
-  place: Bounded,
+  place: HasKeyRange,
   edit: (items: Set<Item>) => unknown,
 ): Node<Item> | null {
   const [start, end] = place.bounds;

@@ -13,13 +13,13 @@ import {
 } from "../../../storage/namespace/requests.ts";
 import type { LongList } from "../keyspace/namespace-service.ts";
 import type { RequiredState } from "./namespace-shard.ts";
-import type { Pages, AnswerReading } from "./reading.ts";
-import { type Order, orderOf, SortWindow } from "./sort-window.ts";
+import type { RereadablePages, AnswerPageReader } from "./answer-reader.ts";
+import { type VersionOrder, orderOf, SortWindow } from "./sort-window.ts";
 
 type Page = AnswerTo<"page">;
 
 /** The state that a range reads. Without `at`, the revision in the request decides. */
-export interface Moment extends RequiredState {
+export interface ReadPoint extends RequiredState {
   readonly at: HistoryPosition | null;
 }
 
@@ -42,14 +42,14 @@ export function plainRange({ start, end }: NamespaceRange): RangeRequest {
 }
 
 /** Reads a range page by page, at the moment of its first page, in a bounded amount of memory. */
-export class RangeRead implements Pages {
+export class RangeRead implements RereadablePages {
   readBytes = 0;
-  readonly #reading: AnswerReading;
+  readonly #reading: AnswerPageReader;
   readonly #request: RangeRequest;
   readonly #hasFilter: boolean;
   /** Number of keys to find. One more than the limit tells whether more follow. */
   readonly #wanted: number;
-  #moment: Moment;
+  #moment: ReadPoint;
   #first: Pick<Page, "at" | "revision" | "count"> | null = null;
   /** Number of keys before `#rest`, which is the first key that no page has had. */
   #seen = 0;
@@ -58,7 +58,7 @@ export class RangeRead implements Pages {
   /** Whether a sort leaves the values out, and reads each one when its key is due. */
   #isLean = false;
 
-  constructor(reading: AnswerReading, request: RangeRequest, moment: Moment) {
+  constructor(reading: AnswerPageReader, request: RangeRequest, moment: ReadPoint) {
     const { modRevisionMin, modRevisionMax, createRevisionMin, createRevisionMax } = request;
     this.#reading = reading;
     this.#request = request;
@@ -105,7 +105,7 @@ export class RangeRead implements Pages {
       const skipsValues = this.#isLean || (keysOnly && sortTarget !== "value");
       const page: Page = await this.#page(start, range.end, limit, skipsValues);
       const kvs = this.#hasFilter
-        ? page.kvs.filter((kv) => openGrants(this.#request, kv))
+        ? page.kvs.filter((kv) => rightsMonitor(this.#request, kv))
         : page.kvs;
       yield { start, kvs };
       wanted -= kvs.length;
@@ -137,7 +137,7 @@ export class RangeRead implements Pages {
   }
 
   /** Reads the range once for each part of the result that fits into the memory for a sort. */
-  async *#sorted(order: Order): AsyncGenerator<Pick<Found, "kvs">> {
+  async *#sorted(order: VersionOrder): AsyncGenerator<Pick<Found, "kvs">> {
     const { sortOrder, sortTarget } = this.#request;
     // Without an order or a filter, etcd sorts only the first keys, even by another target.
     const candidates = sortOrder !== "none" || this.#hasFilter ? Infinity : this.#wanted;
@@ -239,7 +239,7 @@ export class RangeRead implements Pages {
   }
 }
 
-function openGrants(request: RangeRequest, { modRevision, createRevision }: KeyValue): boolean {
+function rightsMonitor(request: RangeRequest, { modRevision, createRevision }: KeyValue): boolean {
   const isWithin = (value: number, min: number, max: number): boolean =>
     value >= min && (max === 0 || value <= max);
   return (

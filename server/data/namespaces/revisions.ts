@@ -12,7 +12,7 @@ import { ServiceError } from "../../base/api/errors.ts";
 import { ownContext } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { NamespaceShard } from "./namespace-shard.ts";
-import type { Bounded } from "./range-index.ts";
+import type { HasKeyRange } from "./range-index.ts";
 
 /** The events that a read returns. */
 export interface WantedEvents extends NamespaceRange {
@@ -44,7 +44,7 @@ const pageBytes = 1024 * 1024;
 const gatheredPagesMax = 16;
 
 /** The events of some whole revisions, which many watches share. */
-export class Revisions {
+export class RevisionEvents {
   /** The revision of the replica. */
   readonly revision: number;
   readonly compacted: number;
@@ -82,7 +82,7 @@ export class Revisions {
   }
 
   /** Returns the events of a range, in the order of the history. */
-  within({ bounds: [start, end] }: Bounded): readonly NamespaceEvent[] {
+  within({ bounds: [start, end] }: HasKeyRange): readonly NamespaceEvent[] {
     const first = firstFrom(this.sortedKeys, start);
     const places = this.#places.slice(first, firstFrom(this.sortedKeys, end, first));
     if (places.length === this.#events.length) {
@@ -120,7 +120,7 @@ export async function readRevisions(
   wanted: WantedEvents,
   [first, until]: readonly [first: number, until: number],
   waitMs: number,
-): Promise<Revisions | null> {
+): Promise<RevisionEvents | null> {
   const events: NamespaceEvent[] = [];
   const skips: SkippedRevisions[] = [];
   let from = { revision: first, sub: 0 };
@@ -130,7 +130,7 @@ export async function readRevisions(
     const page = await readPage(source, wanted, from, pages === 1 ? waitMs : 0);
     // Neither a sweep nor a replica that trails takes away the revisions that are complete.
     if (gathered !== null && (page.oldest > first || page.revision < gathered.revision)) {
-      return new Revisions(gathered, events, from.revision, skips);
+      return new RevisionEvents(gathered, events, from.revision, skips);
     }
     from = page.next;
     events.push(...page.events);
@@ -139,9 +139,9 @@ export async function readRevisions(
     const hasMore = from.revision <= Math.min(page.revision, until - 1);
     const gathers = hasMore && pages < gatheredPagesMax && bytes < pageBytes;
     if (page.oldest > first || (!gathers && (from.sub === 0 || from.revision > first))) {
-      // Only a follower that has seen lost revisions may stand inside a skip.
+      // Only a watcher that has seen lost revisions may stand inside a skip.
       const around = skips.find((skip) => skip.first < until && until < skip.end);
-      return new Revisions(page, events, Math.min(from.revision, around?.end ?? until), skips);
+      return new RevisionEvents(page, events, Math.min(from.revision, around?.end ?? until), skips);
     }
     gathered = from.revision > first ? page : null;
     await source.shard.pause();

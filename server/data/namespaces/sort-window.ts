@@ -2,13 +2,13 @@ import { noValue } from "../../../storage/namespace/history.ts";
 import type { KeyValue, RangeRequest } from "../../../storage/namespace/requests.ts";
 
 /** Compares two versions. Only those of one key are equal. */
-export type Order = (a: KeyValue, b: KeyValue) => number;
+export type VersionOrder = (a: KeyValue, b: KeyValue) => number;
 
 /** Estimated memory of the objects of a version. */
 const objectBytes = 256;
 
 /** Returns null for the order of the pages. Versions that tie stay in that order. */
-export function orderOf({ sortOrder, sortTarget: target }: RangeRequest): Order | null {
+export function orderOf({ sortOrder, sortTarget: target }: RangeRequest): VersionOrder | null {
   const sign = sortOrder === "descend" ? -1 : 1;
   if (target === "key" && sign === 1) {
     return null;
@@ -22,14 +22,14 @@ export function orderOf({ sortOrder, sortTarget: target }: RangeRequest): Order 
 export class SortWindow {
   /** Estimated memory of the selected versions. */
   bytes = 0;
-  readonly #order: Order;
+  readonly #order: VersionOrder;
   readonly #after: KeyValue | null;
   readonly #countMax: number;
   #kvs: KeyValue[] = [];
   /** The first version for which there was no room. */
   #bound: KeyValue | null = null;
 
-  constructor(order: Order, after: KeyValue | null, countMax: number) {
+  constructor(order: VersionOrder, after: KeyValue | null, countMax: number) {
     this.#order = order;
     this.#after = after;
     this.#countMax = countMax;

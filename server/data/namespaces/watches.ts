@@ -13,31 +13,31 @@ import type {
   WatchMessage,
   WatchSet,
 } from "../keyspace/namespace-service.ts";
-import type { OpenGrant, OpenGrants } from "../keyspace/open-grants.ts";
-import type { FeedReader, Offer } from "./cursor.ts";
-import type { Feed } from "./feed.ts";
+import type { MonitoredGrant, RightsMonitor } from "../keyspace/rights-monitor.ts";
+import type { FeedWatcher, EventOffer } from "./cursor.ts";
+import type { NamespaceFeed } from "./feed.ts";
 import { StreamOutbox } from "./outbox.ts";
 import {
   bytesOfEvents,
   type EventSource,
   readSpan,
   type RevisionPart,
-  type Revisions,
+  type RevisionEvents,
 } from "./revisions.ts";
 import { type NamespaceRights, needsOfWatch } from "./rights.ts";
 
 /** The parts of a namespace that its watches use. */
 export interface WatchesOptions extends EventSource {
-  readonly feed: Feed;
+  readonly feed: NamespaceFeed;
   readonly rights: NamespaceRights;
-  readonly openGrants: OpenGrants;
+  readonly rightsMonitor: RightsMonitor;
   readonly status: (isConfirmed: boolean) => Promise<NamespaceStatus>;
   /** Checks the client's rights before and after an operation, and records it. */
   readonly withRule: <T>(rule: OperationRule, run: () => Promise<T>) => Promise<T>;
   readonly timers: Timers;
 }
 
-interface Watcher extends FeedReader {
+interface Watcher extends FeedWatcher {
   readonly id: bigint;
   readonly watch: NamespaceWatch;
   /** The compaction at its creation. A later one counts only when its sweep begins. */
@@ -53,7 +53,7 @@ const watcherBytes = 768;
  * The watches of one stream. A watch takes events from the feed while its client has room.
  * Otherwise it keeps only its position, and returns to the feed later. So little queues up.
  */
-export class Watches implements WatchSet {
+export class StreamWatches implements WatchSet {
   readonly #options: WatchesOptions;
   readonly #client: WatchClient;
   readonly #call: Call;
@@ -66,7 +66,7 @@ export class Watches implements WatchSet {
   readonly #notified = new Set<Watcher>();
   /** The watches whose start revision no progress has reached yet. */
   readonly #early = new Set<Watcher>();
-  readonly #grant: OpenGrant;
+  readonly #grant: MonitoredGrant;
   readonly #memory: WaitingPart;
   #timer: Timer;
   /** The last answer to the question with which a watch begins. */
@@ -97,7 +97,7 @@ export class Watches implements WatchSet {
     const rule = options.rights.rule("watch", () =>
       [...this.#watchers.values()].flatMap(needsOfWatch),
     );
-    this.#grant = options.openGrants.begin(call.principal, rule.check);
+    this.#grant = options.rightsMonitor.begin(call.principal, rule.check);
     this.#grant.lost.addEventListener("abort", () => this.#fail(this.#grant.lost.reason));
     this.#timer = options.timers.after(progressMs, () => this.#tellQuiet());
   }
@@ -258,9 +258,10 @@ export class Watches implements WatchSet {
     }
   }
 
-  #take(watcher: Watcher, offer: Offer): boolean {
+  #take(watcher: Watcher, offer: EventOffer): boolean {
     const { next } = watcher;
-    const eventsIn = (revisions: Revisions) => selected(watcher, next, revisions.within(watcher));
+    const eventsIn = (revisions: RevisionEvents) =>
+      selected(watcher, next, revisions.within(watcher));
     if (this.#outbox.accepts(offer, (revisions) => bytesOfEvents(eventsIn(revisions)))) {
       this.#outbox.post(() => this.#messageOf(watcher, next, offer));
     } else if ("span" in offer || eventsIn(offer.revisions).length > 0) {
@@ -271,7 +272,7 @@ export class Watches implements WatchSet {
     return true;
   }
 
-  #messageOf(watcher: Watcher, first: number, offer: Offer): WatchMessage | null {
+  #messageOf(watcher: Watcher, first: number, offer: EventOffer): WatchMessage | null {
     const { id } = watcher;
     if ("span" in offer) {
       const { span, revision } = offer;

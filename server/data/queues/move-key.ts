@@ -11,20 +11,20 @@ import type { QueryResultOf } from "../../../storage/commands/queries.ts";
 import type { Consistency, Served } from "../../base/api/service.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { LargeValues } from "../keyspace/large-values.ts";
-import type { Limits } from "../keyspace/limits.ts";
+import type { SizeLimits } from "../keyspace/limits.ts";
 import type { LockListRequest, LockPage } from "../keyspace/locks.ts";
 import type { CommandRequest } from "../keyspace/operations.ts";
-import type { Executed } from "../keyspace/results.ts";
+import type { CommandAnswer } from "../keyspace/results.ts";
 
 /** The parts of the keyspace that move a key. */
 export interface KeyMover {
-  readonly limits: Limits;
+  readonly limits: SizeLimits;
   readonly large: LargeValues;
   execute<Request extends CommandRequest>(
     request: Request,
     call: Call,
     idempotency?: IdempotencyKey | null,
-  ): Promise<Executed<Request["type"]>>;
+  ): Promise<CommandAnswer<Request["type"]>>;
   query(
     query: { type: "get"; key: Uint8Array },
     consistency: Consistency,

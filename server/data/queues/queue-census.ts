@@ -19,7 +19,7 @@ export interface QueueCensusOptions {
 }
 
 /** A figure that is exact, or that the true one may exceed. */
-export interface Figure {
+export interface CensusCount {
   readonly value: number;
   readonly accuracy: "exact" | "at_least";
 }
@@ -27,9 +27,9 @@ export interface Figure {
 /** The result of a count. */
 export interface QueueFigures {
   readonly prefix: string;
-  readonly jobs: Readonly<Record<ListedJob["state"], Figure>>;
+  readonly jobs: Readonly<Record<ListedJob["state"], CensusCount>>;
   /** The time for which the oldest waiting job has been free to take. 0 without such a job. */
-  readonly oldestMs: Figure;
+  readonly oldestMs: CensusCount;
 }
 
 /** Pause between two counts of a queue. */
@@ -44,7 +44,7 @@ const pageJobs = 500;
 const idBytes = 32;
 
 /** The count that has first seen a job waiting. */
-interface Sighting {
+interface FirstSeen {
   readonly atMs: number;
   /** Whether the count before it was recent, and has seen all jobs. */
   readonly isFirstChance: boolean;
@@ -54,7 +54,7 @@ interface Count {
   readonly beganMs: number;
   readonly isWhole: boolean;
   readonly figures: QueueFigures;
-  readonly waiting: ReadonlyMap<string, Sighting>;
+  readonly waiting: ReadonlyMap<string, FirstSeen>;
 }
 
 interface Queue {
@@ -128,7 +128,7 @@ export class QueueCensus {
     const beganMs = clock();
     const isFirstChance = before !== null && before.isWhole && this.#isRecent(before);
     const numbers = { waiting: 0, delayed: 0, taken: 0 };
-    const waiting = new Map<string, Sighting>();
+    const waiting = new Map<string, FirstSeen>();
     let start: Uint8Array | null = prefix;
     let left = jobsMax;
     while (start !== null && left > 0 && clock() - beganMs < countMs) {
@@ -159,11 +159,11 @@ export class QueueCensus {
   }
 }
 
-function oldestOf(sightings: readonly Sighting[], nowMs: number, isWhole: boolean): Figure {
-  const firstMs = sightings.reduce((first, { atMs }) => Math.min(first, atMs), nowMs);
-  return figureOf(nowMs - firstMs, isWhole && sightings.every((each) => each.isFirstChance));
+function oldestOf(firstSeen: readonly FirstSeen[], nowMs: number, isWhole: boolean): CensusCount {
+  const firstMs = firstSeen.reduce((first, { atMs }) => Math.min(first, atMs), nowMs);
+  return figureOf(nowMs - firstMs, isWhole && firstSeen.every((each) => each.isFirstChance));
 }
 
-function figureOf(value: number, isExact: boolean): Figure {
+function figureOf(value: number, isExact: boolean): CensusCount {
   return { value, accuracy: isExact ? "exact" : "at_least" };
 }

@@ -8,12 +8,12 @@ import type { TakenKey, TakeRequest, WaitSignals } from "../../base/api/service.
 import type { WorkObserver } from "../../base/api/work-observer.ts";
 import { afterWrite } from "../../base/api/writes.ts";
 import type { Call } from "../keyspace/call.ts";
-import type { Gathering } from "../keyspace/gathering.ts";
+import type { WriteCoalescer } from "../keyspace/write-coalescer.ts";
 import type { OperationRule } from "../keyspace/gatekeeper.ts";
 import { type Keyspace, signalsOf } from "../keyspace/keyspace.ts";
 import { checkedKey } from "../keyspace/limits.ts";
 import { judgement } from "../keyspace/operations.ts";
-import type { Executed } from "../keyspace/results.ts";
+import type { CommandAnswer } from "../keyspace/results.ts";
 import { requireFeature } from "../keyspace/shard-rules.ts";
 import { bury, type ExhaustedJob } from "./dead-letters.ts";
 import { checkPolicy } from "./policy.ts";
@@ -179,11 +179,11 @@ export class QueueService {
     token: Revision,
     call: Call,
     idempotency: IdempotencyKey | null = null,
-    gathering?: Gathering,
-  ): Promise<Executed<"delete">> {
+    coalescer?: WriteCoalescer,
+  ): Promise<CommandAnswer<"delete">> {
     const fence = { lock: key, token };
     const request = { type: "delete", key, condition: null, fence, wantPrevious: false } as const;
-    return (gathering ?? this.#keyspace).execute(request, call, idempotency);
+    return (coalescer ?? this.#keyspace).execute(request, call, idempotency);
   }
 
   async #buryTaken({ key, token, record }: TakenKey, call: Call): Promise<void> {

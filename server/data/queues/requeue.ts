@@ -29,7 +29,7 @@ export interface RequeueRequest {
 }
 
 /** The effect of a request. */
-export interface Requeued {
+export interface RequeueResult {
   readonly moved: number;
   /** The key at which the next request begins, or null. */
   readonly next: Uint8Array | null;
@@ -74,7 +74,7 @@ export async function requeue(
   request: RequeueRequest,
   call: Call,
   idempotency: IdempotencyKey | null = null,
-): Promise<Requeued> {
+): Promise<RequeueResult> {
   const { from, to, start, key: only } = request;
   checkSeparator(checkedKey(from, keyspace.limits), "the prefix in from");
   checkSeparator(checkedKey(to, keyspace.limits), "the prefix in to");
@@ -98,7 +98,7 @@ export async function requeue(
   return { moved: answer.moved, next, replayed };
 }
 
-async function movePage(mover: Mover): Promise<Omit<Requeued, "replayed">> {
+async function movePage(mover: Mover): Promise<Omit<RequeueResult, "replayed">> {
   const { keyspace, request, call, keyed } = mover;
   const { from, limit, key: only } = request;
   const choices = keyspace.choicesOf(from, keyed?.idempotency ?? null);

@@ -28,7 +28,7 @@ interface HeldLock {
 }
 
 /** The right to change a state. */
-export interface Permit {
+export interface WritePermit {
   /** The state's own lock. A change must apply only while its key has this version. */
   readonly lock: KeyVersion;
   /** The locks of other names for which the same holds. They may be on other shards. */
@@ -142,7 +142,7 @@ export class StateLock {
   }
 
   /** Lets the holder with this ID change the state, or a client without an ID while it is free. */
-  async permit(id: string | null): Promise<Permit> {
+  async permit(id: string | null): Promise<WritePermit> {
     const key = this.#keys.lock;
     const own = await this.#read(key);
     const held = own ?? (await this.#search(id));
@@ -158,7 +158,7 @@ export class StateLock {
   }
 
   /** Like `permit`. Without an ID, it also refuses while the usual other name is locked. */
-  async permitRestore(id: string | null): Promise<Permit> {
+  async permitRestore(id: string | null): Promise<WritePermit> {
     const permit = await this.permit(id);
     const key = id === null ? this.#siblingKey : null;
     const held = key && (await this.#read(key));
@@ -168,7 +168,7 @@ export class StateLock {
     return key === null ? permit : this.#permitOf(permit.lock, [{ key, revision: 0 }], id);
   }
 
-  #permitOf(lock: KeyVersion, others: readonly KeyVersion[], id: string | null): Permit {
+  #permitOf(lock: KeyVersion, others: readonly KeyVersion[], id: string | null): WritePermit {
     const confirm = async (): Promise<void> => {
       for (const each of [lock, ...others]) {
         if (((await this.#read(each.key))?.record.modRevision ?? 0) !== each.revision) {

@@ -11,12 +11,12 @@ import type { Operation } from "../keyspace/operations.ts";
 import { deleteKey, type KeyVersion, putJson, readKey, whileUnchanged } from "./key-access.ts";
 import { StateCheck } from "./state-check.ts";
 import { type StateKeys, versionKey } from "./state-keys.ts";
-import type { Permit } from "./state-lock.ts";
+import type { WritePermit } from "./state-lock.ts";
 import {
   type StateContent,
   contentTypeOf,
   type StateHistory,
-  type Label,
+  type VersionLabel,
   labelOfUnsaved,
   readHistory,
   summaryOf,
@@ -32,7 +32,7 @@ const doubledBytesMax = 4 * 1024 * 1024;
 export type StateParts = Omit<UploadRequest, "put">;
 
 /** The parts of a node that a writer uses. */
-export interface WriterKit {
+export interface WriterDependencies {
   readonly keyspace: Keyspace;
   readonly log: Log;
   /** Counts a call as an upload, with the buffers of its protocol. Throws at a limit. */
@@ -52,15 +52,15 @@ interface Change {
  * version, and deletes the oldest version. Each method resolves to the newest version.
  */
 export class TerraformWriter {
-  readonly #kit: WriterKit;
+  readonly #kit: WriterDependencies;
   readonly #keys: StateKeys;
   readonly #call: Call;
-  readonly #permit: Permit;
+  readonly #permit: WritePermit;
   #isTransfer = false;
   /** Whether this request has given the current state a version, which displaces the oldest. */
   #hasSaved = false;
 
-  constructor(kit: WriterKit, keys: StateKeys, call: Call, permit: Permit) {
+  constructor(kit: WriterDependencies, keys: StateKeys, call: Call, permit: WritePermit) {
     this.#kit = kit;
     this.#keys = keys;
     this.#call = call;
@@ -168,7 +168,7 @@ export class TerraformWriter {
   #addVersion(
     history: StateHistory,
     content: StateContent,
-    label: Label,
+    label: VersionLabel,
     change: Change,
   ): Promise<boolean> {
     const key = versionKey(this.#keys, history.next);

@@ -17,7 +17,7 @@ export type StateContent = Pick<KeyRecord, "value" | "large"> & { readonly key: 
  * The description of a version. It is stored as parameters of the key's content type, so that a
  * list reads no states, and exports and backups keep it.
  */
-export interface Label {
+export interface VersionLabel {
   readonly sha256: string;
   readonly sizeBytes: number;
   readonly serial: number | null;
@@ -28,7 +28,7 @@ export interface Label {
 }
 
 /** One version of a state. */
-export interface Version extends Label {
+export interface StateVersion extends VersionLabel {
   readonly version: number;
   readonly key: Uint8Array;
 }
@@ -38,7 +38,7 @@ export interface StateHistory {
   /** The revision of the state's key, or 0. */
   readonly revision: number;
   /** The stored versions, the oldest first. */
-  readonly versions: readonly Version[];
+  readonly versions: readonly StateVersion[];
   /** The number of the next version. */
   readonly next: number;
   /** The current state if the newest version has other bytes. */
@@ -49,26 +49,32 @@ export interface StateHistory {
 export function summaryOf({
   value,
   large,
-}: Omit<StateContent, "key">): Pick<Label, "sha256" | "sizeBytes"> {
+}: Omit<StateContent, "key">): Pick<VersionLabel, "sha256" | "sizeBytes"> {
   return large === undefined
     ? { sha256: hash("sha256", value), sizeBytes: value.length }
     : { sha256: Buffer.from(large.sha256).toString("hex"), sizeBytes: large.sizeBytes };
 }
 
 /** Describes a state that was written without a version. A large one is not read for its serial. */
-export function labelOfUnsaved(content: StateContent): Label {
+export function labelOfUnsaved(content: StateContent): VersionLabel {
   const { serial } = new StateCheck().add(content.value);
   return { ...summaryOf(content), serial, createdAtMs: null, request: null };
 }
 
 /** Returns the content type of a version's key. */
-export function contentTypeOf({ sha256, sizeBytes, serial, createdAtMs, request }: Label): string {
+export function contentTypeOf({
+  sha256,
+  sizeBytes,
+  serial,
+  createdAtMs,
+  request,
+}: VersionLabel): string {
   const all = { sha256, size_bytes: sizeBytes, serial, created_at_ms: createdAtMs, request };
   const given = Object.entries(all).filter(([, value]) => value !== null);
   return ["application/json", ...given.map((pair) => pair.join("="))].join("; ");
 }
 
-function labelOf(contentType: string): Label {
+function labelOf(contentType: string): VersionLabel {
   const text = (name: string) => new RegExp(`; ${name}=(\\w+)`).exec(contentType)?.[1] ?? null;
   const count = (name: string) => (/^\d{1,15}$/.test(text(name) ?? "") ? Number(text(name)) : null);
   return {
@@ -86,7 +92,7 @@ export async function readHistory(
   keys: StateKeys,
   call: Call,
 ): Promise<StateHistory> {
-  const versions: Version[] = [];
+  const versions: StateVersion[] = [];
   // A change between the two reads gives the state another revision, so no write relies on it.
   const record = await readKey(keyspace, keys.state, call);
   for await (const { key, record: listed } of keysBelow(keyspace, keys.state, call)) {
@@ -107,7 +113,7 @@ export async function listVersions(
   keyspace: Keyspace,
   keys: StateKeys,
   call: Call,
-): Promise<readonly (Version & { readonly isCurrent: boolean })[]> {
+): Promise<readonly (StateVersion & { readonly isCurrent: boolean })[]> {
   const { versions, unsaved, next, revision } = await readHistory(keyspace, keys, call);
   const current = unsaved && { ...labelOfUnsaved(unsaved), version: next, key: keys.state };
   const all = [...(current === null ? [] : [current]), ...versions.toReversed()];

@@ -13,7 +13,7 @@ import type { Timers } from "../../base/runtime/timers.ts";
 import { isKeyMoving, keyLocked, lockWaitMs } from "../../routing/failures.ts";
 import type { LocalReads } from "../../routing/local-reads.ts";
 import type { Router } from "../../routing/router.ts";
-import type { Coordinated } from "../keyspace/gatekeeper.ts";
+import type { CoordinatedRun } from "../keyspace/gatekeeper.ts";
 import { requireFeature, type ShardMap } from "../keyspace/shard-rules.ts";
 import { answerFrom, readConsistently } from "./consistent-read.ts";
 import { proveFailure, seemsToFail } from "./early-failure.ts";
@@ -72,7 +72,7 @@ export class TransactionCoordinator {
   }
 
   /** See `GatekeeperOptions.coordinate`. */
-  readonly coordinate = (command: Command, hasIdempotencyKey: boolean): Coordinated | null => {
+  readonly coordinate = (command: Command, hasIdempotencyKey: boolean): CoordinatedRun | null => {
     if (!maySpread(command)) {
       return null;
     }

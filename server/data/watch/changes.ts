@@ -19,7 +19,7 @@ export interface ChangeSource {
 }
 
 /** The keys of a watch, and whether it needs the previous value of each changed key. */
-export interface Wanted {
+export interface WantedChanges {
   readonly filter: WatchFilter;
   readonly wantPrevious: boolean;
 }
@@ -63,7 +63,11 @@ const examinedMax = 2048;
 const storedBytesPerChange = 256;
 
 /** Returns whether a source has every change after a position, or will receive it. */
-export function knows(source: ChangeSource, { index }: WatchPosition, wanted: Wanted): boolean {
+export function knows(
+  source: ChangeSource,
+  { index }: WatchPosition,
+  wanted: WantedChanges,
+): boolean {
   return source.history.goneIndex <= index || (!wanted.wantPrevious && source.feed.reaches(index));
 }
 
@@ -75,7 +79,7 @@ export function knows(source: ChangeSource, { index }: WatchPosition, wanted: Wa
 export function readChanges(
   source: ChangeSource,
   after: WatchPosition,
-  wanted: Wanted,
+  wanted: WantedChanges,
   bytesMax: number,
 ): ChangeChunk | null {
   const from = LogIndex(after.index);

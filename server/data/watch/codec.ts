@@ -12,7 +12,7 @@ import {
   writeList,
 } from "../../../storage/codec/wire-codec.ts";
 import type { KeySelector, WatchFilter, WatchPosition } from "../../base/api/service.ts";
-import type { ChangeChunk, LoggedChange, Wanted } from "./changes.ts";
+import type { ChangeChunk, LoggedChange, WantedChanges } from "./changes.ts";
 import { nameOf } from "./filter.ts";
 import type { ShardMoves, WatchedMove } from "./moves.ts";
 
@@ -33,7 +33,7 @@ const code = {
 } as const;
 
 /** A request for changes of a shard, sent to a node with a replica of the shard. */
-export interface WatchPoll extends Wanted {
+export interface WatchPoll extends WantedChanges {
   /**
    * The position after which the changes are wanted. If it is null, the answer contains the current
    * position of the shard and no changes.

@@ -1,18 +1,18 @@
 import { metaShard, type ShardId } from "../../../cluster/types.ts";
 import type { HeldPart, WatchPosition, WatchPositions } from "../../base/api/service.ts";
-import type { KeyPlaces, WatchAccess } from "./access.ts";
-import type { ChangeChunk, Wanted } from "./changes.ts";
+import type { KeyOwners, WatchReader } from "./reader.ts";
+import type { ChangeChunk, WantedChanges } from "./changes.ts";
 import { exactKeysOf } from "./filter.ts";
 import type { WatchHub } from "./hub.ts";
 import { lastMoveOf, remembersSince, type WatchedMove } from "./moves.ts";
 import { positionAt } from "./positions.ts";
-import { type FeedReading, ShardFeed } from "./shard-feed.ts";
+import { type FeedReadOptions, ShardFeed } from "./shard-feed.ts";
 
 /** The dependencies of the feeds of one watch. */
 export interface FeedSetOptions {
-  readonly access: WatchAccess;
+  readonly access: WatchReader;
   readonly hub: Pick<WatchHub, "awaitShard">;
-  readonly wanted: Wanted;
+  readonly wanted: WantedChanges;
   /** Called when `take` or `follow` may get further. */
   readonly wake: () => void;
   readonly held: (shard: ShardId) => HeldPart;
@@ -31,7 +31,7 @@ export interface StateObserver {
  * The result of following the moves of a map. `waiting`: a feed must first read on. `gone`: some
  * changes cannot be found.
  */
-export type Following = "done" | "waiting" | "gone";
+export type FollowResult = "done" | "waiting" | "gone";
 
 /** Number of confirmed looks at the map after which a move that it lacks counts as foreign. */
 const mapLooksMax = 10;
@@ -49,7 +49,7 @@ export class FeedSet {
   readonly #feeds = new Map<ShardId, ShardFeed>();
   #passed = 0;
   /** The last map whose moves have all been passed. */
-  #followed: KeyPlaces | null = null;
+  #followed: KeyOwners | null = null;
   /** The feed of the next move's taker, until the position of its activation is known. */
   #joining: ShardFeed | null = null;
   /** The results of `WatchHub.awaitShard` for the shards with a feed. */
@@ -80,7 +80,7 @@ export class FeedSet {
   }
 
   /** Calls `ShardFeed.look`. Returns a shard whose changes the watch does not get, or null. */
-  look(isCurrent: WatchAccess["isCurrent"]): ShardId | null {
+  look(isCurrent: WatchReader["isCurrent"]): ShardId | null {
     let stalled = this.#joining?.look(isCurrent) === true ? this.#joining.shard : null;
     for (const feed of this.#feeds.values()) {
       stalled = feed.look(isCurrent) ? feed.shard : stalled;
@@ -107,13 +107,13 @@ export class FeedSet {
   }
 
   /** Returns the shards to which a map assigns watched keys, in ascending order. */
-  ownersIn(layout: KeyPlaces): readonly ShardId[] {
+  ownersIn(layout: KeyOwners): readonly ShardId[] {
     const owners = exactKeysOf(this.#options.wanted.filter)?.map((key) => layout.shardOf(key));
     return owners === undefined ? layout.shards : [...new Set(owners)].sort((a, b) => a - b);
   }
 
   /** Returns whether the map has moves of a shard that the watch has not passed. */
-  hasMoved(shard: ShardId, layout: KeyPlaces): boolean {
+  hasMoved(shard: ShardId, layout: KeyOwners): boolean {
     return (layout.lastMoves.get(shard) ?? Infinity) > this.#passed;
   }
 
@@ -174,7 +174,7 @@ export class FeedSet {
   }
 
   /** Returns the next changes of a feed, like `ShardFeed.take`. Send them before any other call. */
-  take(feed: ShardFeed, reading: FeedReading): ChangeChunk | "gone" | null {
+  take(feed: ShardFeed, reading: FeedReadOptions): ChangeChunk | "gone" | null {
     const before = feed.position.index;
     const chunk = feed.take(reading);
     const isAwaited = reading.hurries || lastMoveOf(feed.moves) > this.#passed;
@@ -185,7 +185,7 @@ export class FeedSet {
   }
 
   /** Passes the moves of a map that the feeds have reached. Maps must not go back in time. */
-  follow(layout: KeyPlaces): Following {
+  follow(layout: KeyOwners): FollowResult {
     while (this.#followed !== layout) {
       const next = this.#nextMove(layout);
       if (next === null) {
@@ -216,7 +216,7 @@ export class FeedSet {
    * Returns the first move of the map that concerns a feed and has not been passed, or null.
    * Removes the feeds whose shards have no watched keys any more.
    */
-  #nextMove(layout: KeyPlaces): WatchedMove | "waiting" | "gone" | null {
+  #nextMove(layout: KeyOwners): WatchedMove | "waiting" | "gone" | null {
     let [first, isKnown]: [WatchedMove | null, boolean] = [null, true];
     for (const feed of this.#feeds.values()) {
       feed.learnMovesHere();
@@ -243,7 +243,7 @@ export class FeedSet {
     return (next?.ownedBefore ?? moves.at(-1)?.ownedAfter) === false && !moves.some(isAhead);
   }
 
-  #pass(move: WatchedMove, layout: KeyPlaces): Following {
+  #pass(move: WatchedMove, layout: KeyOwners): FollowResult {
     const [donor, taker] = [this.#feeds.get(move.from), this.#feeds.get(move.to)];
     const activated = taker?.moves.find(({ id }) => id === move.id)?.index ?? 0;
     if (donor === undefined && move.isWatched && this.observer === null && !this.#isSent(move)) {
@@ -266,7 +266,7 @@ export class FeedSet {
   }
 
   /** Adds the feed of a move's taker, directly before its activation. */
-  #join({ id, to }: WatchedMove, layout: KeyPlaces): Following {
+  #join({ id, to }: WatchedMove, layout: KeyOwners): FollowResult {
     const feed = (this.#joining ??= this.#newFeed(to));
     feed.learnMovesHere();
     if (lastMoveOf(feed.moves) < id) {

@@ -2,7 +2,7 @@ import type { NodeId, Revision, ShardId } from "../../../cluster/types.ts";
 import { Revision as makeRevision } from "../../../cluster/types.ts";
 import { CodecError, decodeWith, encodeWith } from "../../../storage/codec/wire-codec.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
-import type { WatchAccess } from "./access.ts";
+import type { WatchReader } from "./reader.ts";
 import type { WatchHub } from "./hub.ts";
 
 /** The place of a request in the queue of a lock. */
@@ -16,7 +16,7 @@ export interface LockPlace {
 /** The dependencies of `LockWakeups`. */
 export interface LockWakeupsOptions {
   readonly access: Pick<
-    WatchAccess,
+    WatchReader,
     "shardOf" | "source" | "members" | "isReachable" | "ask" | "pause"
   >;
   readonly hub: WatchHub;

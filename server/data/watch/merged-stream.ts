@@ -11,19 +11,19 @@ import {
   type WatchRequest,
   type WatchStream,
 } from "../../base/api/service.ts";
-import type { KeyPlaces, WatchAccess } from "./access.ts";
+import type { KeyOwners, WatchReader } from "./reader.ts";
 import { eventBytes, positionAfter, uncountedBytesMax } from "./changes.ts";
 import { FeedSet } from "./feed-set.ts";
 import type { ChangeSink, WatchHub } from "./hub.ts";
 import { comparePositions } from "./positions.ts";
 import type { WatchReserve } from "./reserve.ts";
-import { type FeedReading, type ShardFeed, tail } from "./shard-feed.ts";
+import { type FeedReadOptions, type ShardFeed, tail } from "./shard-feed.ts";
 import { StateSender } from "./state-sender.ts";
 
 /** The dependencies and limits of one watch. */
 export interface MergedStreamOptions {
   readonly request: WatchRequest;
-  readonly access: WatchAccess;
+  readonly access: WatchReader;
   readonly hub: Pick<WatchHub, "awaitShard">;
   readonly reserve: WatchReserve;
   /** Counts that all watches of a node share. */
@@ -112,7 +112,7 @@ export class MergedStream implements ChangeSink, WatchStream {
    * Turns away from replicas that get no changes. Fails the stream if a shard has had no other one
    * at more than `looksMax` calls in a row, and the request asks for that.
    */
-  look(isCurrent: WatchAccess["isCurrent"], looksMax: number): void {
+  look(isCurrent: WatchReader["isCurrent"], looksMax: number): void {
     const { access, request } = this.#options;
     const stalled = access.isReady ? (this.#feeds.look(isCurrent) ?? this.#unread) : metaShard;
     this.#stalledLooks = stalled === null ? 0 : this.#stalledLooks + 1;
@@ -257,7 +257,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   }
 
   /** Passes the arc moves that the feeds have reached. Returns whether the map has no others. */
-  #follow(layout: KeyPlaces): boolean {
+  #follow(layout: KeyOwners): boolean {
     const following = this.#feeds.follow(layout);
     if (following === "gone") {
       this.#interrupt("reset");
@@ -268,7 +268,7 @@ export class MergedStream implements ChangeSink, WatchStream {
   /** Sends all available changes, one feed after the other. Returns false if there were none. */
   async *#tellChanges(
     feeds: Iterable<ShardFeed>,
-    reading: (feed: ShardFeed) => FeedReading = () => tail,
+    reading: (feed: ShardFeed) => FeedReadOptions = () => tail,
     selects: (key: Uint8Array) => boolean = () => true,
   ): AsyncGenerator<WatchItem, boolean> {
     let hasTold = false;

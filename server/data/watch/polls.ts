@@ -1,6 +1,6 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
-import type { WatchAccess } from "./access.ts";
+import type { WatchReader } from "./reader.ts";
 import { type ChangeSource, chunkBytes, readChanges, uncountedBytesMax } from "./changes.ts";
 import { decodePoll, encodeAnswer, type WatchAnswer, type WatchPoll } from "./codec.ts";
 import type { WatchFilter } from "../../base/api/service.ts";
@@ -10,7 +10,7 @@ import { indexNeeded, positionAt } from "./positions.ts";
 
 /** The dependencies and limits of the polls. */
 export interface WatchPollsOptions {
-  readonly access: WatchAccess;
+  readonly access: WatchReader;
   readonly hub: WatchHub;
   readonly timers: Timers;
   /**
@@ -60,7 +60,7 @@ export class WatchPolls {
   }
 
   /** Ends the polls that wait for a replica that no longer gets changes. */
-  look(isCurrent: WatchAccess["isCurrent"]): void {
+  look(isCurrent: WatchReader["isCurrent"]): void {
     for (const [wake, shard] of this.#waiting) {
       if (!isCurrent(shard)) {
         wake();

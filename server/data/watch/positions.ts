@@ -30,12 +30,12 @@ const mark = "v1";
 const anyMark = /^v1(-[0-9a-f]{1,32}((_[0-9a-z]{1,11}){3})?)?$/;
 
 /** The data directory that has issued an id, by a hash of its instance id, and its state then. */
-export type Issuer = readonly [directory: number, incarnation: number, turn: number];
+export type IssuingDirectory = readonly [directory: number, incarnation: number, turn: number];
 
 /** This node as the issuer of ids. */
 export interface IdIssuer {
-  readonly issuer: Issuer;
-  isUndone(issuer: Issuer): boolean;
+  readonly issuer: IssuingDirectory;
+  isUndone(issuer: IssuingDirectory): boolean;
 }
 
 /** Number of digits of the cluster's id that a watch id has. A lineage alone is shorter. */
@@ -61,7 +61,7 @@ export function encodePositions(
   positions: WatchPositions,
   lineage = "",
   tag = "",
-  issuer?: Issuer,
+  issuer?: IssuingDirectory,
 ): string {
   let text = markOf(positions.size === 0 ? lineage : tag + lineage);
   if (issuer !== undefined && tag !== "" && positions.size > 0) {
@@ -83,7 +83,7 @@ export function isForeignId(text: string, lineage: string, tag: string): boolean
 }
 
 /** Returns the issuer of a valid id, or null if it names none. */
-export function issuerOf(text: string): Issuer | null {
+export function issuerOf(text: string): IssuingDirectory | null {
   const [first = ""] = text.split("~", 1);
   const [, directory, incarnation = 0, turn = 0] = first
     .split("_")

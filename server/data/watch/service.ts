@@ -1,7 +1,7 @@
 import type { ShardId } from "../../../cluster/types.ts";
 import type { WatchRequest, WatchStream } from "../../base/api/service.ts";
 import type { Timer, Timers } from "../../base/runtime/timers.ts";
-import type { WatchAccess } from "./access.ts";
+import type { WatchReader } from "./reader.ts";
 import type { WatchHub } from "./hub.ts";
 import { isWakeupPoll, LockWakeups } from "./lock-wakeups.ts";
 import { WatchPolls } from "./polls.ts";
@@ -10,7 +10,7 @@ import { MergedStream, type WatchCounts } from "./merged-stream.ts";
 
 /** The dependencies and limits of the watches. */
 export interface WatchServiceOptions {
-  readonly access: WatchAccess;
+  readonly access: WatchReader;
   readonly hub: WatchHub;
   readonly timers: Timers;
   /** Interval at which idle watchers receive their current position. */

@@ -1,7 +1,7 @@
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import { unlessMalformed } from "../../../storage/codec/wire-codec.ts";
 import type { HeldPart, WatchPosition } from "../../base/api/service.ts";
-import type { WatchAccess } from "./access.ts";
+import type { WatchReader } from "./reader.ts";
 import {
   type ChangeChunk,
   type ChangeSource,
@@ -10,7 +10,7 @@ import {
   knows,
   readChanges,
   uncountedBytesMax,
-  type Wanted,
+  type WantedChanges,
 } from "./changes.ts";
 import { decodeAnswer, encodePoll, type WatchAnswer } from "./codec.ts";
 import { lastMoveOf, movesOf, type ShardMoves } from "./moves.ts";
@@ -19,8 +19,8 @@ import { firstPosition, indexNeeded, positionAt } from "./positions.ts";
 /** The dependencies of a feed, its shard and its keys. */
 export interface ShardFeedOptions {
   readonly shard: ShardId;
-  readonly wanted: Wanted;
-  readonly access: WatchAccess;
+  readonly wanted: WantedChanges;
+  readonly access: WatchReader;
   /** Called when the next call of `take` may return something new. */
   readonly wake: () => void;
   /** Returns the counter of the memory for changes from other nodes. */
@@ -30,7 +30,7 @@ export interface ShardFeedOptions {
 }
 
 /** The way in which a feed is read. */
-export interface FeedReading {
+export interface FeedReadOptions {
   /**
    * Whether the caller knows that the position of the shard has advanced. Other nodes then answer
    * at once instead of waiting for a change.
@@ -54,7 +54,7 @@ const pollWaitMs = 10_000;
 /** Additional time for the answer of another node to arrive. */
 const pollGraceMs = 5000;
 /** The reading of a watch that waits for future changes. */
-export const tail: FeedReading = { hurries: false, until: Infinity };
+export const tail: FeedReadOptions = { hurries: false, until: Infinity };
 /**
  * If the reachable replicas no longer have the changes, the feed waits for the unreachable nodes
  * for this number of pauses of 100 ms.
@@ -122,7 +122,7 @@ export class ShardFeed {
    * Leaves a replica that no longer gets changes, here or on another node. Returns whether the feed
    * has found no other one. Call periodically.
    */
-  look(isCurrent: WatchAccess["isCurrent"]): boolean {
+  look(isCurrent: WatchReader["isCurrent"]): boolean {
     if (this.#current !== null && !isCurrent(this.shard)) {
       this.#leave(this.position);
       this.#contact = "unknown";
@@ -204,7 +204,7 @@ export class ShardFeed {
    * Returns the next changes. Returns null if there are none yet, and `gone` if no replica has them
    * any more. The position may advance in any case.
    */
-  take({ hurries, until }: FeedReading): ChangeChunk | "gone" | null {
+  take({ hurries, until }: FeedReadOptions): ChangeChunk | "gone" | null {
     if (hurries && this.#task?.waits === true) {
       // Abandon the long poll. Its answer is ignored, because the position is another object.
       this.#position = { ...this.#position };

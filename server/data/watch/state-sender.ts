@@ -2,27 +2,27 @@ import type { ShardId } from "../../../cluster/types.ts";
 import type { ChangeEvent } from "../../../storage/commands/commands.ts";
 import { keyAfter } from "../../../storage/disk/key-ranges.ts";
 import type { HeldPart, WatchItem, WatchRequest } from "../../base/api/service.ts";
-import type { KeyPlaces, PageRequester, ScanPage, WatchAccess } from "./access.ts";
+import type { KeyOwners, PageRequester, ScanPage, WatchReader } from "./reader.ts";
 import type { FeedSet, StateObserver } from "./feed-set.ts";
 import { type WatchRange, rangesOf } from "./filter.ts";
 import type { WatchedMove } from "./moves.ts";
 import { positionAt } from "./positions.ts";
-import { chunkBytesMax, type FeedReading, type ShardFeed, tail } from "./shard-feed.ts";
+import { chunkBytesMax, type FeedReadOptions, type ShardFeed, tail } from "./shard-feed.ts";
 
 /** The stream for which a `StateSender` works. */
 export interface StateSenderOptions {
   readonly request: WatchRequest;
-  readonly access: WatchAccess;
+  readonly access: WatchReader;
   readonly feeds: FeedSet;
   /** Returns the counter of the memory for the current page. */
   readonly held: () => HeldPart;
   readonly isInterrupted: () => boolean;
   /** Passes the moves of a map, or interrupts the stream. Returns whether all have been passed. */
-  readonly follow: (layout: KeyPlaces) => boolean;
+  readonly follow: (layout: KeyOwners) => boolean;
   /** Sends the available changes of the selected keys. Returns false if there were none. */
   readonly tellChanges: (
     feeds: Iterable<ShardFeed>,
-    reading: (feed: ShardFeed) => FeedReading,
+    reading: (feed: ShardFeed) => FeedReadOptions,
     selects: (key: Uint8Array) => boolean,
   ) => AsyncGenerator<WatchItem, boolean>;
   readonly tellRecords: (events: readonly ChangeEvent[]) => Generator<WatchItem>;
@@ -197,13 +197,13 @@ export class StateSender implements StateObserver {
    * a page's shard has reached that page.
    */
   async *#catchUp(
-    layout: KeyPlaces,
+    layout: KeyOwners,
     page: { readonly shard: ShardId; readonly index: number } | null,
   ): AsyncGenerator<WatchItem> {
     const { feeds, isInterrupted, follow, tellChanges, woken } = this.#options;
     const untilOf = ({ shard }: ShardFeed): number | null =>
       shard === page?.shard ? page.index : null;
-    const reading = (feed: ShardFeed): FeedReading => {
+    const reading = (feed: ShardFeed): FeedReadOptions => {
       return { hurries: true, until: untilOf(feed) ?? Infinity };
     };
     while (!isInterrupted()) {
@@ -224,13 +224,13 @@ export class StateSender implements StateObserver {
 }
 
 /** Returns whether a page was read while its shard had the arcs that a map assigns to it. */
-function isOf(layout: KeyPlaces, shard: ShardId, { lastMove = 0 }: ScanPage): boolean {
+function isOf(layout: KeyOwners, shard: ShardId, { lastMove = 0 }: ScanPage): boolean {
   return lastMove === layout.lastMoves.get(shard);
 }
 
 /** The ranges that were sent of each shard while the cluster had one ring. */
 interface Period {
-  readonly layout: KeyPlaces;
+  readonly layout: KeyOwners;
   readonly ranges: Map<ShardId, WatchRange[]>;
 }
 
@@ -242,7 +242,7 @@ class SentKeys {
   readonly #periods: Period[] = [];
 
   /** Adds a page. It must follow the previous page of its shard, or be the shard's first again. */
-  add(layout: KeyPlaces, shard: ShardId, range: WatchRange): void {
+  add(layout: KeyOwners, shard: ShardId, range: WatchRange): void {
     let period = this.#periods.at(-1);
     if (period?.layout.lastMove !== layout.lastMove) {
       period = { layout, ranges: new Map() };

@@ -12,14 +12,14 @@ import type { AddressBook } from "../replicas/address-book.ts";
 import type { NodeHome } from "../replicas/node-options.ts";
 import { type ClusterEntry, Joiner } from "./joiner.ts";
 import { Founding, mapOf } from "./founding.ts";
-import type { Replicas } from "../../routing/node-core.ts";
+import type { NodeReplicas } from "../../routing/node-core.ts";
 import { configurationOf, desiredReplicas } from "../replicas/map-reconciler.ts";
 
 /** The dependencies of a first start. */
 export interface FirstStartOptions {
   readonly config: Config;
   readonly home: NodeHome;
-  readonly replicas: Replicas;
+  readonly replicas: NodeReplicas;
   readonly hello: () => Hello;
   /** Peer addresses of the other nodes in `--initial-cluster`. */
   readonly others: ReadonlyMap<NodeId, string>;

@@ -4,7 +4,7 @@ import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import type { CopyDecision, StartHistory } from "../../../storage/directory/watermarks.ts";
 import { crc32c } from "../../../storage/disk/checksum.ts";
-import type { Issuer } from "../../data/watch/positions.ts";
+import type { IssuingDirectory } from "../../data/watch/positions.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import type { AddressBook } from "../replicas/address-book.ts";
 import type { MapReconciler } from "../replicas/map-reconciler.ts";
@@ -127,14 +127,14 @@ export class OldCopy {
   }
 
   /** The present state of this directory, for the id of a watch's event. */
-  get issuer(): Issuer {
+  get issuer(): IssuingDirectory {
     const { env, replicas } = this.#core;
     const directory = this.#hash + hashes * (this.stamp % stampsInIds);
     return [directory, env.incarnation, replicas.store.durableTurn];
   }
 
   /** Returns whether an id may come from a state that has been undone by an old copy. */
-  isUndone([directory, incarnation, turn]: Issuer): boolean {
+  isUndone([directory, incarnation, turn]: IssuingDirectory): boolean {
     if (Math.floor(directory / hashes) !== this.stamp % stampsInIds) {
       return true;
     }

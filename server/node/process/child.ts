@@ -4,9 +4,9 @@ import type { Readable } from "node:stream";
 import type { LineOutput, LostLines } from "../../../cluster/daemon/line-output.ts";
 import type { Environment } from "../../base/config/variables.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
-import type { Assignment, Newcomers, ProcessReport } from "./supervised.ts";
+import type { Assignment, JoiningProcesses, ProcessReport } from "./supervised.ts";
 
-/** The dependencies of a `Child`. */
+/** The dependencies of a `SupervisedChild`. */
 export interface ChildOptions {
   readonly assignment: Assignment;
   readonly env: Environment;
@@ -19,14 +19,14 @@ export interface ChildOptions {
 const slowReaderMs = 20;
 
 /** One run of a process of the supervisor. It does not outlive the supervisor. */
-export class Child {
+export class SupervisedChild {
   /** Resolves to the exit code, or to the signal or the error that has ended the process. */
   readonly ended: Promise<number | string>;
   /** Resolves when the output of the ended process has been passed on. */
   readonly relayed: Promise<unknown>;
   readonly #process: ChildProcess;
   #handlesSignals = false;
-  #news: Newcomers | null = null;
+  #news: JoiningProcesses | null = null;
 
   constructor({ assignment, env, streams, lost, onReport }: ChildOptions) {
     const [, main = "", ...flags] = process.argv;
@@ -58,7 +58,7 @@ export class Child {
   }
 
   /** Tells the process of a change since its assignment. */
-  tell(news: Newcomers): void {
+  tell(news: JoiningProcesses): void {
     this.#news = news;
     if (this.#handlesSignals) {
       this.#process.send(news, () => {});

@@ -89,7 +89,7 @@ export class Compactions implements Compactor {
         await reclaimer.reclaim(run);
       }
     } catch (error) {
-      // `SpaceWatch` reports a full disk.
+      // `DiskSpaceMonitor` reports a full disk.
       if (!signal.aborted && !(error instanceof NoRoomError)) {
         log.warn({ error }, "the store could not be compacted");
       }

@@ -8,7 +8,7 @@ interface Settings {
 }
 
 /** The content of ID.json in `--runtime-dir`, with which a program beside a node can ask it. */
-export interface Contact {
+export interface ContactFile {
   readonly id: string;
   readonly url: string;
   readonly tokenFile: string;
@@ -26,7 +26,7 @@ export function withTokenFile<All extends Settings>(config: All): All {
 export async function writeContact(config: Settings, url: string): Promise<void> {
   const { runtimeDir, nodeId: id, nodeTokenFile } = config;
   if (runtimeDir !== null && nodeTokenFile !== null) {
-    const contact: Contact = { id, url, tokenFile: resolve(nodeTokenFile) };
+    const contact: ContactFile = { id, url, tokenFile: resolve(nodeTokenFile) };
     const path = join(runtimeDir, `${id}.json`);
     await writeFile(`${path}.new`, `${JSON.stringify(contact)}\n`);
     await rename(`${path}.new`, path);

@@ -3,7 +3,7 @@ import { GroupMetrics } from "../../telemetry/group-metrics.ts";
 import type { ClusterNodeEvents } from "../replicas/node-options.ts";
 import { clock } from "./clock.ts";
 import type { NodeParts } from "./parts.ts";
-import type { Observed, Recorders, Reporters } from "./telemetry.ts";
+import type { ObservedNode, Recorders, Reporters } from "./telemetry.ts";
 
 /** The events of a node that go to its telemetry. */
 export type TelemetryEvents = Omit<ClusterNodeEvents, "onTick" | "onRemoved" | "onOutdated">;
@@ -11,16 +11,16 @@ export type TelemetryEvents = Omit<ClusterNodeEvents, "onTick" | "onRemoved" | "
 /** Passes each event of a node to the metrics, recorders and reporters that follow it. */
 export function telemetryEventsOf(
   parts: NodeParts & Recorders,
-  built: () => Observed & Reporters,
+  built: () => ObservedNode & Reporters,
 ): TelemetryEvents {
-  const { config, metrics, recorder, detector, troubles, observer } = parts;
+  const { config, metrics, recorder, detector, degradation, observer } = parts;
   const { instruments } = metrics;
   const groups = new GroupMetrics(metrics, config.nodeId);
   const heard = (peer: NodeId, roundTripMs: number | null): void => {
     detector.heard(peer, clock());
     built().observation.heard(peer, roundTripMs);
     if (roundTripMs !== null) {
-      troubles.heard(peer, roundTripMs);
+      degradation.heard(peer, roundTripMs);
       instruments.peerRoundTripSeconds.observe({ peer }, roundTripMs / 1000);
     }
   };
@@ -41,7 +41,7 @@ export function telemetryEventsOf(
     onPeerFrame: heard,
     onWrite: (durationMs, entries) => {
       groups.onWrite(durationMs, entries);
-      troubles.synced(durationMs);
+      degradation.synced(durationMs);
     },
     onSnapshot: (shard, op, error, transfer) => {
       groups.onSnapshot(op, error, transfer);

@@ -12,7 +12,7 @@ import { readBootstrapToken } from "../../base/config/bootstrap-token.ts";
 import type { Certificates } from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
 import { issuerNames } from "../../base/config/login.ts";
-import type { Verifier } from "../../base/login/verifier.ts";
+import type { JwtVerifier } from "../../base/login/verifier.ts";
 import { blame } from "../../base/config/paths.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers } from "../../base/runtime/timers.ts";
@@ -31,7 +31,7 @@ export interface NodeParts {
   readonly bootstrapHash: string | null;
   readonly nodeToken: NodeToken | null;
   /** Undefined without an issuer. */
-  readonly verifier: Verifier | undefined;
+  readonly verifier: JwtVerifier | undefined;
   readonly backupStore: BackupStore | null;
   readonly archive: ArchiverOptions["storeOf"];
   readonly log: Log;

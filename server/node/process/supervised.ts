@@ -12,7 +12,7 @@ import { memoryLimit } from "../../base/runtime/machine-limits.ts";
 import { systemTimers } from "../../base/runtime/timers.ts";
 
 /** The place of a process among those of its machine. */
-export interface ProcessPlace {
+export interface ProcessPosition {
   readonly number: number;
   /** Number of processes that share the budgets of the machine. */
   readonly count: number;
@@ -27,13 +27,13 @@ export interface ProcessPlace {
 }
 
 /** The processes that have yet to join the cluster. The supervisor sends each change. */
-export interface Newcomers {
+export interface JoiningProcesses {
   readonly newcomers: readonly number[];
 }
 
 /** The first message from the supervisor to a process. */
-export interface Assignment extends Newcomers {
-  readonly place: ProcessPlace;
+export interface Assignment extends JoiningProcesses {
+  readonly place: ProcessPosition;
   /** The settings file as the supervisor has read it, so that all processes agree. */
   readonly file: SettingsFile;
   /** The settings that a reload may have changed since then. */
@@ -56,7 +56,7 @@ export const removedExitCode = 99;
 
 const reportEveryMs = { starting: 100, serving: 1000 };
 
-let latest: Newcomers = { newcomers: [] };
+let latest: JoiningProcesses = { newcomers: [] };
 
 /** Returns the ids of the processes that have yet to join the cluster. */
 export function newcomerIds(firstId: NodeId): readonly string[] {
@@ -66,7 +66,7 @@ export function newcomerIds(firstId: NodeId): readonly string[] {
 /** Resolves to the assignment. From now on, this process ends when its supervisor has ended. */
 export async function receiveAssignment(): Promise<Assignment> {
   process.on("disconnect", () => exitProcess(1));
-  process.on("message", (message: Newcomers) => (latest = message));
+  process.on("message", (message: JoiningProcesses) => (latest = message));
   const message = once(process, "message");
   // A message that arrives before its listener would be lost, so the supervisor waits for this one.
   process.send?.("listening", () => {});
@@ -89,7 +89,7 @@ export function keepReporting(look: () => ProcessReport, sent = ""): void {
 /** Returns the settings of one process, given those of the machine and its memory. */
 export function settingsOfProcess(
   machine: Config,
-  place: ProcessPlace,
+  place: ProcessPosition,
   memoryBytes = memoryLimit(),
 ): Config {
   const { number, count, firstId, join } = place;

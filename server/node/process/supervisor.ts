@@ -19,9 +19,9 @@ import type { Environment } from "../../base/config/variables.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { memoryLimit } from "../../base/runtime/machine-limits.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
-import { Child } from "./child.ts";
+import { SupervisedChild } from "./child.ts";
 import { Outputs } from "./outputs.ts";
-import { ProcessPlaces, type Sponsor } from "./places.ts";
+import { ProcessIdentities, type JoinSponsor } from "./process-identities.ts";
 import { checkMounts, checkOwner, isLasting } from "./start-failures.ts";
 import { type Assignment, type ProcessReport, removedExitCode } from "./supervised.ts";
 
@@ -39,7 +39,7 @@ export interface SupervisorOptions {
 type State =
   /** It starts as soon as it has a place. */
   | { readonly type: "due" }
-  | { readonly type: "running"; readonly child: Child; report: ProcessReport | null }
+  | { readonly type: "running"; readonly child: SupervisedChild; report: ProcessReport | null }
   /** It has ended, and is due again after a pause. */
   | { readonly type: "resting" }
   /** It has ended for a reason that a restart would not mend. A reload makes it due again. */
@@ -85,7 +85,7 @@ export class ProcessSupervisor {
   readonly #outputs: Outputs;
   readonly #errors = new LineOutput("stderr");
   readonly #log: Log;
-  readonly #places: ProcessPlaces;
+  readonly #places: ProcessIdentities;
   readonly #manager: ServiceManager;
   readonly #states = new Map<number, State>();
   readonly #pausesMs = new Map<number, number>();
@@ -107,7 +107,7 @@ export class ProcessSupervisor {
     const { logLevel: level, logFormat: format } = config;
     this.#outputs = new Outputs({ node: NodeId("supervisor"), level, format }, null);
     this.#log = this.#outputs.log;
-    this.#places = new ProcessPlaces(config, numbers, this.#log);
+    this.#places = new ProcessIdentities(config, numbers, this.#log);
     numbers.forEach((number) => this.#states.set(number, { type: "due" }));
     this.#manager = new ServiceManager({
       activity: () => this.#activity(),
@@ -181,7 +181,7 @@ export class ProcessSupervisor {
     exitProcess(code, this.#relays.size > 0);
   }
 
-  #children(): readonly Child[] {
+  #children(): readonly SupervisedChild[] {
     return [...this.#states.values()].flatMap((it) => (it.type === "running" ? it.child : []));
   }
 
@@ -197,7 +197,7 @@ export class ProcessSupervisor {
     });
   }
 
-  #sponsor(): Sponsor | null {
+  #sponsor(): JoinSponsor | null {
     for (const [number, state] of this.#states) {
       const report = state.type === "running" ? state.report : null;
       // A cluster that does not know machines could put all voters of a shard on this one.
@@ -227,7 +227,7 @@ export class ProcessSupervisor {
     const { file, env } = this.#options;
     const { logLevel, logFormat, logRequests } = this.#reloaded;
     const startedMs = performance.now();
-    const child = new Child({
+    const child = new SupervisedChild({
       assignment: {
         place,
         file,

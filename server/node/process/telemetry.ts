@@ -4,15 +4,15 @@ import { type BackupMonitor, backupMonitorOf } from "../../control/backup/schedu
 import { EventLog } from "../../telemetry/event-log.ts";
 import { EventRecorder } from "../../telemetry/event-recorder.ts";
 import { FailureDetector } from "../../telemetry/failure-detector.ts";
-import { Examiner } from "../../telemetry/findings/examiner.ts";
+import { HealthExaminer } from "../../telemetry/findings/examiner.ts";
 import { HotKeys } from "../../telemetry/hot-keys.ts";
-import { Insight } from "../../telemetry/insight.ts";
+import { Diagnostics } from "../../telemetry/diagnostics.ts";
 import { LoadHistory } from "../../telemetry/load-history.ts";
 import { measureWork } from "../../telemetry/load-meter.ts";
 import { Observation } from "../../telemetry/observation.ts";
 import { ShardObserver } from "../../telemetry/shard-observer.ts";
 import { SharedEvents } from "../../telemetry/shared-events.ts";
-import { Troubles } from "../../telemetry/troubles.ts";
+import { DegradationDetector } from "../../telemetry/degradation.ts";
 import { type ClusterNode, clusterServiceOf } from "../cluster-node.ts";
 import { clock } from "./clock.ts";
 import type { NodeParts } from "./parts.ts";
@@ -22,7 +22,7 @@ export interface Recorders {
   readonly eventLog: EventLog;
   readonly recorder: EventRecorder;
   readonly detector: FailureDetector;
-  readonly troubles: Troubles;
+  readonly degradation: DegradationDetector;
   readonly observer: ShardObserver;
   readonly hotKeys: HotKeys;
 }
@@ -33,18 +33,18 @@ export interface Reporters {
   readonly history: LoadHistory;
   readonly backups: BackupMonitor;
   readonly observation: Observation;
-  readonly examiner: Examiner;
-  readonly insight: Insight;
+  readonly examiner: HealthExaminer;
+  readonly diagnostics: Diagnostics;
 }
 
 /** A node and its connections to the other nodes. */
-export interface Observed {
+export interface ObservedNode {
   readonly cluster: ClusterNode;
   readonly transport: GrpcTransport;
 }
 
 /** Builds the recorders. They call `observed` only after the node has been built. */
-export function buildRecorders(parts: NodeParts, observed: () => Observed): Recorders {
+export function buildRecorders(parts: NodeParts, observed: () => ObservedNode): Recorders {
   const { config, log, directory, metrics } = parts;
   const { nodeId, tickMs } = config;
   const eventLog = new EventLog(String(directory.identity.incarnation));
@@ -64,7 +64,7 @@ export function buildRecorders(parts: NodeParts, observed: () => Observed): Reco
     deviationMinMs: tickMs,
     acceptablePauseMs: 2 * tickMs,
   });
-  const troubles = new Troubles({
+  const degradation = new DegradationDetector({
     tickMs,
     clock,
     links: () => observed().transport.status(),
@@ -79,11 +79,11 @@ export function buildRecorders(parts: NodeParts, observed: () => Observed): Reco
     }
   });
   const hotKeys = new HotKeys({ clock, random: Math.random });
-  return { eventLog, recorder, detector, troubles, observer, hotKeys };
+  return { eventLog, recorder, detector, degradation, observer, hotKeys };
 }
 
 /** Builds the reporters. */
-export function buildReporters(node: NodeParts & Recorders & Observed): Reporters {
+export function buildReporters(node: NodeParts & Recorders & ObservedNode): Reporters {
   const { config, log, metrics, directory, cluster, transport, eventLog } = node;
   const { nodeId } = config;
   const { peers, levelOf, meta } = cluster;
@@ -98,12 +98,12 @@ export function buildReporters(node: NodeParts & Recorders & Observed): Reporter
     directory,
     transport,
     detector: node.detector,
-    troubles: node.troubles,
+    degradation: node.degradation,
     isOldCopy: (id) => cluster.member.oldCopy.waits(id),
     clock,
   });
   const examiner = examinerOf(node, observation, backups);
-  const insight = new Insight({
+  const diagnostics = new Diagnostics({
     logsRequests: node.logsRequests,
     config,
     log,
@@ -117,16 +117,16 @@ export function buildReporters(node: NodeParts & Recorders & Observed): Reporter
     examiner,
     backups: () => backups.status(),
   });
-  return { sharedEvents, history, backups, observation, examiner, insight };
+  return { sharedEvents, history, backups, observation, examiner, diagnostics };
 }
 
 function examinerOf(
-  { config, metrics, verifier, newProcesses, cluster }: NodeParts & Observed,
+  { config, metrics, verifier, newProcesses, cluster }: NodeParts & ObservedNode,
   observation: Observation,
   backups: BackupMonitor,
-): Examiner {
+): HealthExaminer {
   const { loads, member } = cluster;
-  return new Examiner({
+  return new HealthExaminer({
     nodeId: config.nodeId,
     service: clusterServiceOf(cluster, () => observation.cluster()),
     ask: () => loads.all(true),

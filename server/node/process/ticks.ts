@@ -27,8 +27,8 @@ export class ProcessTicks {
     for (const peer of node.cluster.multiRaft.links.quietPeers) {
       node.detector.forgive(peer, nowMs);
     }
-    node.troubles.tick();
-    instruments.slowSyncSeconds.set(node.troubles.slowSyncMs / 1000);
+    node.degradation.tick();
+    instruments.slowSyncSeconds.set(node.degradation.slowSyncMs / 1000);
     node.upkeep.tick();
     node.backups.tick();
     node.verifier?.tick();

@@ -14,7 +14,7 @@ import {
   scrubTables,
 } from "../../../storage/upkeep/scrub.ts";
 import type { StopAnswer } from "../../base/api/operations.ts";
-import { SpaceWatch } from "../../base/runtime/space-watch.ts";
+import { DiskSpaceMonitor } from "../../base/runtime/disk-space-monitor.ts";
 import { delay } from "../../base/runtime/timers.ts";
 import type { Census } from "../../control/recovery/census/census.ts";
 import { sizeOfFiles } from "../../telemetry/observation.ts";
@@ -46,7 +46,7 @@ export class DiskUpkeep {
   readonly #parts: NodeParts;
   readonly #cluster: UpkeepCluster;
   readonly #reclaimers: readonly Reclaimer[];
-  readonly #spaceWatch: SpaceWatch;
+  readonly #spaceWatch: DiskSpaceMonitor;
   readonly #scrubber: Scrubber;
   readonly #stopping = new AbortController();
   readonly #damaged = Promise.withResolvers<void>();
@@ -70,7 +70,7 @@ export class DiskUpkeep {
     const levels = [directory.levels.state, directory.levels.log];
     const reclaimers = levels.map((level) => new Reclaimer(level, directory.space));
     this.#reclaimers = reclaimers;
-    this.#spaceWatch = new SpaceWatch({
+    this.#spaceWatch = new DiskSpaceMonitor({
       space: directory.space,
       compact: async () => {
         for (const reclaimer of this.#scrubber.hasFoundDamage ? [] : reclaimers) {

@@ -16,14 +16,14 @@ import type { NodeParts } from "./parts.ts";
 import {
   buildRecorders,
   buildReporters,
-  type Observed,
+  type ObservedNode,
   type Recorders,
   type Reporters,
 } from "./telemetry.ts";
 import { DiskUpkeep } from "./upkeep.ts";
 
 /** A node on a real disk, network and clock, with its telemetry. It lacks the ports for clients. */
-export interface WiredNode extends NodeParts, Recorders, Observed, Reporters {
+export interface WiredNode extends NodeParts, Recorders, ObservedNode, Reporters {
   readonly upkeep: DiskUpkeep;
 }
 
@@ -74,7 +74,7 @@ export function wireNode(parts: NodeParts, owner: NodeOwner): WiredNode {
       diskId,
       ...owner.etcdPorts(),
       version: parts.version,
-      stalledSeconds: node.troubles.stalledSeconds,
+      stalledSeconds: node.degradation.stalledSeconds,
       ...(withReport && { report: node.examiner.report() }),
     }),
     events: {

@@ -34,11 +34,11 @@ import { RowCache } from "../../../storage/state/row-cache.ts";
 import { stateLimits } from "../../../storage/state/state-limits.ts";
 import type { Config } from "../../base/config/config.ts";
 import type { Shortage } from "../../routing/failures.ts";
-import type { Replicas } from "../../routing/node-core.ts";
+import type { NodeReplicas } from "../../routing/node-core.ts";
 import type { WatchHub } from "../../data/watch/hub.ts";
 import { archiverOf } from "../../base/config/backups.ts";
 import { FeedStamps } from "./feed-stamps.ts";
-import { raiseOf } from "./raise.ts";
+import { raiseOf } from "./revision-raise.ts";
 
 /** The durable storage of the Raft groups. */
 export interface ReplicasHome {
@@ -96,7 +96,7 @@ const journalPerRetainedLog = 6;
 const keyDeadlineShare = 0.9;
 
 /** The Raft groups of a node with their state machines, storage and transport. */
-export class LocalReplicas implements Replicas {
+export class LocalReplicas implements NodeReplicas {
   readonly multiRaft: MultiRaft;
   readonly store: DatabaseLogStore;
   readonly stamps: FeedStamps;

@@ -1,6 +1,6 @@
-import { type Code, etcdErrorOf } from "./errors.ts";
+import { type GrpcCode, etcdErrorOf } from "./errors.ts";
 import type { DeleteMessage, TxnMessage } from "./key-requests.ts";
-import type { Method } from "./methods.ts";
+import type { EtcdMethod } from "./methods.ts";
 import type { Rpc } from "./rpc.ts";
 
 /** The methods that only describe the cluster. */
@@ -12,7 +12,7 @@ const releases = new Map<string, (message: never) => boolean>([
   ["DeleteRange", isUnlock],
   ["Txn", isResignation],
 ]);
-const clientsFaults = new Set<Code | undefined>([
+const clientsFaults = new Set<GrpcCode | undefined>([
   "InvalidArgument",
   "NotFound",
   "PermissionDenied",
@@ -24,7 +24,7 @@ const lockKey = /\/[0-9a-f]{12,16}$/;
  * Charges a call to its user, and resolves to its message. A stream has none. A call over the limit
  * waits before its message is read, so that it holds little memory.
  */
-export function chargedMessage(rpc: Rpc, method: Method): Promise<object | null> | null {
+export function chargedMessage(rpc: Rpc, method: EtcdMethod): Promise<object | null> | null {
   const receive = () => (method.isStream ? null : rpc.receiveOnly(method.requestType));
   if (rpc.call.principal.user === null || uncounted.has(method.name)) {
     return receive();
@@ -39,7 +39,7 @@ export function chargedMessage(rpc: Rpc, method: Method): Promise<object | null>
 /** Reads a message before it charges the call, because only the message shows if that is free. */
 async function chargedLate(
   rpc: Rpc,
-  method: Method,
+  method: EtcdMethod,
   isRelease: (message: never) => boolean,
 ): Promise<object> {
   const message = await rpc.receiveOnly(method.requestType);

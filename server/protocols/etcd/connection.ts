@@ -72,19 +72,19 @@ export function retire(connection: PortConnection, reason: EtcdError): void {
 
 /** Counts the memory of a port's connections. A connection for which there is no room waits. */
 export class ConnectionMemory {
-  readonly #lobby: Budget;
+  readonly #pendingCalls: Budget;
   /** The connections that wait, each with the function that lets it in. */
   readonly #waiting = new Map<Account, Set<() => void>>();
 
-  /** `lobby` counts the connections that wait. */
-  constructor(lobby: Budget) {
-    this.#lobby = lobby;
+  /** `pendingCalls` counts the connections that wait. */
+  constructor(pendingCalls: Budget) {
+    this.#pendingCalls = pendingCalls;
   }
 
   /** Calls `begin` as soon as there is room. Returns false if too many connections wait. */
   enter(connection: PortConnection, begin: () => void): boolean {
     const { account, socket } = connection;
-    const place = this.#lobby.open(clientOf(connection));
+    const place = this.#pendingCalls.open(clientOf(connection));
     const hasPlace = place.hold(waitingBytes) === null;
     place.close();
     if (!hasPlace) {

@@ -26,13 +26,19 @@ import {
 import { GrpcWire, timeoutOf } from "./grpc-wire.ts";
 import { type Credentials, Identities, tokenOf } from "./identities.ts";
 import { answerPlainly, type HttpExchange, JsonWire } from "./json-wire.ts";
-import { Members } from "./members.ts";
+import { EtcdMembers } from "./members.ts";
 import { schema } from "./messages.ts";
-import { authenticate, gatewayMethods, grpcMethods, memberList, type Method } from "./methods.ts";
+import {
+  authenticate,
+  gatewayMethods,
+  grpcMethods,
+  memberList,
+  type EtcdMethod,
+} from "./methods.ts";
 import type { EtcdParts, PlainAnswer, Probes } from "./parts.ts";
 import { PortCall, type PortCallOptions } from "./port-call.ts";
 import { Rpc } from "./rpc.ts";
-import type { Wire } from "./wire.ts";
+import type { CallWire } from "./wire.ts";
 
 /** The head of a request. `headers.host` is set for HTTP/2, too, unless the request is gRPC. */
 export interface RequestHead {
@@ -42,7 +48,7 @@ export interface RequestHead {
   readonly headers: IncomingHttpHeaders;
 }
 
-type MethodKind = Pick<Method, "name" | "isStream">;
+type MethodKind = Pick<EtcdMethod, "name" | "isStream">;
 
 const gatewayPath = /^\/v3(?:beta|alpha)?\/(.+)$/;
 const emptyRequest = schema.lookupType("EmptyRequest");
@@ -76,7 +82,7 @@ export class Dispatcher {
   readonly #options: PortCallOptions;
   readonly #identities: Identities;
   readonly #probes: Probes;
-  readonly #members: Members;
+  readonly #members: EtcdMembers;
   readonly #idPrefix: string;
   #calls = 0;
 
@@ -90,12 +96,12 @@ export class Dispatcher {
     this.#address = address;
     this.#options = {
       ...parts.keyspace.listener(config.requestTimeoutMs, closing),
-      lobby: parts.lobby,
+      pendingCalls: parts.pendingCalls,
       scheduler: schedulerOf(parts.budget),
     };
     this.#identities = new Identities(parts.access, parts.audit, name);
     this.#probes = parts.probesOf(parts, name, this.#identities);
-    this.#members = new Members(parts.view, schemeOf(config));
+    this.#members = new EtcdMembers(parts.view, schemeOf(config));
     this.#idPrefix = `${config.nodeId}-${randomBytes(3).toString("hex")}-`;
   }
 
@@ -160,7 +166,7 @@ export class Dispatcher {
   /** Admits a call and runs it. Its share of the limits is free when it has ended and closed. */
   #begin(
     head: RequestHead,
-    wire: Wire,
+    wire: CallWire,
     method: MethodKind | null,
     run: (rpc: Rpc) => Promise<void>,
   ): void {
@@ -250,7 +256,7 @@ export class Dispatcher {
     rpc.fail(error ?? own("Internal", `internal error; search the log of this node for ${id}`));
   }
 
-  async #serve(head: RequestHead, method: Method, rpc: Rpc): Promise<void> {
+  async #serve(head: RequestHead, method: EtcdMethod, rpc: Rpc): Promise<void> {
     const { connection, headers } = head;
     const { call } = rpc;
     if (method !== authenticate) {

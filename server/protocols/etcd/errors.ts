@@ -26,20 +26,20 @@ export const codes = {
 } as const;
 
 /** The name of a status code. */
-export type Code = keyof typeof codes;
+export type GrpcCode = keyof typeof codes;
 
 /** An error as a client of etcd gets it. */
 export class EtcdError extends Error {
   override readonly name = "EtcdError";
-  readonly code: Code;
+  readonly code: GrpcCode;
 
-  constructor(code: Code, message: string) {
+  constructor(code: GrpcCode, message: string) {
     super(message);
     this.code = code;
   }
 }
 
-function known(code: Code, text: string): EtcdError {
+function known(code: GrpcCode, text: string): EtcdError {
   return new EtcdError(code, `etcdserver: ${text}`);
 }
 
@@ -115,7 +115,7 @@ const ofCode: Readonly<Partial<Record<ErrorCode, EtcdError>>> = {
   too_many_idempotency_keys: noRoom,
 };
 
-const ofStatus: Readonly<Record<number, Code>> = {
+const ofStatus: Readonly<Record<number, GrpcCode>> = {
   400: "InvalidArgument",
   403: "PermissionDenied",
   404: "NotFound",
@@ -125,7 +125,7 @@ const ofStatus: Readonly<Record<number, Code>> = {
 };
 
 /** Returns an error that etcd does not have. */
-export function own(code: Code, text: string): EtcdError {
+export function own(code: GrpcCode, text: string): EtcdError {
   return new EtcdError(code, `flotilla: ${text}`);
 }
 

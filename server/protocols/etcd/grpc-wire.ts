@@ -4,7 +4,7 @@ import protobuf from "protobufjs";
 import { codes, EtcdError, own } from "./errors.ts";
 import { requestBytesMax } from "./messages.ts";
 import { grpcLists, framePieces, prefixBytes } from "./pieces/grpc-pieces.ts";
-import type { MessageReader, Wire } from "./wire.ts";
+import type { MessageReader, CallWire } from "./wire.ts";
 
 /** The largest message that implementations of gRPC accept. */
 const answerBytesMax = 2 ** 31 - 1;
@@ -113,7 +113,7 @@ export class FrameReader implements MessageReader {
 }
 
 /** A call of gRPC on a stream of HTTP/2. */
-export class GrpcWire implements Wire {
+export class GrpcWire implements CallWire {
   readonly input: ServerHttp2Stream;
   readonly output: ServerHttp2Stream;
   readonly reader: FrameReader;

@@ -1,7 +1,7 @@
 import type { WaitingPart } from "../../data/keyspace/call.ts";
 import { EtcdError } from "./errors.ts";
 import type { PortCall } from "./port-call.ts";
-import { smallBytes, type Wire } from "./wire.ts";
+import { smallBytes, type CallWire } from "./wire.ts";
 
 /** Estimated memory of a call that waits for its admission. */
 const waitingBytes = 8 * 1024;
@@ -28,7 +28,7 @@ export class Inbox {
   dueMs = Infinity;
   /** Number of bytes that the client has sent so far. */
   arrivedBytes = 0;
-  readonly #wire: Wire;
+  readonly #wire: CallWire;
   readonly #owner: InboxOwner;
   #wake: (() => void) | null = null;
   /** Room for the message that is being read. */
@@ -40,7 +40,7 @@ export class Inbox {
   #hasEnded = false;
   #isClosed = false;
 
-  constructor(wire: Wire, owner: InboxOwner) {
+  constructor(wire: CallWire, owner: InboxOwner) {
     this.#wire = wire;
     this.#owner = owner;
     wire.input.on("data", (chunk: Buffer) => this.#arrived(chunk));
@@ -50,7 +50,7 @@ export class Inbox {
     });
   }
 
-  /** Counts the call in the lobby until `admitted` settles. */
+  /** Counts the call as pending until `admitted` settles. */
   async queue(admitted: Promise<void>): Promise<void> {
     this.#isQueued = true;
     this.#count();

@@ -8,7 +8,7 @@ import { kvMessage } from "./key-answers.ts";
 import { requestBytesMax, schema } from "./messages.ts";
 import { jsonPieces } from "./pieces/json-pieces.ts";
 import { listLimits } from "./pieces/lists.ts";
-import { type MessageReader, smallBytes, type Wire } from "./wire.ts";
+import { type MessageReader, smallBytes, type CallWire } from "./wire.ts";
 
 const keyValue = schema.lookupType("KeyValue");
 
@@ -132,7 +132,7 @@ export function answerPlainly(exchange: HttpExchange, status: number, body: obje
 }
 
 /** A call of the JSON gateway. A stream has one object on each line. */
-export class JsonWire implements Wire {
+export class JsonWire implements CallWire {
   readonly input: Readable;
   readonly output: Writable;
   readonly reader: JsonMessageReader;

@@ -1,7 +1,7 @@
 import { unreachable } from "../../../cluster/assert.ts";
 import type { KeyAnswer, KeyValue, NamespaceEvent } from "../../../storage/namespace/requests.ts";
 import type { LongList } from "../../data/keyspace/namespace-service.ts";
-import { type Header, int64Of } from "./messages.ts";
+import { type ResponseHeader, int64Of } from "./messages.ts";
 import { isLongList } from "./pieces/lists.ts";
 
 const fieldOfType = {
@@ -20,7 +20,7 @@ export function isLong(answer: KeyAnswer<LongList>): boolean {
 }
 
 /** Returns the message for an answer. A long list stays as it is. */
-export function answerMessage(answer: KeyAnswer<LongList>, header: Header): object {
+export function answerMessage(answer: KeyAnswer<LongList>, header: ResponseHeader): object {
   switch (answer.type) {
     case "range":
       return { header, kvs: listMessage(answer.kvs), more: answer.more, count: answer.count };

@@ -95,7 +95,7 @@ function growingLimit(session: ServerHttp2Session): (change: number) => void {
 }
 
 /** One port, which serves one namespace over HTTP/2 and HTTP/1.1, with or without TLS. */
-export class Listener {
+export class EtcdListener {
   readonly namespace: string;
   readonly #parts: EtcdParts;
   readonly #server: Server;
@@ -114,7 +114,7 @@ export class Listener {
     this.namespace = namespace;
     this.#parts = parts;
     this.#port = port;
-    this.#entrance = new ConnectionMemory(parts.lobby.waiting);
+    this.#entrance = new ConnectionMemory(parts.pendingCalls.waiting);
     this.#pace = new CallPace(schedulerOf(parts.budget));
     this.#handshakes = new Handshakes(parts.certificate, () =>
       this.#connections.forEach((each) => each.certificate && retire(each, distrusted)),

@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { Header, Int64 } from "./messages.ts";
+import type { ResponseHeader, Int64 } from "./messages.ts";
 
 /** This node's knowledge of its cluster. */
 export interface MemberView {
@@ -27,7 +27,7 @@ export function idOf(name: string): Int64 {
 }
 
 /** Describes a namespace as a cluster of etcd, whose members are the nodes. */
-export class Members {
+export class EtcdMembers {
   readonly view: MemberView;
   readonly ownId: Int64;
   readonly #scheme: string;
@@ -40,7 +40,7 @@ export class Members {
   }
 
   /** Returns the header of an answer. A namespace that is created again has another cluster id. */
-  header(shard: ShardId, revision: number): Header {
+  header(shard: ShardId, revision: number): ResponseHeader {
     if (this.#named?.shard !== shard) {
       this.#named = { shard, id: idOf(`${this.view.map()?.clusterId}/${shard}`) };
     }

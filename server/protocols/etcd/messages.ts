@@ -32,7 +32,7 @@ export interface KeysMessage {
 }
 
 /** The header of an answer. The answers within a transaction have only the revision. */
-export interface Header {
+export interface ResponseHeader {
   readonly cluster_id?: Int64;
   readonly member_id?: Int64;
   readonly revision: number;

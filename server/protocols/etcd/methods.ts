@@ -5,11 +5,11 @@ import { answerMessage, isLong } from "./key-answers.ts";
 import { deleteOf, putOf, rangeOf, txnOf } from "./key-requests.ts";
 import { idOf } from "./members.ts";
 import { bigintOf, etcdVersion, type Int64, int64Of, numberOf, schema } from "./messages.ts";
-import type { ServedCall } from "./served.ts";
+import type { ServedCall } from "./served-call.ts";
 import { EtcdWatchStream } from "./watch-stream.ts";
 
 /** A method of the protocol. */
-export interface Method {
+export interface EtcdMethod {
   readonly name: string;
   readonly requestType: protobuf.Type;
   readonly responseType: protobuf.Type;
@@ -27,17 +27,17 @@ const renewalsMax = 64;
 const alarmNoSpace = 1;
 
 /** The methods by their paths in gRPC. */
-export const grpcMethods = new Map<string, Method>();
+export const grpcMethods = new Map<string, EtcdMethod>();
 /** The methods by their paths in the JSON gateway, without the version. */
-export const gatewayMethods = new Map<string, Method>();
+export const gatewayMethods = new Map<string, EtcdMethod>();
 
 /** Adds a method to both tables. `fullName` is `SERVICE/METHOD`. */
 export function define(
   fullName: string,
   paths: readonly string[],
-  run: Method["run"],
+  run: EtcdMethod["run"],
   protoPackage = "etcdserverpb",
-): Method {
+): EtcdMethod {
   const [service = "", name = ""] = fullName.split("/");
   const declared = schema.lookupService(`.${protoPackage}.${service}`).methods[name];
   if (!declared?.resolvedRequestType || !declared.resolvedResponseType) {
@@ -99,10 +99,14 @@ define("Maintenance/Defragment", ["maintenance/defragment"], defragment);
 define("Auth/AuthStatus", ["auth/status"], authStatus);
 
 /** The method `MemberList`. Clients call it before they authenticate, too. */
-export const memberList: Method = define("Cluster/MemberList", ["cluster/member/list"], members);
+export const memberList: EtcdMethod = define(
+  "Cluster/MemberList",
+  ["cluster/member/list"],
+  members,
+);
 
 /** The method `Authenticate`. It runs after the password has been accepted as a token. */
-export const authenticate: Method = define("Auth/Authenticate", ["auth/authenticate"], login);
+export const authenticate: EtcdMethod = define("Auth/Authenticate", ["auth/authenticate"], login);
 
 async function compact(
   { namespace, rpc, header }: ServedCall,

@@ -9,7 +9,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import type { Instruments } from "../../telemetry/instruments.ts";
 import type { Credentials, Identities } from "./identities.ts";
 import type { MemberView } from "./members.ts";
-import type { Lobby } from "./port-call.ts";
+import type { PendingCalls } from "./port-call.ts";
 import type { Rpc } from "./rpc.ts";
 
 /** The answer to a request of HTTP that is not a method. */
@@ -43,7 +43,7 @@ export interface EtcdParts {
   readonly access: AccessControl;
   readonly audit: AuditLog;
   readonly budget: Budget;
-  readonly lobby: Lobby;
+  readonly pendingCalls: PendingCalls;
   readonly instruments: Instruments;
   /** Creates the probes for the port of a namespace. */
   readonly probesOf: (parts: EtcdParts, name: string, identities: Identities) => Probes;

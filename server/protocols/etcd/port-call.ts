@@ -7,7 +7,7 @@ import { Call, type CallOrigin, type ListenerParts } from "../../data/keyspace/c
  * Counts the memory of requests before they run. It is apart from the node's budget, so requests
  * that wait cannot take the memory that those before them need to finish.
  */
-export class Lobby {
+export class PendingCalls {
   /** Calls that wait, and the bytes that their clients have sent ahead. */
   readonly waiting: Budget;
   /** Large messages, from before they are read until they have been served. */
@@ -22,16 +22,18 @@ export class Lobby {
 
 /** The parts of a port that all its calls use. */
 export interface PortCallOptions extends ListenerParts {
-  readonly lobby: Lobby;
+  readonly pendingCalls: PendingCalls;
   readonly scheduler: FairScheduler;
 }
 
 /** Estimated memory of a stream that waits for the next renewal. */
 const restingBytes = 6 * 1024;
-/** Memory in the lobby from which a client is one of those that fill it. */
+/** A client whose pending calls hold this much memory counts as a heavy user of it. */
 const crowdingBytes = 1024 * 1024;
 
-/** A call on an etcd port. It takes part in the rotation of clients, and can wait in the lobby. */
+/**
+ * A call on an etcd port. It takes part in the rotation of clients, and can wait before it runs.
+ */
 export class PortCall extends Call {
   /** Whether the call needs so little while it waits that only memory limits its kind. */
   isLight = false;
@@ -70,13 +72,16 @@ export class PortCall extends Call {
     this.countLasting(1);
   }
 
-  /** Sets the bytes that the call holds while it waits. Returns false if the lobby is full. */
+  /**
+   * Sets the bytes that the call holds while it waits. Returns false if pending calls have used up
+   * their memory.
+   */
   countWaiting(bytes: number): boolean {
     this.#waiting?.holding.release();
     if (bytes === 0) {
       return true;
     }
-    this.#waiting ??= this.#shareOf(this.#options.lobby.waiting);
+    this.#waiting ??= this.#shareOf(this.#options.pendingCalls.waiting);
     return this.#waiting.holding.hold(bytes, 1) === null;
   }
 
@@ -87,7 +92,9 @@ export class PortCall extends Call {
 
   /** Reserves room for a message before it is read. Waits like `WaitingPart.wait`. */
   reserve(bytes: number, waitMs: number): Promise<void> | null {
-    const { account, holding } = (this.#intake ??= this.#shareOf(this.#options.lobby.intake));
+    const { account, holding } = (this.#intake ??= this.#shareOf(
+      this.#options.pendingCalls.intake,
+    ));
     // A message that is larger than the whole room is read alone.
     const counted = Math.min(bytes, account.largestBytes);
     return this.waitIn(account.lineFor(counted), () => holding.take(counted), waitMs);

@@ -4,10 +4,10 @@ import type { Config } from "../../base/config/config.ts";
 import type { ListForm } from "../../data/keyspace/namespace-service.ts";
 import { soon } from "../../base/runtime/timers.ts";
 import { decodeRequest } from "./decode.ts";
-import { type Code, EtcdError, noRoom, noRoomForAnswer } from "./errors.ts";
+import { type GrpcCode, EtcdError, noRoom, noRoomForAnswer } from "./errors.ts";
 import { Inbox } from "./inbox.ts";
 import type { PortCall } from "./port-call.ts";
-import type { Wire } from "./wire.ts";
+import type { CallWire } from "./wire.ts";
 
 /** The slowest client that is not disconnected reads this many bytes in a millisecond. */
 const slowestBytesPerMs = 64;
@@ -25,12 +25,12 @@ type RpcLimits = Pick<Config, "bodyTimeoutMs" | "requestTimeoutMaxMs" | "etcdReq
 export class Rpc {
   readonly call: PortCall;
   /** The status with which the call has ended. Null until then. */
-  outcome: Code | null = null;
+  outcome: GrpcCode | null = null;
   /** Called every second while the call lasts. */
   onLook: (() => void) | null = null;
   /** Time at which the client stops waiting for the end of the call. */
   deadlineMs = Infinity;
-  readonly #wire: Wire;
+  readonly #wire: CallWire;
   readonly #patienceMs: number;
   readonly #waitMsMax: number;
   readonly #requestBytesMax: number;
@@ -45,7 +45,7 @@ export class Rpc {
   #sendByMs = Infinity;
 
   /** `onCrowded` is called if the call is refused while many others of its client wait. */
-  constructor(wire: Wire, call: PortCall, limits: RpcLimits, onCrowded: () => void) {
+  constructor(wire: CallWire, call: PortCall, limits: RpcLimits, onCrowded: () => void) {
     const patienceMs = limits.bodyTimeoutMs;
     this.#wire = wire;
     this.call = call;
@@ -173,7 +173,7 @@ export class Rpc {
   }
 
   /** Writes pieces as fast as the client reads them. The caller counts their memory. */
-  async sendPieces(encode: (wire: Wire) => AsyncIterable<Uint8Array>): Promise<void> {
+  async sendPieces(encode: (wire: CallWire) => AsyncIterable<Uint8Array>): Promise<void> {
     const { output } = this.#wire;
     for await (const piece of encode(this.#wire)) {
       if (this.call.isLasting) {
@@ -252,7 +252,7 @@ export class Rpc {
   }
 
   /** Records that the caller has sent a whole answer by itself. */
-  answered(outcome: Code): void {
+  answered(outcome: GrpcCode): void {
     this.#finish(outcome, this.#patienceMs);
   }
 
@@ -261,7 +261,7 @@ export class Rpc {
     this.#finish(this.outcome ?? "Canceled", Infinity);
   }
 
-  #finish(outcome: Code, closeWithinMs: number): void {
+  #finish(outcome: GrpcCode, closeWithinMs: number): void {
     this.outcome = outcome;
     this.#sendByMs = performance.now() + closeWithinMs;
     // After the answer, no work is left to abort, and aborting creates an exception with a stack.

@@ -3,10 +3,10 @@ import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import type { NodeLoad } from "../../base/api/node-load.ts";
 import { schemeOf } from "../../base/config/access.ts";
 import type { ClusterNode } from "../../node/cluster-node.ts";
-import { Listener } from "./listener.ts";
+import { EtcdListener } from "./listener.ts";
 import type { MemberView } from "./members.ts";
 import type { EtcdParts } from "./parts.ts";
-import { Lobby } from "./port-call.ts";
+import { PendingCalls } from "./port-call.ts";
 
 /** The parts that belong to the process, not to the member of the cluster. */
 export type ProcessParts = Pick<
@@ -17,15 +17,15 @@ export type ProcessParts = Pick<
 /** All ports of a node for clients of etcd. */
 export class EtcdServer {
   readonly #own: ProcessParts;
-  readonly #listeners: readonly Listener[];
+  readonly #listeners: readonly EtcdListener[];
 
   constructor(node: ClusterNode, own: ProcessParts) {
     const { namespaces, keyspace, access, budget } = node;
     const view = viewOf(node, own.config.nodeId);
-    const lobby = new Lobby(own.config);
-    const parts = { ...own, namespaces, keyspace, access, budget, lobby, view };
+    const pendingCalls = new PendingCalls(own.config);
+    const parts = { ...own, namespaces, keyspace, access, budget, pendingCalls, view };
     this.#own = own;
-    this.#listeners = own.config.etcdListen.map((port) => new Listener(parts, port));
+    this.#listeners = own.config.etcdListen.map((port) => new EtcdListener(parts, port));
   }
 
   /** The addresses of the ports. Other nodes get them together with the load of this node. */

@@ -22,8 +22,8 @@ import {
   schema,
 } from "./messages.ts";
 import { eventsInFrame, eventsInLine } from "./pieces/event-pieces.ts";
-import type { ServedCall } from "./served.ts";
-import type { Wire } from "./wire.ts";
+import type { ServedCall } from "./served-call.ts";
+import type { CallWire } from "./wire.ts";
 
 /** Yields the events of a large revision, from the first one on. */
 type Read = () => AsyncIterable<readonly NamespaceEvent[]>;
@@ -226,7 +226,7 @@ export function fragmentsOf(events: readonly NamespaceEvent[]): readonly Namespa
 }
 
 /** Encodes a large revision as fragments that have the fields of `head`. */
-async function* inFragments(wire: Wire, head: object, read: Read): AsyncIterable<Buffer> {
+async function* inFragments(wire: CallWire, head: object, read: Read): AsyncIterable<Buffer> {
   const encode = (part: readonly NamespaceEvent[], fragment: boolean): Buffer =>
     wire.encode(responseType, { ...head, fragment, events: part.map(eventMessage) });
   // One event is kept back, because a message without events would look like progress.
@@ -244,7 +244,7 @@ async function* inFragments(wire: Wire, head: object, read: Read): AsyncIterable
 }
 
 /** Encodes a large revision as the pieces of one message that has the fields of `head`. */
-function inOneMessage(wire: Wire, head: object, read: Read): AsyncIterable<Uint8Array> {
+function inOneMessage(wire: CallWire, head: object, read: Read): AsyncIterable<Uint8Array> {
   const first = wire.encode(responseType, head);
   const readAs = <Piece>(encode: (events: readonly object[]) => Piece) =>
     async function* (): AsyncIterable<Piece> {

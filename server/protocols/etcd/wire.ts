@@ -18,7 +18,7 @@ export interface MessageReader {
 }
 
 /** One call on a connection, as gRPC or as JSON. */
-export interface Wire {
+export interface CallWire {
   readonly input: Readable;
   /** Emits `drain`, and `close` when the call is over. */
   readonly output: Writable;

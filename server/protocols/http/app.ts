@@ -15,12 +15,12 @@ import type { Tracer } from "../../base/tracing/tracing.ts";
 import type { Keyspace } from "../../data/keyspace/keyspace.ts";
 import type { Namespaces } from "../../data/keyspace/namespace-service.ts";
 import type { QueueService } from "../../data/queues/queues.ts";
-import type { NodeInsight } from "../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../telemetry/diagnostics.ts";
 import type { RequestObserver } from "../../telemetry/request-observer.ts";
 import { charge, chargeFailure } from "./kit/charges.ts";
-import { isClosedTo, sayClosed, shownError } from "./kit/closed.ts";
-import { Gate } from "./kit/gate.ts";
-import { clusterRefusal } from "./kit/meant-cluster.ts";
+import { isClosedTo, sayClosed, shownError } from "./kit/closed-cluster.ts";
+import { AccessGate } from "./kit/gate.ts";
+import { clusterRefusal } from "./kit/cluster-header.ts";
 import { BrowserFilter } from "../shared/browsers.ts";
 import { Exchange, type ExchangeOptions, requestIds } from "./kit/exchange.ts";
 import { accessRoutes } from "./access/routes.ts";
@@ -88,7 +88,7 @@ export interface AppOptions {
   readonly budget: Budget;
   readonly observer: RequestObserver | null;
   readonly tracer: Tracer | null;
-  readonly insight: NodeInsight;
+  readonly diagnostics: NodeDiagnostics;
   readonly backupHistory: BackupHistory;
   readonly compactor: Compactor;
 }
@@ -125,13 +125,13 @@ const keyRoutes = [
  * `fastify.close()` ends watches at once, and waits until all other requests are answered.
  */
 export async function buildApp(options: AppOptions): Promise<App> {
-  const { config, log, observer, tracer, insight, compactor, keyspace, service, access } = options;
+  const { config, log, observer, tracer, diagnostics, keyspace, service, access } = options;
   const onRefused = (code: ErrorCode): void => observer?.onRefused(code);
   const closing = new AbortController();
   const brokenRequests = new BrokenRequests();
   const connections = connectionsOf(options, onRefused);
   const app = createFastify(options, brokenRequests, connections);
-  const gate = new Gate(access, keyspace.openGrants, options.audit, options.nodeToken);
+  const gate = new AccessGate(access, keyspace.rightsMonitor, options.audit, options.nodeToken);
   const kit: RouteKit = {
     keyspace,
     queues: options.queues,
@@ -158,23 +158,10 @@ export async function buildApp(options: AppOptions): Promise<App> {
   app.setErrorHandler((error, request, reply) => answerError(error, request, reply, options));
   requireAccessRules(app);
   const allowed = answerMethodNotAllowed(app);
-  // Requests to these routes are counted, and refused when the node has reached a limit. Health
-  // checks, metrics and pages always answer.
-  const history = backupHistoryRoutes(options.backupHistory);
-  const backups = [backupRoutes, history, restoreRoutes, recoveryRoutes];
-  const nodes = [
-    canStopRoutes,
-    scrapeTargetRoutes,
-    reconfigurationRoutes,
-    ...backups,
-    accessRoutes,
-  ];
-  const local = [eventRoutes(insight), loadHistoryRoutes(insight), compactionRoutes(compactor)];
-  const namespaces = namespaceRoutes(options.namespaces);
-  const work = [...keyRoutes, clusterRoutes, usageRoutes, ...nodes, namespaces, ...local];
+  // Health checks, metrics and pages answer even when the node has reached a limit.
   const pages = [
-    probeRoutes(insight),
-    healthRoutes(insight),
+    probeRoutes(diagnostics),
+    healthRoutes(diagnostics),
     dashboardRoutes,
     referenceRoutes(describeRoutes(app, options.version)),
   ];
@@ -187,11 +174,32 @@ export async function buildApp(options: AppOptions): Promise<App> {
   };
   const calls = keyspace.listener(config.requestTimeoutMs, closing.signal);
   const exchanges = { ...calls, observer, tracer, brokenRequests, connections, onFree };
-  await addRoutes(app, kit, filters, exchanges, "admitted", work);
+  await addRoutes(app, kit, filters, exchanges, "admitted", admittedRoutes(options));
   await addRoutes(app, kit, filters, exchanges, "always", pages);
   allowed.addRoutes();
   await app.ready();
   return { fastify: app };
+}
+
+/** Returns the routes whose requests are counted, and refused when the node has reached a limit. */
+function admittedRoutes(options: AppOptions): Routes[] {
+  return [
+    ...keyRoutes,
+    clusterRoutes,
+    usageRoutes,
+    canStopRoutes,
+    scrapeTargetRoutes,
+    reconfigurationRoutes,
+    backupRoutes,
+    backupHistoryRoutes(options.backupHistory),
+    restoreRoutes,
+    recoveryRoutes,
+    accessRoutes,
+    namespaceRoutes(options.namespaces),
+    eventRoutes(options.diagnostics),
+    loadHistoryRoutes(options.diagnostics),
+    compactionRoutes(options.compactor),
+  ];
 }
 
 function connectionsOf(options: AppOptions, onRefused: (code: ErrorCode) => void): Connections {
@@ -385,7 +393,7 @@ const noQuery = Object.freeze({});
 async function addRoutes(
   app: FastifyInstance,
   kit: RouteKit,
-  { browsers, gate }: { readonly browsers: BrowserFilter; readonly gate: Gate },
+  { browsers, gate }: { readonly browsers: BrowserFilter; readonly gate: AccessGate },
   exchanges: ExchangeOptions,
   admittance: "admitted" | "always",
   files: readonly Routes[],

@@ -20,7 +20,7 @@ import type { ClusterService } from "../../base/api/service.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { Timers } from "../../base/runtime/timers.ts";
 import type { Instruments } from "../instruments.ts";
-import type { Sample } from "../tally.ts";
+import type { MetricSample } from "../tally.ts";
 
 /** What one node says about itself and about the cluster. */
 interface Report {
@@ -29,7 +29,7 @@ interface Report {
   readonly facts: NodeFacts;
 }
 
-/** The dependencies of `Examiner`. */
+/** The dependencies of `HealthExaminer`. */
 export interface ExaminerOptions {
   readonly nodeId: NodeId;
   readonly service: Pick<ClusterService, "cluster" | "restores" | "operations">;
@@ -57,7 +57,7 @@ export interface ExaminerOptions {
 const scrapeMs = 250;
 
 /** Judges the health of the cluster from the reports of all nodes that this node reaches. */
-export class Examiner {
+export class HealthExaminer {
   readonly #options: ExaminerOptions;
   /** The verdicts by their rounds, so that callers who share a round also share the work. */
   readonly #verdicts = new WeakMap<LoadByNode, ClusterHealth>();
@@ -140,7 +140,8 @@ export class Examiner {
 
 /** Returns the facts that the metrics of this node record. */
 function measuredFacts(from: Instruments): Omit<NodeFacts, "incompleteShards" | "splitFrom"> {
-  const sum = (samples: readonly Sample[]): number => samples.reduce((a, b) => a + b.value, 0);
+  const sum = (samples: readonly MetricSample[]): number =>
+    samples.reduce((a, b) => a + b.value, 0);
   const seconds = from.certificateSeconds.samples().map(({ value }) => value);
   const { version, commit } = from.buildInfo.samples()[0]?.shared ?? {};
   return {

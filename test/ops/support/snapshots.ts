@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { NodeId, ShardId } from "../../../cluster/types.ts";
-import type { Scraped } from "../../../server/telemetry/instruments.ts";
+import type { ScrapeState } from "../../../server/telemetry/instruments.ts";
 import {
   Observation,
   type ObservationOptions,
@@ -14,7 +14,7 @@ const cluster = await ScriptedCluster.start(3, { shards: 1, replicationFactor: 3
 const dataShard = ShardId(1);
 
 /** Returns the state of the simulated node that leads, or that follows, the only data shard. */
-export function nodeSnapshot(role: "leader" | "follower" = "follower"): Scraped {
+export function nodeSnapshot(role: "leader" | "follower" = "follower"): ScrapeState {
   const machine = cluster.machines.find(
     ({ process }) => process?.node.multiRaft.replica(dataShard)?.raft.status().role === role,
   );
@@ -27,7 +27,7 @@ export function nodeSnapshot(role: "leader" | "follower" = "follower"): Scraped 
     transport,
     detector: { suspicion: () => 0 },
     isOldCopy: () => false,
-    troubles: { isUnstable: () => false },
+    degradation: { isUnstable: () => false },
     clock: loop.clock,
   } as unknown as ObservationOptions);
   const noBackups = { schedule: null, last: null, verified: null, running: null, failure: null };

@@ -4,7 +4,7 @@ import { Revision } from "../../../cluster/types.ts";
 import { authorize } from "../../../server/base/access/authorize.ts";
 import { anyone } from "../../../server/base/api/principal.ts";
 import type { CommandRequest, Operation } from "../../../server/data/keyspace/operations.ts";
-import { checkUploadRoom } from "../../../server/data/large/room.ts";
+import { checkDiskSpace } from "../../../server/data/large/disk-space.ts";
 import type { Compare } from "../../../storage/commands/commands.ts";
 import { make, ShardHarness } from "../../support/shard-harness.ts";
 import { bytes } from "../node/simulated-door.ts";
@@ -181,7 +181,7 @@ test("a value is refused if its share would fill the disks of half the voters of
     const loads = new Map(free.map((size, at) => [`n${at}`, { disk: diskOf(size), diskId }]));
     const voters = new Map([1, 2].map((shard) => [shard, [...loads.keys()]]));
     const ring = { shares: () => new Map([1, 2].map((shard) => [shard, 0.25])) };
-    checkUploadRoom(400 * GiB, loads, { shards: [1, 2], voters, members: voters, ring });
+    checkDiskSpace(400 * GiB, loads, { shards: [1, 2], voters, members: voters, ring });
   };
   check(1, 300, 300);
   check(1, null, null);

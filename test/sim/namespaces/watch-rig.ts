@@ -8,9 +8,9 @@ import type {
   NamespaceWatch,
   WatchClient,
 } from "../../../server/data/keyspace/namespace-service.ts";
-import { Feed } from "../../../server/data/namespaces/feed.ts";
+import { NamespaceFeed } from "../../../server/data/namespaces/feed.ts";
 import { NamespaceRights } from "../../../server/data/namespaces/rights.ts";
-import { Watches, type WatchesOptions } from "../../../server/data/namespaces/watches.ts";
+import { StreamWatches, type WatchesOptions } from "../../../server/data/namespaces/watches.ts";
 import type { NamespaceQuery } from "../../../storage/namespace/messages.ts";
 import { everything, NamespaceHarness } from "../../storage/namespace/harness.ts";
 
@@ -61,14 +61,14 @@ export class WatchRig {
       clock: () => this.#nowMs,
       timers: { after },
       rights: new NamespaceRights("n"),
-      openGrants: { begin: () => ({ lost: new AbortController().signal, end: () => {} }) },
+      rightsMonitor: { begin: () => ({ lost: new AbortController().signal, end: () => {} }) },
       withRule: (_: unknown, run: () => unknown) => run(),
       status: (isConfirmed: boolean) => {
         this.counts.confirmations += Number(isConfirmed);
         return Promise.resolve(harness.machine.status);
       },
     } as unknown as WatchesOptions;
-    this.#options = { ...options, feed: new Feed({ ...options, checkExists: () => {} }) };
+    this.#options = { ...options, feed: new NamespaceFeed({ ...options, checkExists: () => {} }) };
   }
 
   static async create(context: TestContext): Promise<WatchRig> {
@@ -80,14 +80,14 @@ export class WatchRig {
     return { ...everything, ...wants, wantsProgress: false, startRevision: 0, ...fields };
   }
 
-  stream(send: WatchClient["send"]): Watches {
+  stream(send: WatchClient["send"]): StreamWatches {
     const { clock, timers } = this.#options;
     const closing = new AbortController().signal;
     const call = new Call(
       { id: "", client: "", account: this.account, trace: "" },
       { callLimits: this.callLimits, clock, timers, timeoutMs: 5000, closing },
     );
-    const watches = new Watches(this.#options, { send, fail: assert.ifError }, call);
+    const watches = new StreamWatches(this.#options, { send, fail: assert.ifError }, call);
     this.#context.after(() => watches.close());
     return watches;
   }

@@ -36,7 +36,7 @@ test("a node that is cut off serves a user until its bound, and again when it is
       10_000,
     );
   const [staying, cutOff] = ["n1", "n3"].map(
-    (name) => cluster.node(name).keyspace.openGrants.begin(principal, () => null).lost,
+    (name) => cluster.node(name).keyspace.rightsMonitor.begin(principal, () => null).lost,
   );
   const { place } = cluster.machine("n3");
   for (const other of cluster.machines.slice(0, 2)) {

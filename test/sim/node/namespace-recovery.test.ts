@@ -4,7 +4,7 @@ import { firstNamespaceShard } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, NodeId, ShardId } from "../../../cluster/types.ts";
 import { ServiceError } from "../../../server/base/api/errors.ts";
 import type { NamespaceLoadRequest } from "../../../server/base/api/restores.ts";
-import { Openings } from "../../../server/control/reconfiguration/namespaces/openings.ts";
+import { NamespaceOpener } from "../../../server/control/reconfiguration/namespaces/opener.ts";
 import type {
   NamespaceHead,
   NamespaceItem,
@@ -213,7 +213,7 @@ for (const name of ["shop", "default"]) {
 
 test("a namespace that a recovery has closed is deleted, even if it was not open yet", async (context) => {
   const cluster = await start();
-  const openings = context.mock.method(Openings.prototype, "check", () => {});
+  const openings = context.mock.method(NamespaceOpener.prototype, "check", () => {});
   const id = ShardId(firstNamespaceShard);
   await change(cluster, { type: "addNamespace", name: "shop", settings, node: NodeId("n1") });
   await cluster.pass(1000);

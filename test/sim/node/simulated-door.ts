@@ -84,11 +84,11 @@ class SimulatedDoor implements Door {
     const condition = { type: "revision_in", revisions: [] } as const;
     const futile = { request: { ...putOf(key, "never"), condition }, idempotency: null };
     const writes = [futile, { request, idempotency }, futile];
-    const gathering = this.#keyspace.gather();
+    const coalescer = this.#keyspace.coalescer();
     const results = writes.map((each) =>
-      gathering.execute<WriteRequest>(each.request, this.#call, each.idempotency),
+      coalescer.execute<WriteRequest>(each.request, this.#call, each.idempotency),
     );
-    gathering.send();
+    coalescer.send();
     const [first, , last] = await Promise.allSettled(results);
     if (first?.status !== "rejected" || last?.status !== "rejected" || results[1] === undefined) {
       throw new Error("a write of a batch was answered with the result of another");

@@ -13,7 +13,7 @@ import type {
   SegmentNamespace,
   SegmentRecord,
 } from "../../../../storage/backup/records/segment-records.ts";
-import { Slots } from "../../../base/runtime/slots.ts";
+import { Semaphore } from "../../../base/runtime/semaphore.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
 import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";
 import type { StoredSegment } from "./target-archive.ts";
@@ -40,7 +40,7 @@ export function eachShard<Shard, T>(
   shards: readonly Shard[],
   work: (shard: Shard) => Promise<T>,
 ): Promise<T[]> {
-  const slots = new Slots(shardsAtOnce);
+  const slots = new Semaphore(shardsAtOnce);
   return Promise.all(shards.map((shard) => slots.run(() => work(shard))));
 }
 

@@ -6,7 +6,7 @@ import { parseTarget } from "../../../../storage/backup/targets/open-target.ts";
 import type { BackupCommand, BackupLedger } from "../../../../storage/commands/backup-ledger.ts";
 import type { MetaOutcome } from "../../../../storage/commands/meta-commands.ts";
 import type {
-  Aged,
+  WithAge,
   BackupHistory,
   BackupStatus,
   ContinuousBackup,
@@ -133,7 +133,7 @@ export class BackupMonitor implements BackupHistory {
     const target = given && parseTarget(given) === null ? resolve(given) : given;
     const { scheduled, manual, running, failure, failuresInRow } = this.#options.ledger();
     const observer = this.#observer;
-    const aged = <Event extends { node: string; atMs: number }>(event: Event): Aged<Event> => ({
+    const aged = <Event extends { node: string; atMs: number }>(event: Event): WithAge<Event> => ({
       ...event,
       ageMs: observer.ageMs(event),
     });

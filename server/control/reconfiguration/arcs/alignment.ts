@@ -13,7 +13,7 @@ export interface AlignmentOptions extends RoundOptions {
 }
 
 /** What this node knows of the time since the latest recovery. */
-interface Era {
+interface SinceRecovery {
   readonly recovery: string | null;
   /** An epoch of the map after the recovery. Moves with a lower id may have begun before it. */
   readonly epoch: number;
@@ -30,7 +30,12 @@ const [pauseMinMs, pauseMaxMs] = [10, 1000];
 export class Alignment {
   readonly #options: AlignmentOptions;
   readonly #failures: LastingFailures;
-  #era: Era = { recovery: null, epoch: 0, ending: new AbortController(), state: "aligned" };
+  #era: SinceRecovery = {
+    recovery: null,
+    epoch: 0,
+    ending: new AbortController(),
+    state: "aligned",
+  };
   #isStopped = false;
 
   constructor(options: AlignmentOptions) {
@@ -79,7 +84,7 @@ export class Alignment {
     this.#era.ending.abort();
   }
 
-  async #align(era: Era): Promise<void> {
+  async #align(era: SinceRecovery): Promise<void> {
     const { signal } = era.ending;
     for (let ms = pauseMinMs; !signal.aborted; ms = Math.min(pauseMaxMs, 1.5 * ms)) {
       try {

@@ -14,7 +14,7 @@ import {
 } from "../../../../storage/commands/arc-commands.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { pause, type Timers } from "../../../base/runtime/timers.ts";
-import { purge, surveyLeftovers } from "./released-rows.ts";
+import { purge, findLeftovers } from "./released-rows.ts";
 import { MovePeer, type ShardRouter } from "./move-peer.ts";
 
 /** The parts of a node that an arc move uses. */
@@ -162,7 +162,7 @@ class ArcMover {
   /** Copies the rows, and then their changes, until the donor releases the arcs. */
   async #copy(first: RowCursor): Promise<ArcMoveEnd | null> {
     const { id } = this.#move;
-    const brake = new Brake();
+    const brake = new WriteThrottle();
     for (let from = first; this.#obstacle === null && !this.#control.isCancelled();) {
       const page = await this.#gather(from);
       if (page === null || !(await this.#store(from, page))) {
@@ -269,7 +269,7 @@ class ArcMover {
       taker.last?.move.id === id && released.revision >= (this.#options.recoveryFloor?.() ?? 0);
     const rows = isComparable ? (taker.last?.activated?.rows ?? null) : null;
     const mustCompare = rows !== null && this.#stageOf(await this.#donor.status()) === "released";
-    const leftovers = mustCompare ? await surveyLeftovers(this.#donor, signal) : null;
+    const leftovers = mustCompare ? await findLeftovers(this.#donor, signal) : null;
     if (
       rows !== null &&
       leftovers !== null &&
@@ -358,7 +358,7 @@ const stallsUntilSlow = 5;
 const stallsUntilStop = 10;
 
 /** Slows the writers of moving arcs if the taker would otherwise never catch up. */
-class Brake {
+class WriteThrottle {
   #leastBehindBytes = Infinity;
   #stalls = 0;
 

@@ -18,7 +18,7 @@ export interface ReleasedRows {
 }
 
 /** Reads the rows that a move has left in a shard. Resolves to null if the move has ended there. */
-export async function surveyLeftovers(
+export async function findLeftovers(
   peer: MovePeer,
   signal: AbortSignal,
 ): Promise<ReleasedRows | null> {

@@ -9,12 +9,12 @@ import type { NamespaceShardRecord } from "../../../../cluster/sharding/namespac
 import { votingNodes } from "../../../../cluster/sharding/readers.ts";
 import { afterMove } from "../../../../cluster/sharding/replacement.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
-import type { Survey } from "../replicas/survey.ts";
+import type { GroupReports } from "../replicas/group-reports.ts";
 
 /** Everything on which the next step of a namespace that is not open depends. */
-export interface OpeningWorld {
+export interface OpeningStepInputs {
   readonly map: ClusterMap;
-  readonly survey: Pick<Survey, "group" | "hasLeader">;
+  readonly reports: Pick<GroupReports, "group" | "hasLeader">;
   /** Returns whether a node is connected, and has the disk space for a new replica. */
   readonly mayTake: (id: NodeId) => boolean;
   /** Time for which this leader has seen the namespace with its present voters. */
@@ -32,17 +32,17 @@ export const stillbornMs = 20_000;
  * write then has as many copies as in any other shard, and the balancer adds the others later.
  */
 export function* openingStep(
-  world: OpeningWorld,
+  inputs: OpeningStepInputs,
   shard: NamespaceShardRecord,
 ): Sliced<MapChange | null> {
-  const { map, survey, mayTake, waitedMs } = world;
+  const { map, reports, mayTake, waitedMs } = inputs;
   const { id, voters, bornOn } = shard;
-  const group = survey.group(id);
+  const group = reports.group(id);
   const isComplete =
     group?.isJoint === false && voters.every((node) => group.voters.includes(node));
-  if (bornOn === undefined ? !isComplete : !survey.hasLeader(id)) {
+  if (bornOn === undefined ? !isComplete : !reports.hasLeader(id)) {
     const limitMs = voters.every(mayTake) ? stillbornMs : absenceMs;
-    return waitedMs > limitMs ? yield* successorOf(world, shard) : null;
+    return waitedMs > limitMs ? yield* successorOf(inputs, shard) : null;
   }
   const usual = newGroupSize(map);
   const free = votingNodes(map).filter((node) => mayTake(node.id) && !voters.includes(node.id));
@@ -64,7 +64,7 @@ export function* openingStep(
 
 /** Replaces a namespace, if possible on another node. It has never taken a request. */
 function* successorOf(
-  { map, mayTake }: OpeningWorld,
+  { map, mayTake }: OpeningStepInputs,
   { namespace, voters }: NamespaceShardRecord,
 ): Sliced<MapChange | null> {
   const isOther = (id: NodeId): boolean => mayTake(id) && id !== voters[0];

@@ -7,7 +7,7 @@ import type {
 } from "../../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
 import type { GroupReport } from "./node-report.ts";
-import type { Survey } from "./survey.ts";
+import type { GroupReports } from "./group-reports.ts";
 
 /** Reason why a move does not progress. */
 export interface Obstacle {
@@ -20,14 +20,14 @@ export interface Obstacle {
 }
 
 /** A move in progress, with the id of its reconfiguration. */
-export interface Running {
+export interface RunningMove {
   readonly reconfiguration: number;
   readonly move: TrackedMove;
 }
 
 /** The state of the cluster on which obstacles depend. */
-export interface Surroundings {
-  readonly survey: Survey;
+export interface ObstacleInputs {
+  readonly reports: GroupReports;
   /** Returns for how long the leader of the meta shard has had no connection to a node. */
   readonly silentMs: (id: NodeId) => number;
 }
@@ -44,14 +44,14 @@ const changingVoters = brief("the shard is changing its voters, and waits for th
  * `running` are the moves in progress of all reconfigurations.
  */
 export function obstacleToBegin(
-  around: Surroundings,
+  around: ObstacleInputs,
   shard: ShardRecord,
   { from, to }: ReplicaMove,
   reconfiguration: number,
-  running: readonly Running[],
+  running: readonly RunningMove[],
 ): Obstacle | null {
-  const group = around.survey.group(shard.id);
-  const behind = (other: Running, what: string): Obstacle =>
+  const group = around.reports.group(shard.id);
+  const behind = (other: RunningMove, what: string): Obstacle =>
     brief(
       other.reconfiguration === reconfiguration
         ? null
@@ -68,14 +68,14 @@ export function obstacleToBegin(
     return behind(rival, "moves another replica of the shard");
   }
   for (const id of to) {
-    const incoming = running.filter(({ move }) => isIncoming(around.survey, move, id));
+    const incoming = running.filter(({ move }) => isIncoming(around.reports, move, id));
     const [first] = incoming;
     if (first !== undefined && incoming.length >= incomingMax) {
       return behind(first, `copies other replicas to ${id}`);
     }
   }
   if (group === null) {
-    return withoutGroup(around.survey, shard);
+    return withoutGroup(around.reports, shard);
   }
   if (group.isJoint) {
     return changingVoters;
@@ -88,20 +88,20 @@ export function obstacleToBegin(
 
 /** Returns why a move that has begun does not progress, or null while its copy progresses. */
 export function obstacleToEnd(
-  around: Surroundings,
+  around: ObstacleInputs,
   shard: ShardRecord,
   { to }: ReplicaMove,
 ): Obstacle | null {
-  const { survey } = around;
-  const group = survey.group(shard.id);
+  const { reports } = around;
+  const group = reports.group(shard.id);
   if (group === null) {
-    return withoutGroup(survey, shard);
+    return withoutGroup(reports, shard);
   }
   if (group.isJoint) {
     return changingVoters;
   }
   const empty = to.filter((id) => !group.following.includes(id));
-  const failing = empty.find((id) => survey.isCopying(shard.id, id) === false);
+  const failing = empty.find((id) => reports.isCopying(shard.id, id) === false);
   const away = unconnected(around, to);
   if (away !== null || (empty.length > 0 && failing === undefined)) {
     return away;
@@ -121,10 +121,10 @@ export function obstacleToEnd(
 }
 
 /** Returns the state of the nodes for plans. */
-export function healthOf({ survey, silentMs }: Surroundings): PlacementHealth {
+export function healthOf({ reports, silentMs }: ObstacleInputs): PlacementHealth {
   return {
     mayTake: (id) => silentMs(id) === 0,
-    isDown: (shard, id) => silentMs(id) > 0 || survey.group(shard)?.alive.includes(id) === false,
+    isDown: (shard, id) => silentMs(id) > 0 || reports.group(shard)?.alive.includes(id) === false,
   };
 }
 
@@ -141,27 +141,31 @@ export function reasonOf(moves: Reconfiguration["moves"]): string | null {
 }
 
 /** Returns whether a move uses one of the places that a node has for incoming replicas. */
-function isIncoming(survey: Survey, { shard, to, waiting }: TrackedMove, id: NodeId): boolean {
+function isIncoming(
+  reports: GroupReports,
+  { shard, to, waiting }: TrackedMove,
+  id: NodeId,
+): boolean {
   // A move that waits for something other than its copy must not hold up the moves of other shards.
   return (
-    to.includes(id) && (waiting === null || survey.group(shard)?.following.includes(id) === false)
+    to.includes(id) && (waiting === null || reports.group(shard)?.following.includes(id) === false)
   );
 }
 
-function withoutGroup(survey: Survey, { id }: ShardRecord): Obstacle {
-  return survey.hasLeader(id)
+function withoutGroup(reports: GroupReports, { id }: ShardRecord): Obstacle {
+  return reports.hasLeader(id)
     ? brief("the leader of the shard has not received the newest cluster map")
     : lasting("the shard has no leader, or its leader does not answer");
 }
 
-function unconnected({ silentMs }: Surroundings, ids: readonly NodeId[]): Obstacle | null {
+function unconnected({ silentMs }: ObstacleInputs, ids: readonly NodeId[]): Obstacle | null {
   const away = ids.find((id) => silentMs(id) > 0);
   return away === undefined ? null : lasting(`${away} is not connected`);
 }
 
 /** Names a voter of the map, other than `except`, that is down or has no vote. Null if none is. */
 function weakMember(
-  { survey, silentMs }: Surroundings,
+  { reports, silentMs }: ObstacleInputs,
   shard: ShardRecord,
   { voters, alive }: GroupReport,
   except: readonly NodeId[],
@@ -175,7 +179,7 @@ function weakMember(
   if (voters.includes(weak) || silentMs(weak) > 0) {
     return lasting(`${weak} is down: start it, or remove it from the cluster first`);
   }
-  return survey.isCopying(shard.id, weak) === true
+  return reports.isCopying(shard.id, weak) === true
     ? brief(`${weak} receives a copy of the shard first`)
     : brief(`the replica on ${weak} does not work: wait for its repair, or drain ${weak}`);
 }

@@ -36,7 +36,7 @@ import {
 import { metaShard, type NodeId, type ShardId } from "../../../../cluster/types.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { ShardChange } from "../../../base/api/operations.ts";
-import { behindText, leavingShards, tooFewNodes } from "./reasons.ts";
+import { behindText, leavingShards, tooFewNodes } from "./wait-reasons.ts";
 
 /** Returns the reconfiguration that an earlier copy of a request has started. */
 export function sameReconfiguration(
@@ -100,7 +100,7 @@ export function* withPlan(
   isConnected: (id: NodeId) => boolean,
 ): Sliced<Reconfiguration> {
   const health: PlacementHealth = { mayTake: isConnected, isDown: (_, id) => !isConnected(id) };
-  const world = { map, silentMs: (id: NodeId) => Number(!isConnected(id)) };
+  const inputs = { map, silentMs: (id: NodeId) => Number(!isConnected(id)) };
   if (!isRingChange(reconfiguration)) {
     const { from = 0, to = 0 } = reconfiguration.resize ?? {};
     const { moves, stuck } = yield* planResize(
@@ -108,7 +108,7 @@ export function* withPlan(
       to < from,
       health,
     );
-    const waiting = stuck.length > 0 ? tooFewNodes(world, stuck, to) : null;
+    const waiting = stuck.length > 0 ? tooFewNodes(inputs, stuck, to) : null;
     return { ...reconfiguration, moves: moves.map(plannedMove), waiting };
   }
   const owners = yield* ownersOf(map.shards);
@@ -134,7 +134,7 @@ export function* withPlan(
   const grown = { ...map, shards: [...map.shards, ...born] };
   const { moves, stuck } = yield* planGrowth(grown, born, size, health);
   const waiting =
-    reconfiguration.waiting ?? (stuck.length > 0 ? tooFewNodes(world, stuck, size) : null);
+    reconfiguration.waiting ?? (stuck.length > 0 ? tooFewNodes(inputs, stuck, size) : null);
   const added = new Map(moves.map(({ shard, to }) => [shard, to]));
   const all = born.map(({ id, voters }) => {
     return plannedMove({ shard: id, from: [], to: [...voters, ...(added.get(id) ?? [])] });

@@ -27,12 +27,12 @@ import {
 import { hasKeys, isUnfilled, nextShardId } from "../../../../cluster/sharding/shard-changes.ts";
 import type { ShardId } from "../../../../cluster/types.ts";
 import { healthOf } from "../replicas/obstacles.ts";
-import type { ReconfigurationCommand, World } from "../replicas/steps.ts";
+import type { ReconfigurationCommand, StepInputs } from "../replicas/move-steps.ts";
 import type { AttemptStatus } from "./arc-runner.ts";
-import { behindText, leavingShards, tooFewNodes, tooLateText } from "./reasons.ts";
+import { behindText, leavingShards, tooFewNodes, tooLateText } from "./wait-reasons.ts";
 
 /** Everything on which the next step of a reconfiguration that adds or removes shards depends. */
-export interface RingWorld extends World {
+export interface RingStepInputs extends StepInputs {
   /** Returns how far this node has driven the attempt with this id. */
   readonly statusOf: (attempt: number) => AttemptStatus;
   /** Whether the pause after a refused attempt is over. */
@@ -55,36 +55,36 @@ const stillbornMs = 60_000;
  * carries out the replica moves that it plans.
  */
 export function* ringStep(
-  world: RingWorld,
+  inputs: RingStepInputs,
   reconfiguration: RingChange,
 ): Sliced<ReconfigurationCommand | null> {
-  return yield* new RingStep(world, reconfiguration).run();
+  return yield* new RingStep(inputs, reconfiguration).run();
 }
 
 class RingStep {
-  readonly #world: RingWorld;
+  readonly #inputs: RingStepInputs;
   readonly #reconfiguration: RingChange;
   readonly #shards: ReadonlyMap<ShardId, ShardRecord>;
   #ring: RingWork;
 
-  constructor(world: RingWorld, reconfiguration: RingChange) {
-    this.#world = world;
+  constructor(inputs: RingStepInputs, reconfiguration: RingChange) {
+    this.#inputs = inputs;
     this.#reconfiguration = reconfiguration;
     this.#ring = reconfiguration.ring;
-    this.#shards = new Map(world.map.shards.map((shard) => [shard.id, shard]));
+    this.#shards = new Map(inputs.map.shards.map((shard) => [shard.id, shard]));
   }
 
   *run(): Sliced<ReconfigurationCommand | null> {
     const { attempt } = this.#ring;
     // The alignment waits for a stillborn shard, so that one must be replaced.
     if (
-      this.#world.isHeld &&
+      this.#inputs.isHeld &&
       (attempt !== null || !this.#own().some((it) => this.#isStillborn(it)))
     ) {
       return this.#waitFor("a recovery aligns the keys of the shards, and needs a leader of each");
     }
     if (attempt !== null) {
-      const { outcome } = this.#world.statusOf(attempt.move.id);
+      const { outcome } = this.#inputs.statusOf(attempt.move.id);
       if (outcome?.type !== "done") {
         return outcome === null ? this.#follow(attempt) : this.#giveUp(outcome.reason);
       }
@@ -101,7 +101,7 @@ class RingStep {
     if (this.#reconfiguration.state === "cancelling") {
       return this.#cancel();
     }
-    const behind = behindText(this.#world.reconfigurations, this.#reconfiguration.id);
+    const behind = behindText(this.#inputs.reconfigurations, this.#reconfiguration.id);
     if (behind !== null) {
       return this.#command({ waiting: behind });
     }
@@ -110,7 +110,7 @@ class RingStep {
 
   /** Stores the progress of the attempt that runs. */
   #follow(attempt: MoveAttempt): ReconfigurationCommand | null {
-    const { progress } = this.#world.statusOf(attempt.move.id);
+    const { progress } = this.#inputs.statusOf(attempt.move.id);
     const stage = progress?.stage ?? attempt.stage;
     const isReleased = attempt.isReleased || progress?.isReleased === true;
     const next = { ...attempt, ...this.#countsOf(attempt), stage, isReleased };
@@ -123,7 +123,7 @@ class RingStep {
 
   /** Returns what an attempt has copied. A new mover may count from 0 again. */
   #countsOf({ move, keys, bytes }: MoveAttempt): Pick<MoveAttempt, "keys" | "bytes"> {
-    const { progress } = this.#world.statusOf(move.id);
+    const { progress } = this.#inputs.statusOf(move.id);
     return {
       keys: Math.max(keys, progress?.keys ?? 0),
       bytes: Math.max(bytes, progress?.bytes ?? 0),
@@ -171,7 +171,7 @@ class RingStep {
 
   /** Gives the new shards their first voter, then the other voters, and only then keys. */
   *#add(): Sliced<ReconfigurationCommand | null> {
-    const { map, survey } = this.#world;
+    const { map, reports } = this.#inputs;
     const own = this.#own();
     if (own.length < this.#ring.count) {
       return yield* this.#bear(this.#ring.count - own.length);
@@ -182,7 +182,7 @@ class RingStep {
     }
     const unborn = own.filter(({ bornOn }) => bornOn !== undefined);
     if (unborn.length > 0) {
-      const replicas = unborn.filter(({ id }) => survey.hasLeader(id));
+      const replicas = unborn.filter(({ id }) => reports.hasLeader(id));
       const late = `the new shard ${unborn[0]?.id} has not started on ${unborn[0]?.voters[0]} yet`;
       return replicas.length > 0
         ? this.#command({}, { type: "setReplicas", replicas })
@@ -192,7 +192,7 @@ class RingStep {
       return this.#command({});
     }
     const size = newGroupSize(map);
-    const { moves, stuck } = yield* planGrowth(map, own, size, healthOf(this.#world));
+    const { moves, stuck } = yield* planGrowth(map, own, size, healthOf(this.#inputs));
     if (moves.length > 0) {
       const made = this.#reconfiguration.moves.filter(({ state, shard }) => {
         return state === "done" && this.#shards.has(shard);
@@ -200,7 +200,7 @@ class RingStep {
       return this.#command({ moves: [...made, ...moves.map(plannedMove)] });
     }
     return stuck.length > 0
-      ? this.#command({ waiting: tooFewNodes(this.#world, stuck, size) })
+      ? this.#command({ waiting: tooFewNodes(this.#inputs, stuck, size) })
       : yield* this.#begin();
   }
 
@@ -209,8 +209,8 @@ class RingStep {
    * but not its id, because the first group may still exist on a node that is cut off.
    */
   *#bear(count: number): Sliced<ReconfigurationCommand | null> {
-    const { map } = this.#world;
-    const nodes = yield* planFirstVoters(map, count, healthOf(this.#world));
+    const { map } = this.#inputs;
+    const nodes = yield* planFirstVoters(map, count, healthOf(this.#inputs));
     if (nodes.length === 0) {
       return this.#command({ waiting: "no active node can take a new shard: add a node" });
     }
@@ -227,14 +227,14 @@ class RingStep {
   }
 
   #isStillborn(shard: ShardRecord): boolean {
-    const { leaderlessMs, silentMs } = this.#world;
+    const { leaderlessMs, silentMs } = this.#inputs;
     const isOrphan = shard.voters.every((id) => silentMs(id) > 0);
     return isUnfilled(shard) && leaderlessMs(shard.id) > (isOrphan ? orphanMs : stillbornMs);
   }
 
   /** Plans a removal when it begins, and again when one of its takers is to be removed too. */
   *#remove(): Sliced<ReconfigurationCommand | null> {
-    const { map, reconfigurations } = this.#world;
+    const { map, reconfigurations } = this.#inputs;
     const [shard] = this.#own();
     if (shard === undefined || !hasKeys(shard)) {
       return this.#command({ state: "done" });
@@ -250,19 +250,19 @@ class RingStep {
       this.#ring = { ...this.#ring, transfers: [...made, ...rest.map(plannedTransfer)] };
     }
     // Keys would move twice if they went to a shard that the next request removes.
-    return this.#world.expectsRemovals ? this.#command({}) : yield* this.#begin();
+    return this.#inputs.expectsRemovals ? this.#command({}) : yield* this.#begin();
   }
 
   /** Begins an attempt for the first planned transfer whose shards both have a leader. */
   *#begin(): Sliced<ReconfigurationCommand | null> {
-    const { map, survey, mayAttempt } = this.#world;
+    const { map, reports, mayAttempt } = this.#inputs;
     const open = this.#ring.transfers.filter(isOpen);
-    const next = open.find(({ from, to }) => survey.hasLeader(from) && survey.hasLeader(to));
+    const next = open.find(({ from, to }) => reports.hasLeader(from) && reports.hasLeader(to));
     if (!mayAttempt) {
       return this.#command({ waiting: this.#reconfiguration.waiting });
     }
     if (next === undefined) {
-      const shard = open.flatMap(({ from, to }) => [from, to]).find((id) => !survey.hasLeader(id));
+      const shard = open.flatMap(({ from, to }) => [from, to]).find((id) => !reports.hasLeader(id));
       return this.#waitFor(`shard ${shard} has no leader, or its leader does not answer`);
     }
     const how = { ...map, isRemoval: this.#reconfiguration.kind === "remove_shard" };
@@ -281,7 +281,7 @@ class RingStep {
   /** Names an obstacle that healthy reconfigurations also meet, if it lasts. */
   #waitFor(reason: string): ReconfigurationCommand | null {
     const isShown =
-      this.#reconfiguration.waiting === reason || this.#world.isSlow(this.#reconfiguration);
+      this.#reconfiguration.waiting === reason || this.#inputs.isSlow(this.#reconfiguration);
     return this.#command({ waiting: isShown ? reason : null });
   }
 
@@ -314,6 +314,6 @@ class RingStep {
       reconfiguration.ring === ring;
     return isSame && change === null
       ? null
-      : { type: "job", job: reconfiguration, change, ifEpoch: this.#world.map.epoch };
+      : { type: "job", job: reconfiguration, change, ifEpoch: this.#inputs.map.epoch };
   }
 }

@@ -14,9 +14,9 @@ import { isUnfilled } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard, type ShardId } from "../../../../cluster/types.ts";
 import type { MapCommand } from "../../../../storage/commands/meta-commands.ts";
 import { healthOf } from "../replicas/obstacles.ts";
-import { tooFewNodes } from "./reasons.ts";
-import { inSlices, type Slicing } from "./slices.ts";
-import type { ReconfigurationCommand, World } from "../replicas/steps.ts";
+import { tooFewNodes } from "./wait-reasons.ts";
+import { inSlices, type Slicing } from "./time-slices.ts";
+import type { ReconfigurationCommand, StepInputs } from "../replicas/move-steps.ts";
 import type { Alignment } from "../arcs/alignment.ts";
 import type { ArcRunner } from "./arc-runner.ts";
 import { ringStep } from "./ring-steps.ts";
@@ -73,12 +73,12 @@ export class ShardSteps {
   }
 
   /** Resolves to the next step, or to null. */
-  async next(world: World): Promise<MapCommand | null> {
-    const { map, reconfigurations, survey } = world;
+  async next(inputs: StepInputs): Promise<MapCommand | null> {
+    const { map, reconfigurations, reports } = inputs;
     const { alignment, clock } = this.#options;
     const nowMs = clock();
     const leaderless = map.shards.filter(
-      (each) => isUnfilled(each) && !survey.hasLeader(each.id) && !alignment.awaits(each.id),
+      (each) => isUnfilled(each) && !reports.hasLeader(each.id) && !alignment.awaits(each.id),
     );
     const retired = retiredIn(map);
     this.#leaderlessSince = times(this.#leaderlessSince, leaderless, nowMs);
@@ -89,7 +89,7 @@ export class ShardSteps {
       const steps = isRingChange(reconfiguration)
         ? ringStep(
             {
-              ...world,
+              ...inputs,
               statusOf: (id) => this.#runner.statusOf(id),
               mayAttempt: this.#runner.mayAttempt(reconfiguration),
               isHeld: !alignment.allows(reconfiguration.ring.attempt?.move.id ?? null),
@@ -98,7 +98,7 @@ export class ShardSteps {
             },
             reconfiguration,
           )
-        : reconfiguration.resize && resizeStep(world, reconfiguration, reconfiguration.resize);
+        : reconfiguration.resize && resizeStep(inputs, reconfiguration, reconfiguration.resize);
       const command = steps === undefined ? null : await inSlices(steps, this.#options);
       if (command !== null) {
         return command;
@@ -107,7 +107,7 @@ export class ShardSteps {
     const purging = reconfigurations.map(({ ring }) => ring?.attempt?.move.from);
     const old =
       retired.find(
-        ({ id }) => this.#isDue(id) && !purging.includes(id) && survey.isForgotten(id),
+        ({ id }) => this.#isDue(id) && !purging.includes(id) && reports.isForgotten(id),
       ) ?? map.shards.find((shard) => isLeftOver(shard, reconfigurations));
     // After a recovery, a retired shard may have the only rows of its arcs.
     return old === undefined || !alignment.allows(null)
@@ -148,20 +148,20 @@ function isLeftOver(shard: ShardRecord, reconfigurations: readonly Reconfigurati
  * that have grown. The balancer enlarges those that have shrunk.
  */
 function* resizeStep(
-  world: World,
+  inputs: StepInputs,
   reconfiguration: Reconfiguration,
   resize: Resize,
 ): Sliced<ReconfigurationCommand | null> {
   if (reconfiguration.moves.some(isOpen)) {
     return null;
   }
-  const { map } = world;
+  const { map } = inputs;
   const store = (changes: Partial<Reconfiguration>): ReconfigurationCommand => {
     const next = { ...reconfiguration, waiting: null, ...changes };
     return { type: "job", job: next, change: null, ifEpoch: map.epoch };
   };
   const isCancelling = reconfiguration.state === "cancelling";
-  const plan = yield* planResize(map, resize.to < resize.from, healthOf(world));
+  const plan = yield* planResize(map, resize.to < resize.from, healthOf(inputs));
   const moves = plan.moves.filter(({ shard, to }) => {
     return !isCancelling || (to.length === 0 && shard !== metaShard);
   });
@@ -174,6 +174,6 @@ function* resizeStep(
   if (isCancelling || plan.stuck.length === 0) {
     return store({ state: isCancelling ? "cancelled" : "done" });
   }
-  const waiting = tooFewNodes(world, plan.stuck, map.replicationFactor);
+  const waiting = tooFewNodes(inputs, plan.stuck, map.replicationFactor);
   return waiting === reconfiguration.waiting ? null : store({ waiting });
 }

@@ -14,7 +14,7 @@ import {
   schema,
 } from "../messages.ts";
 import { define } from "../methods.ts";
-import type { ServedCall } from "../served.ts";
+import type { ServedCall } from "../served-call.ts";
 
 interface NameMessage {
   readonly name: Bytes;

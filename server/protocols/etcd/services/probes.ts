@@ -1,6 +1,6 @@
 import { ownContext } from "../../../base/api/service.ts";
 import type { StepCall } from "../../../data/keyspace/namespace-service.ts";
-import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import { etcdErrorOf, noRoomForAnswer } from "../errors.ts";
 import type { Credentials, Identities } from "../identities.ts";
 import { etcdVersion } from "../messages.ts";
@@ -9,7 +9,7 @@ import type { Rpc } from "../rpc.ts";
 import { healthMethods } from "./health.ts";
 
 /** The source of the node's metrics. */
-export type PortMetrics = Pick<NodeInsight, "metrics">;
+export type PortMetrics = Pick<NodeDiagnostics, "metrics">;
 
 /** Time for which a probe waits for the namespace. */
 const timeoutMs = 2000;

@@ -1,7 +1,7 @@
 import type { TransactionOperationResult } from "../../../../storage/commands/commands.ts";
 import type { BatchResult } from "../../../data/keyspace/batch.ts";
 import type { Operation } from "../../../data/keyspace/operations.ts";
-import type { Executed } from "../../../data/keyspace/results.ts";
+import type { CommandAnswer } from "../../../data/keyspace/results.ts";
 import {
   jsonKey,
   jsonLiveRecord,
@@ -33,7 +33,7 @@ export function jsonBatchResult(each: BatchResult, requestId: string): object {
 
 /** Converts the answer to a transaction to JSON. `ran` is the branch that it has chosen. */
 export function jsonTransaction(
-  { value, shard, shards = [shard] }: Executed<"transaction">,
+  { value, shard, shards = [shard] }: CommandAnswer<"transaction">,
   ran: readonly Operation[],
 ) {
   const { succeeded, results } = value.result;

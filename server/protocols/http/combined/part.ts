@@ -1,7 +1,7 @@
 import { Buffer } from "node:buffer";
 import type { IncomingHttpHeaders } from "node:http";
 import type { Call } from "../../../data/keyspace/call.ts";
-import type { Gathering } from "../../../data/keyspace/gathering.ts";
+import type { WriteCoalescer } from "../../../data/keyspace/write-coalescer.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { problemOf } from "../forms/problem.ts";
 import { sessionHeader } from "../forms/session-token.ts";
@@ -15,10 +15,10 @@ import type { AnswerStream } from "./answer-stream.ts";
 import { answerHead, isForQueue, type RequestFrame } from "./frames.ts";
 
 /** The combined request to which a part belongs. */
-export interface Whole {
+export interface CombinedRequest {
   readonly exchange: Exchange;
   readonly answers: AnswerStream;
-  readonly gathering: Gathering;
+  readonly coalescer: WriteCoalescer;
   readonly log: Log;
 }
 
@@ -33,18 +33,18 @@ export class CombinedPart implements HttpKeyRequest, KeyReply {
   readonly raw: RequestFrame;
   readonly body: Uint8Array | undefined;
   readonly exchange: Call;
-  readonly gathering: Gathering;
-  readonly #whole: Whole;
+  readonly coalescer: WriteCoalescer;
+  readonly #whole: CombinedRequest;
   readonly #index: number;
 
-  constructor(whole: Whole, frame: RequestFrame, index: number) {
+  constructor(whole: CombinedRequest, frame: RequestFrame, index: number) {
     this.exchange = whole.exchange.beginPart(index);
     this.id = this.exchange.id;
     this.method = frame.method;
     this.headers = frame.headers;
     this.raw = frame;
     this.body = frame.body;
-    this.gathering = whole.gathering;
+    this.coalescer = whole.coalescer;
     this.#whole = whole;
     this.#index = index;
     // Parts are newer than all deprecated names.

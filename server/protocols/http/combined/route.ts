@@ -67,11 +67,11 @@ export const combinedRoutes: Routes = (app, kit) => {
     }
     const frames = readFrames(Buffer.isBuffer(body) ? body : Buffer.alloc(0));
     const answers = new AnswerStream(reply, frames.length);
-    const gathering = kit.keyspace.gather();
-    const whole = { exchange, answers, gathering, log: kit.log };
+    const coalescer = kit.keyspace.coalescer();
+    const whole = { exchange, answers, coalescer, log: kit.log };
     for (const [index, frame] of frames.entries()) {
       if (index > 0 && index % partsPerSlice === 0) {
-        gathering.send();
+        coalescer.send();
         await exchange.nextSlice();
       }
       new CombinedPart(whole, frame, index).run((part, answer) => {
@@ -85,7 +85,7 @@ export const combinedRoutes: Routes = (app, kit) => {
         return handlers[frame.method](part, answer);
       });
     }
-    gathering.send();
+    coalescer.send();
     await answers.done;
   });
 };

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from "node:http";
 
 type Request = Pick<IncomingMessage, "headers">;
-type Members = Readonly<Record<string, unknown>>;
+type JsonObject = Readonly<Record<string, unknown>>;
 
 /** The old names of headers, by their current names. */
 export const oldHeaders: ReadonlyMap<string, string> = new Map([
@@ -59,15 +59,15 @@ export function withOldHeader(
 export function withOldMembers(
   request: Request,
   path: keyof typeof oldMembers,
-  answer: Members,
-): Members {
+  answer: JsonObject,
+): JsonObject {
   const members: readonly OldMember[] = wantsDeprecated(request) ? oldMembers[path] : [];
   return members.reduce((whole, { list, old, current }) => {
-    const add = (object: Members): Members => ({ ...object, [old]: object[current] });
+    const add = (object: JsonObject): JsonObject => ({ ...object, [old]: object[current] });
     // The table names only members that are lists of objects.
     return list === undefined
       ? add(whole)
-      : { ...whole, [list]: (whole[list] as readonly Members[]).map(add) };
+      : { ...whole, [list]: (whole[list] as readonly JsonObject[]).map(add) };
   }, answer);
 }
 

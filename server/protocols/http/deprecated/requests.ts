@@ -1,4 +1,4 @@
-type Members = Readonly<Record<string, unknown>>;
+type JsonObject = Readonly<Record<string, unknown>>;
 
 /** Returns the current name of a query parameter, if the route has a parameter with that name. */
 export function currentParameter(name: string, known: ReadonlyMap<string, unknown>): string {
@@ -39,7 +39,7 @@ export function keepFingerprint(current: unknown, sent: unknown): unknown {
   return Object.defineProperty(current, "toJSON", { value: () => sent });
 }
 
-function currentOperation(operation: Members): Members {
+function currentOperation(operation: JsonObject): JsonObject {
   const { prev, ...others } = operation;
   const takesIt = operation["op"] === "put" || operation["op"] === "delete";
   return takesIt && typeof prev === "boolean" && !("previous" in others)
@@ -47,7 +47,7 @@ function currentOperation(operation: Members): Members {
     : operation;
 }
 
-function currentComparison(comparison: Members): Members {
+function currentComparison(comparison: JsonObject): JsonObject {
   const { target, value } = comparison;
   // A larger number may have been rounded. A stored value was never compared with a number.
   const isNumber = Number.isSafeInteger(value) && target !== "value";
@@ -58,6 +58,6 @@ function currentComparison(comparison: Members): Members {
   };
 }
 
-function isObject(value: unknown): value is Members {
+function isObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }

@@ -21,7 +21,7 @@ const oldAlgorithms = new Map([
 ]);
 
 /** A digest that a client has sent. */
-interface Claim {
+interface SentDigest {
   readonly header: string;
   readonly algorithm: string;
   readonly digest: Buffer;
@@ -64,7 +64,7 @@ function trailingAlgorithms({ trailer }: IncomingHttpHeaders): readonly string[]
 export class BodyDigests {
   /** The SHA-256 that the caller must check, if it has offered to. */
   readonly sha256: Uint8Array | null;
-  readonly #claims: readonly Claim[];
+  readonly #sent: readonly SentDigest[];
   readonly #hashes = new Map<string, Hash>();
 
   /**
@@ -73,12 +73,12 @@ export class BodyDigests {
    * @param leavesSha256 whether the caller computes the SHA-256 anyway, and checks `sha256` itself
    */
   constructor(headers: IncomingHttpHeaders, leavesSha256 = false) {
-    const claims = claimsOf(headers);
-    const left = leavesSha256 ? claims.find(({ algorithm }) => algorithm === "sha-256") : undefined;
+    const sent = sentDigests(headers);
+    const left = leavesSha256 ? sent.find(({ algorithm }) => algorithm === "sha-256") : undefined;
     this.sha256 = left?.digest ?? null;
-    this.#claims = claims.filter((each) => each !== left);
-    const claimed = this.#claims.map(({ algorithm }) => algorithm);
-    for (const algorithm of new Set([...claimed, ...trailingAlgorithms(headers)])) {
+    this.#sent = sent.filter((each) => each !== left);
+    const named = this.#sent.map(({ algorithm }) => algorithm);
+    for (const algorithm of new Set([...named, ...trailingAlgorithms(headers)])) {
       this.#hashes.set(algorithm, createHash(oldAlgorithms.get(algorithm)?.id ?? algorithm));
     }
   }
@@ -90,7 +90,7 @@ export class BodyDigests {
 
   /** Throws unless all digests match. Call it after the last `update`. */
   verify(trailers: Fields = {}): void {
-    for (const { header, algorithm, digest } of [...this.#claims, ...claimsOf(trailers)]) {
+    for (const { header, algorithm, digest } of [...this.#sent, ...sentDigests(trailers)]) {
       const actual = this.#hashes.get(algorithm)?.copy().digest();
       if (actual === undefined && header === "Digest") {
         // Earlier releases accept this trailer without an announcement.
@@ -114,14 +114,14 @@ export class BodyDigests {
   }
 }
 
-function claimsOf(fields: Fields): readonly Claim[] {
-  const claims = names.flatMap((header) => {
+function sentDigests(fields: Fields): readonly SentDigest[] {
+  const sent = names.flatMap((header) => {
     const field = fields[header.toLowerCase()];
     return field === undefined ? [] : parse(header, String(field));
   });
   const { "content-md5": md5, digest: old } = fields;
   return [
-    ...claims,
+    ...sent,
     ...(md5 === undefined ? [] : [parseMd5(String(md5))]),
     ...(old === undefined ? [] : parseOld(String(old))),
   ];
@@ -131,7 +131,7 @@ function claimsOf(fields: Fields): readonly Claim[] {
  * Earlier releases ignore `Digest`. So it may have unknown algorithms, and a right digest passes in
  * each usual spelling: base64, hexadecimal, or base64 of the hexadecimal text.
  */
-function parseOld(field: string): readonly Claim[] {
+function parseOld(field: string): readonly SentDigest[] {
   return field.split(",").flatMap((member) => {
     const [, name = "", text = ""] = /^([\w-]+)\s*=\s*[:"]?([^:";]*)/.exec(member.trim()) ?? [];
     const algorithm = name.toLowerCase();
@@ -146,7 +146,7 @@ function parseOld(field: string): readonly Claim[] {
   });
 }
 
-function parseMd5(field: string): Claim {
+function parseMd5(field: string): SentDigest {
   if (!/^[A-Za-z0-9+/]{22}(==)?$/.test(field)) {
     const detail = "Content-MD5 must be the 16 bytes of an MD5 in base64, which are 24 characters";
     throw new ServiceError("bad_request", detail);
@@ -155,13 +155,13 @@ function parseMd5(field: string): Claim {
 }
 
 /** Ignores unknown algorithms, but throws if nothing remains that protects the body. */
-function parse(header: string, field: string): readonly Claim[] {
+function parse(header: string, field: string): readonly SentDigest[] {
   const malformed = (): ServiceError =>
     new ServiceError(
       "bad_request",
       `${header} must have a sha-256 or sha-512 digest in base64 between colons: sha-256=:BASE64:`,
     );
-  const claims: Claim[] = [];
+  const sent: SentDigest[] = [];
   for (const member of field.split(",")) {
     const [, name, base64 = ""] = /^([\w-]+)=:([A-Za-z0-9+/]*)=*:(;.*)?$/.exec(member.trim()) ?? [];
     const algorithm = name?.toLowerCase() ?? "";
@@ -171,11 +171,11 @@ function parse(header: string, field: string): readonly Claim[] {
       throw malformed();
     }
     if (known !== undefined) {
-      claims.push({ header, algorithm, digest });
+      sent.push({ header, algorithm, digest });
     }
   }
-  if (claims.length === 0) {
+  if (sent.length === 0) {
     throw malformed();
   }
-  return claims;
+  return sent;
 }

@@ -3,7 +3,7 @@ import {
   type Applied,
   type ErrorCode,
   errorDefinitions,
-  type Failure,
+  type ErrorAnswer,
 } from "../../../base/api/errors.ts";
 import { jsonMetadata, jsonValue } from "./json-values.ts";
 
@@ -26,7 +26,7 @@ export interface Problem {
  * Returns the answer's body for an error. `requestId` is null when the request was too malformed to
  * get an id.
  */
-export function problemOf(error: Failure, requestId: string | null): Problem {
+export function problemOf(error: ErrorAnswer, requestId: string | null): Problem {
   const { status, title, retryable, applied } = errorDefinitions[error.code];
   const { shard, leader, retryAfterMs, current, holder, extra } = error.options;
   return {

@@ -102,7 +102,7 @@ function readAll(
 /** Returns the name in a pair `name=value` of a query. Throws if it has a broken escape. */
 export function parameterNameOf(pair: string): string {
   const mark = pair.indexOf("=");
-  return textOf(mark < 0 ? pair : pair.slice(0, mark));
+  return decodeText(mark < 0 ? pair : pair.slice(0, mark));
 }
 
 /**
@@ -112,7 +112,7 @@ export function parameterNameOf(pair: string): string {
 export function parameterOf(query: string, name: string): string | null {
   const pair = query.split("&").find((each) => each !== "" && parameterNameOf(each) === name);
   const mark = pair?.indexOf("=") ?? -1;
-  return pair === undefined ? null : mark < 0 ? "" : textOf(pair.slice(mark + 1));
+  return pair === undefined ? null : mark < 0 ? "" : decodeText(pair.slice(mark + 1));
 }
 
 function unknownParameter(name: string, allowed: readonly string[]): ServiceError {
@@ -124,7 +124,7 @@ function unknownParameter(name: string, allowed: readonly string[]): ServiceErro
   );
 }
 
-function textOf(text: string): string {
+function decodeText(text: string): string {
   const bytes = decodePercent(text, true);
   if (bytes === null || !isUtf8(bytes)) {
     throw new ServiceError("bad_request", "the query has a broken % escape");

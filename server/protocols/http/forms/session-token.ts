@@ -14,7 +14,7 @@ const addedCharactersMax = 3072;
  * Replaces a token that has no room for all its shards. It names a move that no node knows, so the
  * nodes of every release answer its reads linearizably.
  */
-const everything = textOf([[moves, Revision(Number.MAX_SAFE_INTEGER)]]);
+const everything = formatToken([[moves, Revision(Number.MAX_SAFE_INTEGER)]]);
 
 /**
  * Parses a session token, the value of the header `Flotilla-Session`. It consists of pairs
@@ -71,12 +71,12 @@ function merged(before: string | undefined, news: SeenRevisions): string {
   for (const [shard, revision] of news) {
     seen.set(shard, Revision(Math.max(revision, seen.get(shard) ?? 0)));
   }
-  const text = textOf([...seen]);
+  const text = formatToken([...seen]);
   const room = Math.min(tokenCharactersMax, (before?.length ?? 0) + addedCharactersMax);
   return text.length > room || seen.get(moves) === Number.MAX_SAFE_INTEGER ? everything : text;
 }
 
-function textOf(pairs: readonly (readonly [ShardId, Revision])[]): string {
+function formatToken(pairs: readonly (readonly [ShardId, Revision])[]): string {
   return pairs.map(([id, at]) => `${id.toString(36)}-${at.toString(36)}`).join(".");
 }
 

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from "node:http";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { chargeCall, type Payment } from "../../../base/budget/call-meter.ts";
-import { Line } from "../../../base/budget/line.ts";
+import { WaitQueue } from "../../../base/budget/wait-queue.ts";
 import type { UserMeter } from "../../../base/budget/usage.ts";
 import type { AdmissionKind } from "../../../data/keyspace/call-limits.ts";
 import type { Call } from "../../../data/keyspace/call.ts";
@@ -78,7 +78,7 @@ export function charge(
     }
     const delayMs = floodWaitMs * (1 - Math.random() / 2);
     return after(
-      call.waitIn(new Line(), () => false, delayMs),
+      call.waitIn(new WaitQueue(), () => false, delayMs),
       () => null,
     );
   }

@@ -13,7 +13,7 @@ import {
 import type { NodeToken } from "../../../base/access/node-token.ts";
 import { RefusalWait } from "../../../base/access/refusal-wait.ts";
 import { isSuspended, suspended } from "../../../base/access/revocation-bound.ts";
-import type { OpenGrant, OpenGrants } from "../../../data/keyspace/open-grants.ts";
+import type { MonitoredGrant, RightsMonitor } from "../../../data/keyspace/rights-monitor.ts";
 import { nodeTokenHolder, type Principal } from "../../../base/api/principal.ts";
 import { ServiceError } from "../../../base/api/errors.ts";
 import { decodePercent, splitTarget } from "../forms/percent.ts";
@@ -27,9 +27,9 @@ const readingMethods = new Set(["GET", "HEAD"]);
  * Finds out which client has sent a request, and checks the access rule of the route before the
  * body is read.
  */
-export class Gate {
+export class AccessGate {
   readonly #access: AccessControl;
-  readonly #openGrants: OpenGrants;
+  readonly #rightsMonitor: RightsMonitor;
   readonly #audit: AuditLog;
   readonly #changes = new WeakMap<FastifyRequest, object>();
   readonly #tokenWait: RefusalWait;
@@ -38,13 +38,13 @@ export class Gate {
 
   constructor(
     access: AccessControl,
-    openGrants: OpenGrants,
+    rightsMonitor: RightsMonitor,
     audit: AuditLog,
     nodeToken: NodeToken | null = null,
   ) {
     this.#nodeToken = nodeToken;
     this.#access = access;
-    this.#openGrants = openGrants;
+    this.#rightsMonitor = rightsMonitor;
     this.#audit = audit;
     this.#tokenWait = new RefusalWait(access, "clients");
     this.#rightsWait = new RefusalWait(access, "rights");
@@ -141,9 +141,9 @@ export class Gate {
   }
 
   /** Opens the grant of a stream. It ends when the route's rule refuses the client. */
-  grant(request: FastifyRequest): OpenGrant {
+  grant(request: FastifyRequest): MonitoredGrant {
     const rule = request.routeOptions.config.access;
-    return this.#openGrants.begin(request.exchange.principal, (principal) =>
+    return this.#rightsMonitor.begin(request.exchange.principal, (principal) =>
       objection(rule, principal),
     );
   }

@@ -1,7 +1,7 @@
 import { systemTimers } from "../../../base/runtime/timers.ts";
 
 /** A stream that `StreamHeartbeats` keeps alive. */
-export interface Beating {
+export interface HeartbeatTarget {
   beat(): void;
 }
 
@@ -11,21 +11,21 @@ export interface Beating {
  */
 export class StreamHeartbeats {
   readonly #intervalMs: number;
-  readonly #streams = new Set<Beating>();
+  readonly #streams = new Set<HeartbeatTarget>();
   #stop = (): void => {};
 
   constructor(intervalMs: number) {
     this.#intervalMs = intervalMs;
   }
 
-  add(stream: Beating): void {
+  add(stream: HeartbeatTarget): void {
     this.#streams.add(stream);
     if (this.#streams.size === 1) {
       this.#plan();
     }
   }
 
-  remove(stream: Beating): void {
+  remove(stream: HeartbeatTarget): void {
     this.#streams.delete(stream);
     if (this.#streams.size === 0) {
       this.#stop();

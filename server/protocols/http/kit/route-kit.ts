@@ -8,7 +8,7 @@ import type { QueueService } from "../../../data/queues/queues.ts";
 import type { AccessControl } from "../../../base/access/access-control.ts";
 import type { Exchange } from "./exchange.ts";
 import type { Connections } from "./connections.ts";
-import type { Gate } from "./gate.ts";
+import type { AccessGate } from "./gate.ts";
 import type { StreamHeartbeats } from "./heartbeats.ts";
 import type { AnyQueryForm, Parameter } from "../forms/query.ts";
 import { durationParameter, textParameter, wordParameter } from "../forms/query.ts";
@@ -102,7 +102,7 @@ export interface RouteKit {
   readonly version: string;
   readonly access: AccessControl;
   /** Checks the access rules of routes. */
-  readonly gate: Gate;
+  readonly gate: AccessGate;
   /** Keeps open streams of events alive. */
   readonly heartbeats: StreamHeartbeats;
   readonly connections: Pick<Connections, "allowStall">;

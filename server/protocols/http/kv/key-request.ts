@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import type { FastifyReply } from "fastify";
 import type { Call } from "../../../data/keyspace/call.ts";
-import type { Gathering } from "../../../data/keyspace/gathering.ts";
+import type { WriteCoalescer } from "../../../data/keyspace/write-coalescer.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { sendStream, type StreamedAnswer } from "../kit/byte-stream.ts";
 import { answerEarly, isReceiving } from "../kit/early-answer.ts";
@@ -17,7 +17,7 @@ export interface HttpKeyRequest {
   readonly body: unknown;
   readonly exchange: Call;
   /** Set if a write may share its command with the writes of other parts. */
-  readonly gathering?: Gathering;
+  readonly coalescer?: WriteCoalescer;
 }
 
 /** Receives the answer to a `HttpKeyRequest`. */

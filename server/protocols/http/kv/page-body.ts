@@ -11,12 +11,12 @@ const runBytesMax = 128 * 1024;
  */
 export class PageBody {
   readonly #pieces: Uint8Array[] = [Buffer.from('{"items":[')];
-  readonly #textOf: (item: ScanItem) => string;
+  readonly #toJson: (item: ScanItem) => string;
   #run: ScanItem[] = [];
   #runBytes = 0;
 
-  constructor(textOf: (item: ScanItem) => string) {
-    this.#textOf = textOf;
+  constructor(toJson: (item: ScanItem) => string) {
+    this.#toJson = toJson;
   }
 
   /** Size of the keys and values that `end` still has to encode. */
@@ -40,7 +40,7 @@ export class PageBody {
   #encodeRun(): void {
     if (this.#run.length > 0) {
       const comma = this.#pieces.length === 1 ? "" : ",";
-      this.#pieces.push(Buffer.from(comma + this.#run.map(this.#textOf).join(",")));
+      this.#pieces.push(Buffer.from(comma + this.#run.map(this.#toJson).join(",")));
     }
     this.#run = [];
     this.#runBytes = 0;

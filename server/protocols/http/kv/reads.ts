@@ -1,7 +1,7 @@
 import { hash } from "node:crypto";
 import { isMet } from "../../../../storage/commands/commands.ts";
 import type { LiveRecord, QueryResultOf } from "../../../../storage/commands/queries.ts";
-import { type Failure, missingKey, ServiceError } from "../../../base/api/errors.ts";
+import { type ErrorAnswer, missingKey, ServiceError } from "../../../base/api/errors.ts";
 import { type ByteRange, rangeOf } from "../forms/byte-range.ts";
 import { conditionOf } from "../forms/conditions.ts";
 import { digestField, wantsDigest } from "../forms/digests.ts";
@@ -165,7 +165,7 @@ function sendRefusal(
   request: HttpKeyRequest,
   reply: KeyReply,
   headers: HeaderList,
-  error: Failure,
+  error: ErrorAnswer,
 ): void {
   const problem = problemOf(error, request.id);
   const body = Buffer.from(JSON.stringify(problem));

@@ -13,7 +13,7 @@ import { hasDigest, wantsDigest } from "../forms/digests.ts";
 import { jsonKey, jsonLarge, jsonValue, type LargeSummary } from "../forms/json-values.ts";
 import { previousMember, sendChange } from "./answers.ts";
 import type { CommandRequest } from "../../../data/keyspace/operations.ts";
-import type { Executed } from "../../../data/keyspace/results.ts";
+import type { CommandAnswer } from "../../../data/keyspace/results.ts";
 import { queryForm, switchParameter, textParameter, type Parameter } from "../forms/query.ts";
 import { conditionFor } from "../forms/kept-ttl.ts";
 import type { KeyReply, HttpKeyRequest } from "./key-request.ts";
@@ -179,7 +179,7 @@ export function putOf(kit: RouteKit, { request, key, form }: WriteOf<"put">): Pu
 /** Sends the answer to a PUT. `large` is null if it has stored an ordinary value. */
 export function sendPut(
   { request, reply, key, form, isKeyNew }: WriteOf<"put">,
-  served: Executed<"put">,
+  served: CommandAnswer<"put">,
   large: LargeSummary | null,
 ): void {
   const { result } = served.value;
@@ -321,11 +321,11 @@ function execute<Request extends CommandRequest>(
   kit: RouteKit,
   write: WriteRequest<{ readonly timeout: number | null }>,
   command: Request,
-): Promise<Executed<Request["type"]>> {
+): Promise<CommandAnswer<Request["type"]>> {
   const { request, form } = write;
   const idempotency = idempotencyFor(request);
   // Writes that share a command also share its deadline.
-  const executor = (form.timeout === null ? request.gathering : null) ?? kit.keyspace;
+  const executor = (form.timeout === null ? request.coalescer : null) ?? kit.keyspace;
   return tagged(write, executor.execute(command, callOf(request, form.timeout), idempotency));
 }
 

@@ -39,7 +39,7 @@ const docs: RouteDocs = {
 };
 
 /** Time in which a client can read why its backup has failed, before its connection is closed. */
-const farewellMs = 1000;
+const closeGraceMs = 1000;
 
 /** Adds POST /v1/backups. */
 export const backupRoutes: Routes = (app, kit) => {
@@ -90,7 +90,7 @@ async function send(
     if (response.headersSent) {
       // The answer gets no proper end, so that no program takes it for a whole backup.
       response.write(encodeFailure(asServiceError(error).message));
-      const timer = systemTimers.after(farewellMs, () => response.destroy());
+      const timer = systemTimers.after(closeGraceMs, () => response.destroy());
       response.once("close", () => timer.cancel());
     }
     throw error;

@@ -3,7 +3,7 @@ import { Type } from "../../../../cluster/documents/schema.ts";
 import { authorize, authorizeCluster } from "../../../base/access/authorize.ts";
 import type { Principal } from "../../../base/api/principal.ts";
 import type { ClusterEventKind, RecordedEvent } from "../../../base/api/events.ts";
-import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import { queryForm, switchParameter, textParameter } from "../forms/query.ts";
 import type { EventStream } from "../kit/event-stream.ts";
 import { sendLiveEvents } from "../kit/live-events.ts";
@@ -24,7 +24,7 @@ const form = queryForm({
 });
 
 /** Adds GET /v1/events, which sends what happens in the cluster as server-sent events. */
-export function eventRoutes(insight: NodeInsight): Routes {
+export function eventRoutes(diagnostics: NodeDiagnostics): Routes {
   return (app, kit) => {
     app.get(
       "/v1/events",
@@ -34,7 +34,7 @@ export function eventRoutes(insight: NodeInsight): Routes {
         const header = request.headers["last-event-id"];
         const resume = typeof header === "string" && header !== "" ? header : after;
         const send = async (stream: EventStream, signal: AbortSignal): Promise<void> => {
-          for await (const event of insight.events(resume, signal)) {
+          for await (const event of diagnostics.events(resume, signal)) {
             if (event.isCopy === true && !copies) {
               continue;
             }

@@ -2,16 +2,16 @@ import { healthSchema } from "../../../../cluster/documents/operations.ts";
 import { jsonOf } from "../../../../cluster/documents/schema.ts";
 import { withoutKeys } from "../../../../cluster/health/verdict.ts";
 import { authorizeCluster } from "../../../base/access/authorize.ts";
-import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import { refuseQuery } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 
 /** Returns the route GET /v1/health. It answers even when the node refuses other requests. */
-export function healthRoutes(insight: NodeInsight): Routes {
+export function healthRoutes(diagnostics: NodeDiagnostics): Routes {
   return (app) => {
     app.get("/v1/health", { config: { access: "metrics", docs } }, async (request, reply) => {
       refuseQuery(request);
-      const verdict = await insight.health();
+      const verdict = await diagnostics.health();
       const isAdministrator = authorizeCluster(request.exchange.principal, "admin") === null;
       const health = jsonOf(healthSchema, isAdministrator ? verdict : withoutKeys(verdict));
       return reply.header("cache-control", "no-store").send(health);

@@ -1,17 +1,17 @@
 import { loadHistorySchema } from "../../../../cluster/documents/cluster.ts";
 import type { Static } from "../../../../cluster/documents/schema.ts";
 import { loadBoundsMs } from "../../../base/api/node-load.ts";
-import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import type { LoadInterval } from "../../../telemetry/load-history.ts";
 import { refuseQuery } from "../forms/query.ts";
 import { commonProblems, json, type RouteDocs, type Routes } from "../kit/route-kit.ts";
 
 /** Adds GET /v1/nodes/history, which shows the load of each node during the last hour. */
-export function loadHistoryRoutes(insight: NodeInsight): Routes {
+export function loadHistoryRoutes(diagnostics: NodeDiagnostics): Routes {
   return (app) => {
     app.get("/v1/nodes/history", { config: { access: "metrics", docs } }, async (request) => {
       refuseQuery(request);
-      const nodes = [...(await insight.loadHistory())].map(([node, intervals]) => ({
+      const nodes = [...(await diagnostics.loadHistory())].map(([node, intervals]) => ({
         node_id: node,
         intervals: intervals?.map(jsonInterval) ?? null,
       }));

@@ -5,7 +5,7 @@ import { isClosedForWrites } from "../../../../storage/commands/closure.ts";
 import { isRestoring } from "../../../../storage/commands/restore-commands.ts";
 import type { Restores } from "../../../base/api/restores.ts";
 import type { HealthReport } from "../../../telemetry/health.ts";
-import type { NodeInsight } from "../../../telemetry/insight.ts";
+import type { NodeDiagnostics } from "../../../telemetry/diagnostics.ts";
 import { errorPage, pagePolicy } from "./pages.ts";
 import { jsonKey } from "../forms/json-values.ts";
 import { queryForm, switchParameter } from "../forms/query.ts";
@@ -36,35 +36,35 @@ const reportSchema = Type.Object({
  * Returns the routes /livez, /readyz, /metrics, /v1/debug/slow, /v1/debug/hot-keys and /errors.
  * They answer even when the node refuses other requests.
  */
-export function probeRoutes(insight: NodeInsight): Routes {
+export function probeRoutes(diagnostics: NodeDiagnostics): Routes {
   return (app, kit) => {
     const liveDocs = probeDocs("getLiveness", "Is the process alive?", verboseForm);
     addProbe(app, "/livez", liveDocs, (request) => ({
       ...verboseForm.parseUrl(request),
-      report: insight.liveness(),
+      report: diagnostics.liveness(),
     }));
     const readyDocs = probeDocs("getReadiness", "Can this node serve requests?", readinessForm);
     addProbe(app, "/readyz", readyDocs, (request) => {
       const { verbose, active } = readinessForm.parseUrl(request);
-      const report = insight.readiness();
+      const report = diagnostics.readiness();
       return { verbose, report: active ? ifActive(report, kit.service.restores) : report };
     });
     app.get(
       "/metrics",
       { config: { access: "metrics", docs: metricsDocs } },
       async (_request, reply) => {
-        const text = await insight.metrics();
-        return reply.header("content-type", insight.metricsContentType).send(text);
+        const text = await diagnostics.metrics();
+        return reply.header("content-type", diagnostics.metricsContentType).send(text);
       },
     );
     app.get("/v1/debug/slow", { config: { access: "metrics", docs: slowDocs } }, () => {
-      const requests = insight
+      const requests = diagnostics
         .slowRequests()
         .map((it) => ({ ...it, status: it.code, stagesMs: it.stages }));
       return jsonOf(slowRequestsSchema, { thresholdMs: kit.config.slowRequestMs, requests });
     });
     app.get("/v1/debug/hot-keys", { config: { access: "admin", docs: hotKeysDocs } }, () => {
-      const keys = insight.hotKeys().map(({ key, ...hot }) => ({ ...jsonKey(key), ...hot }));
+      const keys = diagnostics.hotKeys().map(({ key, ...hot }) => ({ ...jsonKey(key), ...hot }));
       return jsonOf(hotKeysSchema, { keys });
     });
     addPage(app, "/errors", (_request, reply) =>

@@ -202,8 +202,8 @@ async function finishJob(
       : revisionOf(query.token, "token");
   const idempotency = idempotencyOf(request, new Uint8Array(0));
   // Writes that share a command also share its deadline. It has left before a token is looked up.
-  const gathering = query.timeout === null && query.token !== null ? request.gathering : undefined;
-  const served = await kit.queues.finish(key, token, call, idempotency, gathering);
+  const coalescer = query.timeout === null && query.token !== null ? request.coalescer : undefined;
+  const served = await kit.queues.finish(key, token, call, idempotency, coalescer);
   const { deleted, rewritten, revision } = served.value.result;
   const body = JSON.stringify({ ...jsonKey(key), deleted, rewritten, revision: String(revision) });
   sendChange(request, reply, served, { status: 200, etag: null, body });

@@ -19,7 +19,7 @@ import { readBody } from "../forms/body-reader.ts";
 import { splitTarget } from "../forms/percent.ts";
 import { parameterOf } from "../forms/query.ts";
 import { keyedRoute } from "../kit/keyed-route.ts";
-import { clusterHeader } from "../kit/meant-cluster.ts";
+import { clusterHeader } from "../kit/cluster-header.ts";
 import { callOf, type RouteDocs, type RouteKit, type Routes } from "../kit/route-kit.ts";
 import {
   namespaceDocs,
@@ -218,10 +218,10 @@ export function jsonState({ run, needsRecords, hasUsers, ...place }: StandbyStat
 
 /** Returns a page of the contents of a standby as the answer has it. */
 export function jsonContents({ items, next }: ContentsPage) {
-  const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64url");
+  const base64url = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64url");
   return {
-    items: items.map(({ name, digest }) => ({ key64: textOf(name), fingerprint: digest })),
-    ...(next && { next_cursor: `${next.shard}.${textOf(next.start)}` }),
+    items: items.map(({ name, digest }) => ({ key64: base64url(name), fingerprint: digest })),
+    ...(next && { next_cursor: `${next.shard}.${base64url(next.start)}` }),
   };
 }
 

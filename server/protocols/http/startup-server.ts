@@ -25,7 +25,7 @@ const retryAfterMs = 1000;
  * Answers on the HTTP port while the node opens its data directory. Probes get the progress of the
  * check, and all other requests the error `starting`. Each connection serves one request.
  */
-export class OpeningServer {
+export class StartupServer {
   readonly #config: Config;
   readonly #progress: CheckProgress;
   readonly #browsers: BrowserFilter;

@@ -2,8 +2,8 @@ import type { SpaceState } from "../../../cluster/multiraft/interfaces/options.t
 import type { DiskSize, DiskSpace } from "../../../storage/directory/disk-space.ts";
 import type { Log } from "./log.ts";
 
-/** The dependencies of `SpaceWatch`. */
-export interface SpaceWatchOptions {
+/** The dependencies of `DiskSpaceMonitor`. */
+export interface DiskSpaceMonitorOptions {
   readonly space: DiskSpace;
   /** Removes deleted data from the disk. */
   readonly compact: () => Promise<void>;
@@ -25,14 +25,14 @@ const restRatio = 10;
  * full, compacts the store regularly, because LevelDB frees the space of deleted data only in a
  * compaction.
  */
-export class SpaceWatch {
-  readonly #options: SpaceWatchOptions;
+export class DiskSpaceMonitor {
+  readonly #options: DiskSpaceMonitorOptions;
   #reported: SpaceState = "ok";
   #nextLookMs = 0;
   #nextCompactionMs = 0;
   #isBusy = false;
 
-  constructor(options: SpaceWatchOptions) {
+  constructor(options: DiskSpaceMonitorOptions) {
     this.#options = options;
   }
 

@@ -8,7 +8,7 @@ import { lossOf } from "../../routing/failures.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { bytesForm } from "../../routing/peer-calls.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
-import type { RollCalls } from "../../routing/roll-calls.ts";
+import type { LostPollDetector } from "../../routing/lost-polls.ts";
 import type { ChangeSource } from "./changes.ts";
 
 /** A page of keys, with the log index at which it was read. */
@@ -18,21 +18,21 @@ export type ScanPage = Extract<QueryResult, { type: "scan" }>;
 export type PageRequester = Pick<RequestContext, "signal" | "hold">;
 
 /** The places of the keys in one cluster map. It is immutable. */
-export interface KeyPlaces extends Pick<RoutingTable, "shards" | "lastMoves"> {
+export interface KeyOwners extends Pick<RoutingTable, "shards" | "lastMoves"> {
   /** The id of the last arc move in the map, or 0. */
   readonly lastMove: number;
   shardOf(key: Uint8Array): ShardId;
 }
 
 /** The parts of a node that watches use. Tests replace them. */
-export interface WatchAccess {
+export interface WatchReader {
   /** Whether this node knows the cluster map, which lists the shards. */
   readonly isReady: boolean;
   /**
    * Returns the same object until the map changes. This function and `shardOf` throw `starting`
    * while `isReady` is false.
    */
-  layout(): KeyPlaces;
+  layout(): KeyOwners;
   shardOf(key: Uint8Array): ShardId;
   /**
    * Returns the replica of the shard on this node, or null if there is none that can serve reads,
@@ -82,13 +82,13 @@ export function currentMsOf(config: NodeCore["env"]["config"]): number {
 }
 
 /** Connects watches with the router, the replicas and the other nodes. */
-export class NodeWatchAccess implements WatchAccess {
+export class NodeWatchReader implements WatchReader {
   readonly #core: NodeCore;
-  readonly #rollCalls: Pick<RollCalls, "isDeaf">;
-  readonly #layouts = new WeakMap<RoutingTable, KeyPlaces>();
+  readonly #lostPolls: Pick<LostPollDetector, "isDeaf">;
+  readonly #layouts = new WeakMap<RoutingTable, KeyOwners>();
 
-  constructor(core: NodeCore, rollCalls: Pick<RollCalls, "isDeaf">) {
-    this.#rollCalls = rollCalls;
+  constructor(core: NodeCore, lostPolls: Pick<LostPollDetector, "isDeaf">) {
+    this.#lostPolls = lostPolls;
     this.#core = core;
   }
 
@@ -96,7 +96,7 @@ export class NodeWatchAccess implements WatchAccess {
     return this.#core.router.hasTable;
   }
 
-  layout(): KeyPlaces {
+  layout(): KeyOwners {
     const { table, lastMove } = this.#core.router;
     let layout = this.#layouts.get(table);
     if (layout === undefined) {
@@ -172,7 +172,7 @@ export class NodeWatchAccess implements WatchAccess {
   }
 
   isReachable(node: NodeId): boolean {
-    return this.#core.replicas.multiRaft.peers.isReachable(node) && !this.#rollCalls.isDeaf(node);
+    return this.#core.replicas.multiRaft.peers.isReachable(node) && !this.#lostPolls.isDeaf(node);
   }
 
   ask(to: NodeId, shard: ShardId, poll: Uint8Array, timeoutMs: number): Promise<Uint8Array | null> {

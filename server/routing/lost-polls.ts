@@ -5,8 +5,8 @@ import { unlessMalformed } from "../../storage/codec/wire-codec.ts";
 import type { Forwarder } from "./forwarder.ts";
 import { formOf } from "./peer-calls.ts";
 
-/** The dependencies of `RollCalls`. */
-export interface RollCallsOptions {
+/** The dependencies of `LostPollDetector`. */
+export interface LostPollDetectorOptions {
   readonly forwarder: Pick<Forwarder, "call" | "waiting" | "giveUp">;
   readonly isReachable: (peer: NodeId) => boolean;
   /** Time for which a peer may answer no roll call. */
@@ -47,13 +47,13 @@ function decodeRoll(bytes: Uint8Array): ReadonlySet<number> {
  * node asks the peers that it polls which of its polls they hold, and gives up the others. That is
  * one request for each peer, however many polls wait.
  */
-export class RollCalls {
-  readonly #options: RollCallsOptions;
+export class LostPollDetector {
+  readonly #options: LostPollDetectorOptions;
   /** For each peer that owes an answer, the number of roll calls since its last one. */
   readonly #unanswered = new Map<NodeId, number>();
   #sinceRoundMs = 0;
 
-  constructor(options: RollCallsOptions) {
+  constructor(options: LostPollDetectorOptions) {
     this.#options = options;
   }
 

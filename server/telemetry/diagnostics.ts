@@ -7,7 +7,7 @@ import type { FinishedRequest, CutReason, RequestObserver } from "./request-obse
 import type { RecordedEvent } from "../base/api/events.ts";
 import type { EventLog } from "./event-log.ts";
 import type { HotKey, HotKeys } from "./hot-keys.ts";
-import type { Scraped } from "./instruments.ts";
+import type { ScrapeState } from "./instruments.ts";
 import type { HistoryByNode, LoadHistory } from "./load-history.ts";
 import type { Log } from "../base/runtime/log.ts";
 import type { Metrics } from "./metrics.ts";
@@ -17,15 +17,15 @@ import { type SlowRequest, SlowRequests } from "./slow-requests.ts";
 import { parseTraceparent } from "../base/tracing/trace-context.ts";
 
 /** The health, metrics and slow requests of the node, as the HTTP routes need them. */
-export type NodeInsight = Omit<Insight, keyof RequestObserver>;
+export type NodeDiagnostics = Omit<Diagnostics, keyof RequestObserver>;
 
-/** The dependencies of the insight. */
-export interface InsightOptions {
+/** The dependencies of `Diagnostics`. */
+export interface DiagnosticsOptions {
   readonly config: Config;
   readonly log: Log;
   readonly logsRequests: () => boolean;
   readonly metrics: Metrics;
-  readonly parts: Scraped["parts"];
+  readonly parts: ScrapeState["parts"];
   readonly observation: Observation;
   readonly observer: ShardObserver;
   readonly events: EventLog;
@@ -49,12 +49,12 @@ const refusals: readonly ErrorCode[] = [
 ];
 
 /** Provides health and metrics to the HTTP routes, and records each request. */
-export class Insight implements RequestObserver {
-  readonly #options: InsightOptions;
+export class Diagnostics implements RequestObserver {
+  readonly #options: DiagnosticsOptions;
   readonly #slow: SlowRequests;
   readonly #limits: HealthLimits;
 
-  constructor(options: InsightOptions) {
+  constructor(options: DiagnosticsOptions) {
     this.#options = options;
     const { config, metrics } = options;
     this.#slow = new SlowRequests(config.slowRequestMs, config.slowRequestsKept);

@@ -8,20 +8,20 @@ import type {
 import { after } from "../../../storage/namespace/rows.ts";
 import type { LongList } from "../keyspace/namespace-service.ts";
 import { plainRange, RangeRead } from "./ranges.ts";
-import type { AnswerReading } from "./reading.ts";
+import type { AnswerPageReader } from "./answer-reader.ts";
 import { rangeOfKey } from "./rights.ts";
 
 /**
  * Builds the answer to a request from its verdict. It reads the keys that the answer needs from the
  * history, as they were when each part of the request ran.
  */
-export class Answers {
-  readonly #reading: AnswerReading;
+export class AnswerBuilder {
+  readonly #reading: AnswerPageReader;
   readonly #verdict: RequestTrace;
   #steps = 0;
   #changes = 0;
 
-  constructor(reading: AnswerReading, verdict: RequestTrace) {
+  constructor(reading: AnswerPageReader, verdict: RequestTrace) {
     this.#reading = reading;
     this.#verdict = verdict;
   }

@@ -5,10 +5,10 @@ import type { Config } from "../../base/config/config.ts";
 import { sendCheckNotices } from "../../node/process/check-notices.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { systemTimers as timers, type Timer } from "../../base/runtime/timers.ts";
-import { OpeningServer } from "./opening-server.ts";
+import { StartupServer } from "./startup-server.ts";
 
-/** The dependencies of `Opening`. */
-export interface OpeningOptions {
+/** The dependencies of `StartupReporter`. */
+export interface StartupReporterOptions {
   readonly config: Config;
   readonly certificate: LiveCertificate | null;
   readonly credentials: PeerCredentials;
@@ -29,16 +29,16 @@ const logEveryMs = 10_000;
  * Reports the progress while a node opens its data directory, which takes minutes if it is large:
  * on the HTTP port, to the other nodes, and in the log.
  */
-export class Opening {
+export class StartupReporter {
   readonly progress: CheckProgress = { checkedBytes: 0, totalBytes: 0 };
-  readonly #options: OpeningOptions;
+  readonly #options: StartupReporterOptions;
   readonly #ended = new AbortController();
   #timer: Timer;
   #portTimer: Timer | null = null;
-  #server: Promise<OpeningServer> | null = null;
+  #server: Promise<StartupServer> | null = null;
   #stopped: Promise<void> | null = null;
 
-  constructor(options: OpeningOptions) {
+  constructor(options: StartupReporterOptions) {
     this.#options = options;
     this.#timer = timers.after(silentMs, () => this.#begin());
   }
@@ -70,7 +70,7 @@ export class Opening {
       return;
     }
     const { config, certificate, log } = this.#options;
-    const server = new OpeningServer(config, certificate, this.progress);
+    const server = new StartupServer(config, certificate, this.progress);
     this.#server = server
       .start()
       // If the port stays in use, the start fails later, when the node itself listens.

@@ -4,9 +4,9 @@ import type { Call } from "./call.ts";
 import type { Gatekeeper } from "./gatekeeper.ts";
 import type { IndependentWrite } from "./joint-command.ts";
 import { groupsOf } from "./joint-writes.ts";
-import { checkSizes, type Limits } from "./limits.ts";
+import { checkSizes, type SizeLimits } from "./limits.ts";
 import { commandOf, type CommandRequest } from "./operations.ts";
-import { type Executed, successOf } from "./results.ts";
+import { type CommandAnswer, successOf } from "./results.ts";
 
 interface Waiting extends IndependentWrite {
   readonly context: RequestContext;
@@ -20,12 +20,12 @@ interface Waiting extends IndependentWrite {
  * Each call has been admitted by itself. So unlike the writes of batches, these writes never wait
  * for each other, and a shard without a leader delays no other shard.
  */
-export class Gathering {
+export class WriteCoalescer {
   readonly #gatekeeper: Gatekeeper;
-  readonly #limits: Limits;
+  readonly #limits: SizeLimits;
   #waiting: Waiting[] = [];
 
-  constructor(gatekeeper: Gatekeeper, limits: Limits) {
+  constructor(gatekeeper: Gatekeeper, limits: SizeLimits) {
     this.#gatekeeper = gatekeeper;
     this.#limits = limits;
   }
@@ -35,7 +35,7 @@ export class Gathering {
     request: Request,
     call: Call,
     idempotency: IdempotencyKey | null,
-  ): Promise<Executed<Request["type"]>> {
+  ): Promise<CommandAnswer<Request["type"]>> {
     checkSizes(request, this.#limits);
     this.#gatekeeper.bulk.small();
     const command = commandOf(request, this.#limits.valueBytesMax);

@@ -16,8 +16,8 @@ const stallMs = 50;
 const slowSyncMs = 750;
 const askEveryMs = 2000;
 
-/** The dependencies of `Troubles`. */
-export interface TroublesOptions {
+/** The dependencies of `DegradationDetector`. */
+export interface DegradationDetectorOptions {
   readonly tickMs: number;
   readonly clock: () => number;
   readonly links: () => ReadonlyMap<NodeId, LinkCounts>;
@@ -33,8 +33,8 @@ type LinkCounts = Pick<PeerStatus, "breaks" | "sentBytes" | "queuedBytes" | "rec
  * Finds links and disks that work, but have been working badly for a while. A busy process is late,
  * too. So a delay counts only as far as stalls of this node and of the peer do not explain it.
  */
-export class Troubles {
-  readonly #options: TroublesOptions;
+export class DegradationDetector {
+  readonly #options: DegradationDetectorOptions;
   readonly #links = new Map<NodeId, Link>();
   readonly #syncs = new Incidents();
   #stalls: { readonly endMs: number; readonly ms: number }[] = [];
@@ -43,7 +43,7 @@ export class Troubles {
   #slowMs = 0;
   #fastSyncs = Infinity;
 
-  constructor(options: TroublesOptions) {
+  constructor(options: DegradationDetectorOptions) {
     this.#options = options;
   }
 

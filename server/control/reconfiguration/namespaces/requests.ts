@@ -16,11 +16,11 @@ import type { MapCommand, MetaOutcome } from "../../../../storage/commands/meta-
 import { ServiceError } from "../../../base/api/errors.ts";
 import type { KeyedChange, MapChangeCommand } from "../../../base/api/meta-changes.ts";
 import type { DeletionOptions, NamespaceOperations } from "../../../base/api/namespaces.ts";
-import { Writes } from "../../../base/api/writes.ts";
+import { WriteTracker } from "../../../base/api/writes.ts";
 import { requireFeature } from "../../../data/keyspace/shard-rules.ts";
 import type { Log } from "../../../base/runtime/log.ts";
 import { pause } from "../../../base/runtime/timers.ts";
-import { inSlices, type Slicing } from "../shards/slices.ts";
+import { inSlices, type Slicing } from "../shards/time-slices.ts";
 
 /** The dependencies of `NamespaceRequests`. */
 export interface NamespaceRequestsOptions extends Slicing {
@@ -47,7 +47,7 @@ const lookEveryMs = 25;
 /** The longest wait of a deletion for continuous backup, and the time that it leaves for itself. */
 const archiveMs = { max: 10_000, spare: 1500 };
 
-/** Changes the namespaces in the cluster map for clients. `Openings` opens the new ones. */
+/** Changes the namespaces in the cluster map for clients. `NamespaceOpener` opens the new ones. */
 export class NamespaceRequests implements NamespaceOperations {
   readonly #options: NamespaceRequestsOptions;
   #isStopped = false;
@@ -84,14 +84,14 @@ export class NamespaceRequests implements NamespaceOperations {
     deadlineMs = this.#options.clock() + patienceMs,
     once?: KeyedChange,
   ): Promise<NamespaceShardRecord> {
-    return Writes.during((writes) => this.#put(name, settings, deadlineMs, writes, once));
+    return WriteTracker.during((writes) => this.#put(name, settings, deadlineMs, writes, once));
   }
 
   async #put(
     name: string,
     settings: Partial<NamespaceSettings>,
     deadlineMs: number,
-    writes: Writes,
+    writes: WriteTracker,
     once?: KeyedChange,
   ): Promise<NamespaceShardRecord> {
     checkName(name);
@@ -124,7 +124,7 @@ export class NamespaceRequests implements NamespaceOperations {
 
   /** Records that a load begins. Needs the feature `noted_loads`. */
   noteLoad(id: ShardId, deadlineMs: number, aboveEpoch = 0): Promise<void> {
-    return Writes.during((writes) =>
+    return WriteTracker.during((writes) =>
       this.#change(deadlineMs, writes, (map) => {
         const isDue = namespacesOf(map).some(
           (it) => it.id === id && (!it.namespace.hasLoad || map.epoch <= aboveEpoch),
@@ -153,7 +153,7 @@ export class NamespaceRequests implements NamespaceOperations {
     }
     if (first === undefined) {
       // This node may have an old map. An empty change succeeds only with the present epoch.
-      await this.#change(deadlineMs, new Writes(), (map) => {
+      await this.#change(deadlineMs, new WriteTracker(), (map) => {
         const isAbsent = namespaceNamed(map, name) === undefined;
         return Promise.resolve(isAbsent ? { type: "setReplicas", replicas: [] } : null);
       });
@@ -170,7 +170,7 @@ export class NamespaceRequests implements NamespaceOperations {
       const isSame = now !== undefined && (now.id === first.id || !first.namespace.isOpen);
       return Promise.resolve(isSame ? { type: "removeShard", id: now.id } : null);
     };
-    await Writes.during((writes) => this.#change(deadlineMs, writes, decide, once));
+    await WriteTracker.during((writes) => this.#change(deadlineMs, writes, decide, once));
     // A restore refuses the moments between the deletion and the segments around it.
     archive.expedite();
     if (reason !== null) {
@@ -192,7 +192,7 @@ export class NamespaceRequests implements NamespaceOperations {
   /** Proposes the change that fits the present map, until this node has applied one. */
   async #change(
     deadlineMs: number,
-    writes: Writes,
+    writes: WriteTracker,
     decide: (map: ClusterMap) => Promise<MapChange | null>,
     once?: KeyedChange,
   ): Promise<void> {
@@ -226,7 +226,7 @@ export class NamespaceRequests implements NamespaceOperations {
   /** Resolves to the error if the meta shard did not answer. The epoch makes a retry safe. */
   async #propose(
     command: MapChangeCommand,
-    writes: Writes,
+    writes: WriteTracker,
     once?: KeyedChange,
   ): Promise<MetaOutcome | ServiceError> {
     try {

@@ -1,7 +1,7 @@
 import { type ErrorCode, isOfHalt, ServiceError } from "../../base/api/errors.ts";
 import type { HeldPart, RequestContext } from "../../base/api/service.ts";
 import type { WorkObserver } from "../../base/api/work-observer.ts";
-import type { Slots } from "../../base/runtime/slots.ts";
+import type { Semaphore } from "../../base/runtime/semaphore.ts";
 import { pause, type Timer, type Timers } from "../../base/runtime/timers.ts";
 import type { Call } from "../keyspace/call.ts";
 import type { Gatekeeper } from "../keyspace/gatekeeper.ts";
@@ -14,7 +14,7 @@ export interface TransferOptions {
   readonly cleanup: UploadCleanup;
   readonly limits: LargeLimits;
   /** Has `nodeChunksInFlight` slots. */
-  readonly chunkSlots: Slots;
+  readonly chunkSlots: Semaphore;
   /** Maximum size of a value. */
   readonly bytesMax: number;
   /** Returns a number that changes before a recovery restarts a data shard. */
@@ -42,7 +42,7 @@ const pauseMsMax = 500;
  * Runs one step of a transfer, and repeats it after errors that may pass. A client can repeat a
  * small request, but a transfer would lose all its work. `part` counts the memory of each attempt.
  */
-export async function persist<T>(
+export async function withRetries<T>(
   { clock, timers }: Pick<TransferOptions, "clock" | "timers">,
   call: Call,
   part: HeldPart,

@@ -22,7 +22,7 @@ export interface LeaderLoopOptions extends LoopOptions {
 }
 
 /** Runs one round of a background task at a time. A round that fails is only logged. */
-export class Loop {
+export class BackgroundLoop {
   /** The time before which no round is due. */
   nextMs = -Infinity;
   readonly #options: LoopOptions;

@@ -12,8 +12,8 @@ const retryAfterMs = 10_000;
  * upload would fail then, and so would the writes of all other clients. A node that does not tell
  * its free space counts as having enough.
  */
-export function checkUploadRoom(bytes: number, loads: LoadByNode, table: RoutingTable): void {
-  const rooms = roomsOf(sharesOf(table), loads, bytes).filter((it) => it.needed > it.usable);
+export function checkDiskSpace(bytes: number, loads: LoadByNode, table: RoutingTable): void {
+  const rooms = capacitiesOf(sharesOf(table), loads, bytes).filter((it) => it.needed > it.usable);
   const lacks = new Map(rooms.flatMap((room) => room.nodes.map((node) => [node, room] as const)));
   for (const shard of table.shards) {
     const voters = table.voters.get(shard) ?? [];
@@ -28,7 +28,7 @@ export function checkUploadRoom(bytes: number, loads: LoadByNode, table: Routing
 }
 
 /** The space on one disk, in bytes. */
-export interface Room {
+export interface DiskCapacity {
   readonly nodes: readonly NodeId[];
   /** The nodes, for a message. */
   readonly name: string;
@@ -42,11 +42,11 @@ export interface Room {
  * Adds up the needs of nodes for each disk. `needs` counts in units of `unitBytes`. Skips a node
  * that does not tell its free space.
  */
-export function roomsOf(
+export function capacitiesOf(
   needs: ReadonlyMap<NodeId, number>,
   loads: LoadByNode,
   unitBytes = 1,
-): readonly Room[] {
+): readonly DiskCapacity[] {
   const known = [...needs.keys()].filter((node) => loads.get(node)?.disk);
   const disks = Map.groupBy(known, (node) => loads.get(node)?.diskId ?? node);
   const usableOf = (node: NodeId): number => {

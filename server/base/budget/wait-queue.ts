@@ -1,11 +1,11 @@
-/** A place in a `Line`. */
+/** A place in a `WaitQueue`. */
 export interface Waiter {
   /** Takes what the waiter needs, and returns true. Returns false if that is not possible yet. */
   take(): boolean;
 }
 
 /** Serves waiters in the order of their arrival. Its owner calls `advance` when room is free. */
-export class Line {
+export class WaitQueue {
   readonly #waiters = new Set<Waiter>();
 
   get length(): number {

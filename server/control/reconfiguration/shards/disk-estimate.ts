@@ -3,14 +3,14 @@ import { hashCount } from "../../../../cluster/sharding/arcs.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
 import type { Reconfiguration } from "../../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
-import { inMiB, roomsOf } from "../../../data/large/room.ts";
+import { inMiB, capacitiesOf } from "../../../data/large/disk-space.ts";
 import type { LoadByNode } from "../../../routing/node-loads.ts";
 
 /**
  * Returns why a node lacks the disk space for a planned reconfiguration, or null. `sizes` has the
  * bytes of some shards, and the others count as equally dense. Skips a node that does not answer.
  */
-export function* lackOfRoom(
+export function* lackOfDiskSpace(
   map: ClusterMap,
   reconfiguration: Reconfiguration,
   sizes: ReadonlyMap<ShardId, number>,
@@ -33,7 +33,7 @@ export function* lackOfRoom(
       : needsOfArcs(map, reconfiguration, (from, count) => {
           return (bytesOf(from) * count) / (hashes.get(from) ?? count);
         });
-  const room = roomsOf(needs, loads).find(({ needed, usable }) => needed >= usable);
+  const room = capacitiesOf(needs, loads).find(({ needed, usable }) => needed >= usable);
   return room === undefined
     ? null
     : `node ${room.name} needs about ${inMiB(room.needed)} of disk space for this job, and can use ${inMiB(room.usable)}: free some space, or give it a larger disk`;

@@ -8,7 +8,7 @@ import type { GroupReport, NodeReport } from "./node-report.ts";
  * The actual state of all groups, from the reports of all nodes that have answered. The cluster map
  * only says where replicas should be.
  */
-export class Survey {
+export class GroupReports {
   readonly #map: ClusterMap;
   readonly #reports: ReadonlyMap<NodeId, NodeReport>;
   readonly #groups = new Map<ShardId, GroupReport>();

@@ -4,35 +4,36 @@ import {
   namespacesOf,
 } from "../../../../cluster/sharding/namespace-changes.ts";
 import type { NodeId } from "../../../../cluster/types.ts";
-import { type LeaderLoopOptions, Loop } from "../replicas/loop.ts";
-import { Survey } from "../replicas/survey.ts";
-import { inSlices } from "../shards/slices.ts";
+import { type LeaderLoopOptions, BackgroundLoop } from "../replicas/background-loop.ts";
+import { GroupReports } from "../replicas/group-reports.ts";
+import { inSlices } from "../shards/time-slices.ts";
 import { absenceMs, openingStep } from "./opening-steps.ts";
 
-/** The dependencies of `Openings`. */
-export interface OpeningsOptions extends LeaderLoopOptions {
+/** The dependencies of `NamespaceOpener`. */
+export interface NamespaceOpenerOptions extends LeaderLoopOptions {
   readonly mayTake: (id: NodeId) => boolean;
 }
 
-/** Interval between two surveys while all new namespaces have waited for some time. */
+/** Interval between two requests for reports while all new namespaces have waited for some time. */
 const slowEveryMs = 500;
 
 /**
  * Gives new namespaces their voters, and opens them. It runs on every node, and works only on the
- * leader of the meta shard. Each step follows from the map and a survey, so any leader continues.
+ * leader of the meta shard. Each step follows from the map and the reports of the nodes, so any
+ * leader continues.
  */
-export class Openings {
-  readonly #options: OpeningsOptions;
-  readonly #loop: Loop;
+export class NamespaceOpener {
+  readonly #options: NamespaceOpenerOptions;
+  readonly #loop: BackgroundLoop;
   /** The time since which each closed namespace is unchanged, by `stageOf`. */
   #since: ReadonlyMap<string, number> = new Map();
   /** The last map in which all namespaces were open. */
   #settled: ClusterMap | null = null;
   #askedMs = -Infinity;
 
-  constructor(options: OpeningsOptions) {
+  constructor(options: NamespaceOpenerOptions) {
     this.#options = options;
-    this.#loop = new Loop(options, "open a namespace");
+    this.#loop = new BackgroundLoop(options, "open a namespace");
   }
 
   /** Makes the steps that are due. Must be called with each tick. */
@@ -58,12 +59,12 @@ export class Openings {
   /** Makes one step for each namespace. A chain of epochs ensures that nothing else has changed. */
   async #step(map: ClusterMap): Promise<void> {
     const { ask, propose, mayTake, log } = this.#options;
-    const survey = new Survey(map, await ask());
+    const reports = new GroupReports(map, await ask());
     let ifEpoch = map.epoch;
     for (const shard of closedIn(map)) {
       const waitedMs = this.#askedMs - (this.#since.get(stageOf(shard)) ?? this.#askedMs);
-      const world = { map: this.#options.map() ?? map, survey, mayTake, waitedMs };
-      const change = await inSlices(openingStep(world, shard), this.#options);
+      const inputs = { map: this.#options.map() ?? map, reports, mayTake, waitedMs };
+      const change = await inSlices(openingStep(inputs, shard), this.#options);
       if (change === null) {
         continue;
       }

@@ -55,13 +55,18 @@ export function weightOf(command: Command, bytes: number, estimate: ReadEstimate
 }
 
 /** Encodes a command, with or without a request id. */
-export type Encoder<Envelope> = (envelope: Envelope, request: RequestId | null) => Uint8Array;
+export type CommandEncoder<Envelope> = (
+  envelope: Envelope,
+  request: RequestId | null,
+) => Uint8Array;
 
 type KeyEnvelope = Omit<CommandEnvelope, "request">;
 
-/** The `Encoder` for data shards. */
-export const encodeForKeys: Encoder<KeyEnvelope> = ({ level, idempotency, command }, request) =>
-  encodeCommandEnvelope({ level, request, idempotency, command });
+/** The `CommandEncoder` for data shards. */
+export const encodeForKeys: CommandEncoder<KeyEnvelope> = (
+  { level, idempotency, command },
+  request,
+) => encodeCommandEnvelope({ level, request, idempotency, command });
 
 /**
  * One write and its encoded command. A write that only this node proposes needs no request id,
@@ -70,13 +75,13 @@ export const encodeForKeys: Encoder<KeyEnvelope> = ({ level, idempotency, comman
  */
 export class RoutedWrite<Envelope = KeyEnvelope> {
   readonly #window: RequestWindow;
-  readonly #encoder: Encoder<Envelope>;
+  readonly #encoder: CommandEncoder<Envelope>;
   readonly envelope: Envelope;
   /** The request id, and the shard for which it counts. Null until the write is forwarded. */
   #request: { readonly shard: ShardId; readonly id: RequestId } | null = null;
   #bytes: Uint8Array | null = null;
 
-  constructor(window: RequestWindow, envelope: Envelope, encoder: Encoder<Envelope>) {
+  constructor(window: RequestWindow, envelope: Envelope, encoder: CommandEncoder<Envelope>) {
     this.#window = window;
     this.#encoder = encoder;
     this.envelope = envelope;

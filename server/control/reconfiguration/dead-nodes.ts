@@ -9,10 +9,10 @@ import { machineOf } from "../../../cluster/sharding/machines.ts";
 import { isReader } from "../../../cluster/sharding/readers.ts";
 import type { NodeId } from "../../../cluster/types.ts";
 import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
-import type { Survey } from "./replicas/survey.ts";
+import type { GroupReports } from "./replicas/group-reports.ts";
 
-/** The dependencies of `Silence`. */
-export interface SilenceOptions {
+/** The dependencies of `DeadNodeDetector`. */
+export interface DeadNodeDetectorOptions {
   readonly nodeId: NodeId;
   readonly clock: () => number;
   readonly isConnected: (id: NodeId) => boolean;
@@ -27,8 +27,8 @@ export interface SilenceOptions {
  * All times count from the moment at which this node became the leader. So a new leader gives every
  * node the full time, and no clocks are compared.
  */
-export class Silence {
-  readonly #options: SilenceOptions;
+export class DeadNodeDetector {
+  readonly #options: DeadNodeDetectorOptions;
   /** Time of the last connection to each node. Empty while this node does not lead. */
   readonly #heardMs = new Map<NodeId, number>();
   /** The most bytes that each node has checked at a start since its last connection. */
@@ -38,7 +38,7 @@ export class Silence {
   /** The last addition to this set: its time, and the machine of the node. */
   #declared = { atMs: -Infinity, machine: "" };
 
-  constructor(options: SilenceOptions) {
+  constructor(options: DeadNodeDetectorOptions) {
     this.#options = options;
   }
 
@@ -102,7 +102,7 @@ export class Silence {
   nextChange(
     map: ClusterMap,
     reconfigurations: readonly Reconfiguration[],
-    survey: Survey,
+    reports: GroupReports,
   ): MapCommand | null {
     const back = map.nodes.find((node) => this.#isBack(node));
     if (back !== undefined) {
@@ -122,7 +122,7 @@ export class Silence {
     if (reader !== undefined) {
       return { type: "change", change: withState(reader, "dead"), ifEpoch: map.epoch };
     }
-    const dead = silent.find((node) => !survey.isHeard(node.id) && !this.#mustPause(node, map));
+    const dead = silent.find((node) => !reports.isHeard(node.id) && !this.#mustPause(node, map));
     const isFull = reconfigurations.filter(isActive).length >= reconfigurationLimits.active;
     if (dead === undefined || isFull) {
       return null;

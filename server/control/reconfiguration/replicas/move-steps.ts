@@ -28,15 +28,15 @@ import {
   obstacleToBegin,
   obstacleToEnd,
   reasonOf,
-  type Running,
-  type Surroundings,
+  type RunningMove,
+  type ObstacleInputs,
 } from "./obstacles.ts";
 
 /** Command that stores the next step of a reconfiguration. */
 export type ReconfigurationCommand = Extract<MapCommand, { readonly type: "job" }>;
 
 /** Everything on which the next step of a reconfiguration depends. */
-export interface World extends Surroundings {
+export interface StepInputs extends ObstacleInputs {
   readonly map: ClusterMap;
   readonly reconfigurations: readonly Reconfiguration[];
   /** Time without a connection to a node after which a move uses another node instead. */
@@ -70,14 +70,14 @@ const priority: Readonly<Record<ReconfigurationKind, number>> = {
  * depends only on the stored reconfiguration, the cluster map and the actual members of the groups,
  * so a new leader of the meta shard can continue the reconfiguration.
  */
-export function nextStep(world: World): ReconfigurationCommand | null {
-  const active = world.reconfigurations
+export function nextStep(inputs: StepInputs): ReconfigurationCommand | null {
+  const active = inputs.reconfigurations
     .filter(isActive)
     .sort((a, b) => priority[a.kind] - priority[b.kind]);
   for (const reconfiguration of active.filter(
     (each) => !hasPlanner(each) || each.moves.some(isOpen),
   )) {
-    const command = new Step(world, reconfiguration).run();
+    const command = new ReplicaStep(inputs, reconfiguration).run();
     if (command !== null) {
       return command;
     }
@@ -91,13 +91,13 @@ function hasPlanner({ ring, resize }: Reconfiguration): boolean {
 }
 
 /** Computes the next step of one reconfiguration. */
-class Step {
-  readonly #world: World;
+class ReplicaStep {
+  readonly #inputs: StepInputs;
   readonly #reconfiguration: Reconfiguration;
   readonly #machines: Machines;
   readonly #moves: TrackedMove[];
   /** Moves in progress, of all reconfigurations. */
-  #running: Running[] = [];
+  #running: RunningMove[] = [];
   readonly #shards: ReadonlyMap<ShardId, ShardRecord>;
   /**
    * New voters and learners of shards. The command of this step also changes them in the cluster
@@ -105,12 +105,12 @@ class Step {
    */
   readonly #places = new Map<ShardId, ShardReplicas>();
 
-  constructor(world: World, reconfiguration: Reconfiguration) {
-    this.#world = world;
+  constructor(inputs: StepInputs, reconfiguration: Reconfiguration) {
+    this.#inputs = inputs;
     this.#reconfiguration = reconfiguration;
-    this.#machines = new Machines(world.map);
+    this.#machines = new Machines(inputs.map);
     this.#moves = [...reconfiguration.moves];
-    this.#shards = new Map(world.map.shards.map((shard) => [shard.id, shard]));
+    this.#shards = new Map(inputs.map.shards.map((shard) => [shard.id, shard]));
   }
 
   run(): ReconfigurationCommand | null {
@@ -135,7 +135,7 @@ class Step {
       return this.#command({ waiting: null }, { type: "setReplicas", replicas });
     }
     if (stuck.length > 0) {
-      return this.#command({ waiting: noPlaceFor(this.#world.map, stuck) }, null);
+      return this.#command({ waiting: noPlaceFor(this.#inputs.map, stuck) }, null);
     }
     if (!this.#moves.some(isOpen)) {
       return hasPlanner(this.#reconfiguration)
@@ -152,7 +152,7 @@ class Step {
   get #isStalled(): boolean {
     const { moves, waiting } = this.#reconfiguration;
     const isUnchanged = this.#moves.every(({ state }, index) => state === moves[index]?.state);
-    return isUnchanged && (waiting !== null || this.#world.isSlow(this.#reconfiguration));
+    return isUnchanged && (waiting !== null || this.#inputs.isSlow(this.#reconfiguration));
   }
 
   /**
@@ -174,20 +174,20 @@ class Step {
       );
     return isSame
       ? null
-      : { type: "job", job: reconfiguration, change, ifEpoch: this.#world.map.epoch };
+      : { type: "job", job: reconfiguration, change, ifEpoch: this.#inputs.map.epoch };
   }
 
   /** Checks whether a move in progress has ended, or must be taken back. */
   #follow(move: TrackedMove): TrackedMove {
-    const { survey, silentMs, patienceMs, isLost } = this.#world;
+    const { reports, silentMs, patienceMs, isLost } = this.#inputs;
     const shard = this.#shard(move.shard);
     if (shard === null || !isPlaced(shard, move)) {
       return { ...move, state: "dropped", waiting: null };
     }
-    if (survey.hasMade(move)) {
+    if (reports.hasMade(move)) {
       return { ...move, state: "done", waiting: null };
     }
-    const group = survey.group(move.shard);
+    const group = reports.group(move.shard);
     const votes = (id: NodeId): boolean => group?.voters.includes(id) === true;
     // The old voters can stay beside the new ones, while the group lacks another voter.
     const isIntact = move.from.length > 0 && move.from.every(votes);
@@ -195,15 +195,15 @@ class Step {
     const silent = move.to.find((id) => silentMs(id) > patienceMs || isLost(shard.id, id));
     if (!hasBegun && (silent !== undefined || !this.#isWanted(shard, move, shard.voters.length))) {
       const { to: from, from: to } = move;
-      this.#places.set(shard.id, afterMove(this.#world.map, shard, { from, to }));
+      this.#places.set(shard.id, afterMove(this.#inputs.map, shard, { from, to }));
       return { ...move, state: "dropped", waiting: null };
     }
-    return this.#waiting(move, obstacleToEnd(this.#world, shard, move));
+    return this.#waiting(move, obstacleToEnd(this.#inputs, shard, move));
   }
 
   /** Begins a planned move, or says why it has to wait. */
   #begin(move: TrackedMove): TrackedMove {
-    const { map, silentMs, patienceMs } = this.#world;
+    const { map, silentMs, patienceMs } = this.#inputs;
     const shard = this.#shard(move.shard);
     const isPossible =
       shard !== null &&
@@ -221,11 +221,11 @@ class Step {
       return { ...move, state: "dropped", waiting: null };
     }
     if (this.#places.has(shard.id)) {
-      // The survey does not show yet what this step changes in the group.
+      // The reports do not show yet what this step changes in the group.
       return move;
     }
     const obstacle = obstacleToBegin(
-      this.#world,
+      this.#inputs,
       shard,
       move,
       this.#reconfiguration.id,
@@ -245,7 +245,7 @@ class Step {
    * voters.
    */
   #isWanted(shard: ShardRecord, move: TrackedMove, size: number): boolean {
-    const { map } = this.#world;
+    const { map } = this.#inputs;
     const isCancelling = this.#reconfiguration.state === "cancelling";
     if (this.#reconfiguration.kind !== "resize") {
       // The replication factor may have fallen since the move was planned.
@@ -256,7 +256,7 @@ class Step {
     return (
       (!isCancelling || (move.to.length === 0 && shard.id !== metaShard)) &&
       fitsFactor(map, shard, size) &&
-      !keepsDeadVoter(shard, move, healthOf(this.#world))
+      !keepsDeadVoter(shard, move, healthOf(this.#inputs))
     );
   }
 
@@ -264,7 +264,7 @@ class Step {
   #waiting(move: TrackedMove, obstacle: Obstacle | null): TrackedMove {
     const isKnown = move.waiting === obstacle?.text;
     const isShown =
-      obstacle?.isBrief === false || isKnown || this.#world.isSlow(this.#reconfiguration);
+      obstacle?.isBrief === false || isKnown || this.#inputs.isSlow(this.#reconfiguration);
     return { ...move, waiting: isShown ? (obstacle?.text ?? null) : null };
   }
 
@@ -274,7 +274,7 @@ class Step {
    */
   #plan(): readonly ShardRecord[] {
     const { node } = this.#reconfiguration;
-    const { map, silentMs } = this.#world;
+    const { map, silentMs } = this.#inputs;
     if (node === null || this.#places.size > 0) {
       return [];
     }
@@ -308,7 +308,7 @@ class Step {
    */
   #finish(): ReconfigurationCommand | null {
     const { node, kind, state } = this.#reconfiguration;
-    const { map, survey, silentMs } = this.#world;
+    const { map, reports, silentMs } = this.#inputs;
     if (state === "cancelling") {
       return this.#command({ state: "cancelled", waiting: null }, null);
     }
@@ -321,7 +321,7 @@ class Step {
       const waiting = `job ${other.reconfiguration} moves the replica of shard ${other.move.shard}`;
       return this.#command({ waiting }, null);
     }
-    const needed = survey.neededShard(node);
+    const needed = reports.neededShard(node);
     if (needed !== null) {
       return this.#command({ waiting: `shard ${needed} still needs ${node}` }, null);
     }
@@ -341,7 +341,7 @@ class Step {
       const replicas = [{ id: metaShard, voters: meta.voters, learners }];
       return this.#command({ waiting: null }, { type: "setReplicas", replicas });
     }
-    if (survey.group(metaShard)?.learners.includes(node) === false) {
+    if (reports.group(metaShard)?.learners.includes(node) === false) {
       return this.#command({ state: "done", waiting: null }, { type: "removeNode", id: node });
     }
     const waiting = `shard ${metaShard} still has ${node} as a learner`;
@@ -356,7 +356,7 @@ class Step {
 
   /** Returns all reconfigurations that have not ended, with the changes of this step. */
   #activeReconfigurations(): readonly Reconfiguration[] {
-    const others = this.#world.reconfigurations
+    const others = this.#inputs.reconfigurations
       .filter(({ id }) => id !== this.#reconfiguration.id)
       .filter(isActive);
     return [...others, { ...this.#reconfiguration, moves: this.#moves }];

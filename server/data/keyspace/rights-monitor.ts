@@ -7,7 +7,7 @@ import { type Denial, refusalOf } from "../../base/access/authorize.ts";
 import { isSuspended, recheckMs, suspended } from "../../base/access/revocation-bound.ts";
 
 /** The right of a client to keep a request open: a watch, a long poll, a wait or a stream. */
-export interface OpenGrant {
+export interface MonitoredGrant {
   /**
    * Aborted when the client has lost the right. The reason is the `ServiceError` for the client.
    */
@@ -30,7 +30,7 @@ interface OpenPass {
  * Grants are checked periodically. A check costs almost nothing while the rights are unchanged, and
  * needs no timer for each token that will expire.
  */
-export class OpenGrants {
+export class RightsMonitor {
   readonly #access: Pick<AccessControl, "isLapsed" | "renewed">;
   readonly #timers: Timers;
   readonly #open = new Set<OpenPass>();
@@ -45,7 +45,7 @@ export class OpenGrants {
    * Opens a grant. It lasts as long as `check` returns null for the client's present rights, and
    * until `isClosed` says that the cluster is closed.
    */
-  begin(principal: Principal, check: OpenPass["check"], isClosed = () => false): OpenGrant {
+  begin(principal: Principal, check: OpenPass["check"], isClosed = () => false): MonitoredGrant {
     const grant: OpenPass = { principal, check, isClosed, abort: new AbortController() };
     this.#open.add(grant);
     this.#timer ??= this.#timers.after(recheckMs, () => this.#checkAll());

@@ -6,7 +6,7 @@ import type { Call, WaitingPart } from "../keyspace/call.ts";
 import type { ListForm, ListKind, LongList } from "../keyspace/namespace-service.ts";
 import type { RequiredState, NamespaceShard } from "./namespace-shard.ts";
 
-/** The request for which a `AnswerReading` works. */
+/** The request for which a `AnswerPageReader` works. */
 export interface ReadingOptions {
   readonly shard: NamespaceShard;
   readonly call: Call;
@@ -21,7 +21,7 @@ export interface ReadingOptions {
 }
 
 /** Keys that can be read more than once, with the same result. */
-export interface Pages {
+export interface RereadablePages {
   /** Size of all that has been read. The keys may be views of it. */
   readonly readBytes: number;
   pages(): AsyncIterable<readonly KeyValue[]>;
@@ -37,7 +37,7 @@ const sortBytesMax = 16 * MiB;
 const sortBytesMin = MiB / 4;
 
 /** Unwinds a reading that must wait for memory, so that it holds no page meanwhile. */
-class Crowded extends Error {
+class MustWaitForMemory extends Error {
   readonly room: Promise<void>;
 
   constructor(room: Promise<void>) {
@@ -50,7 +50,7 @@ class Crowded extends Error {
  * The queries and the memory of one answer. It keeps the encoded lists while the client has memory
  * to spare. Otherwise it only measures them, and reads them again while the client takes them.
  */
-export class AnswerReading {
+export class AnswerPageReader {
   readonly #options: ReadingOptions;
   #context: RequestContext;
   #hasAsked = false;
@@ -59,7 +59,7 @@ export class AnswerReading {
   #keeping: WaitingPart | null = null;
   #keptBytes = 0;
   #plainBytes = 0;
-  #kept: Map<Pages, Uint8Array[]> | null = null;
+  #kept: Map<RereadablePages, Uint8Array[]> | null = null;
   /** Whether the long lists are not kept. */
   #readsTwice = false;
   /** Whether `run` has ended, so that nothing can be repeated after a wait. */
@@ -83,7 +83,7 @@ export class AnswerReading {
       } catch (error) {
         this.#keeping?.release();
         [this.#kept, this.#keptBytes, this.#plainBytes, this.#readsTwice] = [null, 0, 0, false];
-        if (!(error instanceof Crowded)) {
+        if (!(error instanceof MustWaitForMemory)) {
           this.#working?.release();
           throw error;
         }
@@ -130,7 +130,7 @@ export class AnswerReading {
   }
 
   /** Reads a list to its end. */
-  async list(source: Pages, kind: ListKind): Promise<readonly KeyValue[] | LongList> {
+  async list(source: RereadablePages, kind: ListKind): Promise<readonly KeyValue[] | LongList> {
     const { form } = this.#options;
     let plain: KeyValue[] | null = [];
     let [bytes, counted] = [0, 0];
@@ -164,7 +164,7 @@ export class AnswerReading {
   }
 
   /** Keeps a piece, or gives up all of them. Returns its size. */
-  #keep(source: Pages, piece: Uint8Array, { keptBytesMax }: ListForm): number {
+  #keep(source: RereadablePages, piece: Uint8Array, { keptBytesMax }: ListForm): number {
     this.#keptBytes += piece.length;
     if (this.#keptBytes <= keptBytesMax && this.#holdSpare(piece.length)) {
       this.#kept ??= new Map();
@@ -192,12 +192,12 @@ export class AnswerReading {
       // The wait ends with the call. The answers ahead of it end if their clients do not read.
       const room = this.#working.wait(bytes, Infinity);
       if (room !== null) {
-        throw new Crowded(room);
+        throw new MustWaitForMemory(room);
       }
     }
   }
 
-  async *#pieces(source: Pages, kind: ListKind): AsyncGenerator<Uint8Array> {
+  async *#pieces(source: RereadablePages, kind: ListKind): AsyncGenerator<Uint8Array> {
     const { form, admit, explain } = this.#options;
     try {
       if (!this.#readsTwice || form === null) {

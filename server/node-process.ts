@@ -15,7 +15,7 @@ import { type NodeParts, openParts } from "./node/process/parts.ts";
 import { ProcessTicks } from "./node/process/ticks.ts";
 import { peerAddressOf, type WiredNode, wireNode } from "./node/process/wiring.ts";
 import type { EtcdServer } from "./protocols/etcd/server.ts";
-import { Opening } from "./protocols/http/opening.ts";
+import { StartupReporter } from "./protocols/http/startup-reporter.ts";
 import type { HttpServer } from "./protocols/http/server.ts";
 import { openingText } from "./telemetry/health.ts";
 
@@ -43,7 +43,7 @@ export type NodeHost = Pick<
  * One server process: a ClusterNode on a real disk, network and clock, with HTTP, metrics and
  * traces. This class defines the order in which these parts start and stop.
  */
-export class Node {
+export class NodeProcess {
   readonly #wired: WiredNode;
   readonly #http: HttpServer;
   readonly #ticks: ProcessTicks;
@@ -71,20 +71,20 @@ export class Node {
    * Opens the data directory and starts all parts. Resolves when this node takes part in its
    * cluster. Rejects with a StoreFailure when the directory cannot be used.
    */
-  static async start(config: Config, host: NodeHost): Promise<Node> {
+  static async start(config: Config, host: NodeHost): Promise<NodeProcess> {
     let hasAsked = false;
     const ask = (credentials: PeerCredentials): Promise<ReadonlySet<NodeId>> => {
       hasAsked = true;
       return findRunning(config, credentials);
     };
     try {
-      return await Node.#open(config, host, ask);
+      return await NodeProcess.#open(config, host, ask);
     } catch (error) {
       if (!hasAsked || !(error instanceof DamagedRead)) {
         throw error;
       }
       // The node cannot run with the damage that it has kept. In quarantine it can, at least.
-      return Node.#open(config, host, null);
+      return NodeProcess.#open(config, host, null);
     }
   }
 
@@ -92,13 +92,18 @@ export class Node {
     config: Config,
     { onControls, ...host }: NodeHost,
     ask: ((credentials: PeerCredentials) => Promise<ReadonlySet<NodeId>>) | null,
-  ): Promise<Node> {
+  ): Promise<NodeProcess> {
     const { log } = host.outputs;
     const startedMs = clock();
     const certificates = await openCertificates(config, log);
     const credentials = await readCredentials(config, certificates.forNodes);
-    const opening = new Opening({ config, certificate: certificates.forClients, credentials, log });
-    let node: Node | null = null;
+    const startup = new StartupReporter({
+      config,
+      certificate: certificates.forClients,
+      credentials,
+      log,
+    });
+    let node: NodeProcess | null = null;
     const folders = new Set([certificates.forClients, certificates.forNodes]);
     const entry = () => {
       const map = node !== null && node.#hasEntered ? node.#wired.cluster.meta.map : null;
@@ -108,7 +113,7 @@ export class Node {
     };
     onControls({
       activity: () =>
-        node === null ? { type: "working", text: openingText(opening.progress) } : node.#activity(),
+        node === null ? { type: "working", text: openingText(startup.progress) } : node.#activity(),
       featureLevel: () => entry()?.map.featureLevel ?? null,
       isReader: () => entry()?.role === "reader",
       reloadCertificates: () => folders.forEach((folder) => void folder?.reload()),
@@ -117,15 +122,15 @@ export class Node {
       const given = { ...host, config, certificates, credentials, log };
       const parts = await openParts(
         given,
-        opening.progress,
+        startup.progress,
         ask ? () => ask(credentials) : undefined,
       );
-      opening.opened();
-      node = new Node(parts);
-      await node.#start(startedMs, opening);
+      startup.opened();
+      node = new NodeProcess(parts);
+      await node.#start(startedMs, startup);
     } catch (error) {
       // The operator needs the cause of the failure, whatever becomes of the stop.
-      await opening
+      await startup
         .stop()
         .then(() => node?.stop())
         .catch((failure: unknown) =>
@@ -154,11 +159,11 @@ export class Node {
     return this.#outdated.promise;
   }
 
-  async #start(startedMs: number, opening: Opening): Promise<void> {
+  async #start(startedMs: number, startup: StartupReporter): Promise<void> {
     const { config, certificates, transport, cluster, metrics, recorder } = this.#wired;
     // HTTP starts first, so that health probes get an answer at once. Other requests fail with the
     // error `starting` until this node knows the cluster map.
-    await this.#http.start(() => opening.stop());
+    await this.#http.start(() => startup.stop());
     this.#stopWatchingCertificates = watchCertificates(certificates, timers);
     if (config.etcdListen.length > 0) {
       this.#etcd = await loadEtcdServer(this.#wired);
@@ -173,9 +178,9 @@ export class Node {
   }
 
   #tick(): void {
-    const { config, insight, onFatal } = this.#wired;
+    const { config, diagnostics, onFatal } = this.#wired;
     this.#ticks.tick();
-    if (config.httpSharedPort > 0 && !this.#isSharing && insight.readiness().ok) {
+    if (config.httpSharedPort > 0 && !this.#isSharing && diagnostics.readiness().ok) {
       this.#isSharing = true;
       this.#http.share().catch(onFatal);
     }
@@ -187,7 +192,7 @@ export class Node {
   }
 
   #activity(): Activity {
-    const { config, cluster, directory, insight, observation } = this.#wired;
+    const { config, cluster, directory, diagnostics, observation } = this.#wired;
     const { member, meta, multiRaft } = cluster;
     const { clusterId, founders } = directory.identity;
     if (!this.#hasEntered) {
@@ -198,7 +203,7 @@ export class Node {
     const ids = meta.newestMap?.nodes.map(({ id }) => id) ?? [...founders.keys()];
     return memberActivity({
       url: this.url,
-      readiness: insight.readiness(),
+      readiness: diagnostics.readiness(),
       health: observation.health(),
       absent: ids.filter((id) => id !== config.nodeId && !multiRaft.peers.isConnected(id)),
     });

@@ -6,7 +6,7 @@ export const lookAgainMs = 250;
 const lookMsMin = 10;
 
 /** Lets the streams of one user continue one after the other, in the order of their arrival. */
-export class StreamLine {
+export class StreamQueue {
   readonly #waitMs: () => number;
   readonly #timers: Timers;
   /** For each waiting stream, its promise, and whether the stream is over. */

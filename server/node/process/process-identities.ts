@@ -9,7 +9,7 @@ import { directoryOfProcess } from "../../../storage/directory/process-directori
 import { nodeIdOf } from "../../../storage/directory/unnamed-directory.ts";
 import {
   certifiedId,
-  type Uncertified,
+  type UncertifiedProcesses,
   uncertifiedProcesses,
 } from "../../base/config/certificates.ts";
 import type { Config } from "../../base/config/config.ts";
@@ -17,20 +17,20 @@ import { blame, WrongSetting } from "../../base/config/paths.ts";
 import { idOfProcess } from "../../base/config/processes.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import { pause, systemTimers } from "../../base/runtime/timers.ts";
-import type { ProcessPlace } from "./supervised.ts";
+import type { ProcessPosition } from "./supervised.ts";
 
 /** Time for which a start waits for the processes of a killed supervisor to end. */
 const locksMs = 10_000;
 const lockPauseMs = 100;
 
 /** A running process through which new ones may join. */
-export interface Sponsor {
+export interface JoinSponsor {
   readonly number: number;
   readonly isReader: boolean;
 }
 
 /** Decides from the data directories of a machine as which node each process starts. */
-export class ProcessPlaces {
+export class ProcessIdentities {
   readonly #config: Config;
   readonly #numbers: readonly number[];
   readonly #log: Log;
@@ -45,7 +45,7 @@ export class ProcessPlaces {
    * Rejects if a process could not have its id, or if another command runs these nodes. Resolves to
    * the processes that cannot start with the certificate.
    */
-  async check(): Promise<Uncertified | null> {
+  async check(): Promise<UncertifiedProcesses | null> {
     const firstId = await this.#firstId();
     if (firstId !== null) {
       const lastId = idOfProcess(firstId, Math.max(...this.#numbers));
@@ -72,7 +72,7 @@ export class ProcessPlaces {
    * Returns the place of a process, or null if it must wait for a sponsor. A process that belongs
    * to the cluster never waits: it may hold votes.
    */
-  async of(number: number, sponsor: Sponsor | null): Promise<ProcessPlace | null> {
+  async of(number: number, sponsor: JoinSponsor | null): Promise<ProcessPosition | null> {
     const [members, firstId] = [await this.#members(), await this.#firstId()];
     const others = members.filter((each) => each !== number);
     const siblings = others.flatMap((each) =>
