@@ -9,8 +9,8 @@ import pytest
 
 import flotilla
 from flotilla import Append, Compare, Delete, Get, Increment, Put
-from flotilla._core import calls, claims, keys, large, prefixes, several, watch
-from flotilla._core.errors import Miss
+from flotilla._core import calls, claims, keys, large, multi_key, prefixes, watch
+from flotilla._core.errors import Failure
 from flotilla._core.steps import Answer, Send
 
 CLUSTER = calls.Cluster(["http://node"], 60)
@@ -121,15 +121,15 @@ def run(plan, *answers):
             {"prefix": "p", "limit": "3"},
             ONCE,
         ),
-        (several.batch(CLUSTER, [Get("k"), Delete("k")], **WRITE), "POST batch", {}, ONCE | JSON),
-        (several.batch(CLUSTER, [Get("k")], **WRITE), "POST batch", {}, FENCED | JSON),
+        (multi_key.batch(CLUSTER, [Get("k"), Delete("k")], **WRITE), "POST batch", {}, ONCE | JSON),
+        (multi_key.batch(CLUSTER, [Get("k")], **WRITE), "POST batch", {}, FENCED | JSON),
         (
-            several.txn(CLUSTER, [Get("k")], failure=[Delete("k")], **WRITE),
+            multi_key.txn(CLUSTER, [Get("k")], failure=[Delete("k")], **WRITE),
             "POST txn",
             {},
             ONCE | JSON,
         ),
-        (several.txn(CLUSTER, [Get("k")], **WRITE), "POST txn", {}, FENCED | JSON),
+        (multi_key.txn(CLUSTER, [Get("k")], **WRITE), "POST txn", {}, FENCED | JSON),
         (claims.holder(CLUSTER, "k", timeout=2), "GET locks", KEY, {}),
     ],
 )
@@ -141,7 +141,7 @@ def test_each_option_reaches_the_request(plan, route, query, headers):
     assert (sent, step.headers) == (query, headers)
     # A lost answer leaves the outcome unknown exactly if the request can change something.
     with pytest.raises(flotilla.FlotillaError) as raised:
-        plan.send(Miss("unreachable", "lost", unknown=True, retryable=False))
+        plan.send(Failure("unreachable", "lost", unknown=True, retryable=False))
     is_read = step.method == "GET" or headers == FENCED | JSON
     assert isinstance(raised.value, flotilla.NotDoneError) == is_read
 
@@ -168,7 +168,7 @@ def test_each_option_of_an_operation_reaches_the_body():
     ]
     operations = [each for each, _ in cases]
     compare = [Compare("k", "number", "<=", 3)]
-    step = next(several.txn(CLUSTER, operations, compare=compare, failure=[Get("k")]))
+    step = next(multi_key.txn(CLUSTER, operations, compare=compare, failure=[Get("k")]))
     assert json.loads(step.body) == {
         "compare": [{**KEY, "target": "number", "op": "<=", "value": "3"}],
         "success": [KEY | expected for _, expected in cases],
@@ -178,7 +178,7 @@ def test_each_option_of_an_operation_reaches_the_body():
 
 def test_update_compares_each_key_that_it_has_read_and_is_fenced():
     read = {"succeeded": True, "revision": "9", "results": [{"record": RECORD}, {}]}
-    plan = several.update(CLUSTER, ["k", "l"], lambda *_: [Delete("k")], fence=FENCE)
+    plan = multi_key.update(CLUSTER, ["k", "l"], lambda *_: [Delete("k")], fence=FENCE)
     [_, write], error = run(plan, answer(read), refusal("internal", "unknown"))
     compared = [tuple(each.values()) for each in json.loads(write.body)["compare"]]
     assert compared == [("aw", "revision", "=", "3"), ("bA", "revision", "=", "0")]
@@ -248,7 +248,7 @@ def test_later_pages_are_long_unless_the_node_refuses_that():
 
 
 def test_a_group_may_be_new_after_a_lost_answer():
-    lost = Miss("unreachable", "lost", unknown=True)
+    lost = Failure("unreachable", "lost", unknown=True)
     old = answer({"created": False})
     cases = [[old], [answer({"created": True})], [lost, old]]
     assert [run(keys.renew_group(CLUSTER, "k", 5), *each)[1] for each in cases] == [
@@ -264,7 +264,7 @@ def test_an_entry_has_its_properties_and_its_digest_is_checked():
     expected = flotilla.Entry("k", 3, 2, 4, "a/b", timedelta(seconds=5), 1, None, b"v")
     assert run(keys.get(CLUSTER, "k"), Answer(200, headers, b"v"))[1] == expected
     results = [{"record": {**RECORD, "value": "v", "expires_in_ms": 5000}}]
-    assert run(several.batch(CLUSTER, [Get("k")]), answer({"results": results}))[1] == [expected]
+    assert run(multi_key.batch(CLUSTER, [Get("k")]), answer({"results": results}))[1] == [expected]
     damaged = Answer(200, headers | {"repr-digest": "sha-256=:AAAA:"}, b"v")
     assert run(keys.get(CLUSTER, "k"), damaged)[1].code == "digest_mismatch"
     plan = large.upload(CLUSTER, "k", SimpleNamespace(sha256="a"))
@@ -276,7 +276,7 @@ def test_a_download_continues_with_the_revision_of_its_first_answer():
     plan = large.download(CLUSTER, "k")
     for outcome in None, Answer(200, numbers | {"content-length": "5"}, b""), None, b"ab", None:
         plan.send(outcome)
-    plan.send(Miss("unreachable", "lost"))
+    plan.send(Failure("unreachable", "lost"))
     assert next(plan).headers == {"if-match": '"3"', "range": "bytes=2-"}
 
 

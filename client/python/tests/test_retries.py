@@ -13,7 +13,7 @@ from support import PATIENCE, begin_at, urls
 import flotilla
 from flotilla import Increment
 from flotilla._core import calls, claims
-from flotilla._core.errors import Miss
+from flotilla._core.errors import Failure
 from flotilla._core.steps import Send, Sleep
 
 
@@ -156,7 +156,7 @@ def test_a_call_ends_if_the_program_has_stalled_in_a_pause(monkeypatch):
         calls.Cluster(["http://node"], 60), calls.Request("PUT", "/v1/kv/a").once(None)
     )
     assert isinstance(next(plan), Send)
-    assert isinstance(plan.send(Miss("unreachable", "refused")), Sleep)
+    assert isinstance(plan.send(Failure("unreachable", "refused")), Sleep)
     monkeypatch.setattr(calls, "monotonic", lambda: time.monotonic() + 60)
     with pytest.raises(flotilla.NotDoneError, match="refused"):
         next(plan)
@@ -211,9 +211,9 @@ def test_calls_on_a_prefix_are_applied_once_for_a_key(client, key):
     assert [entry.key for entry in client.list(queue)] == [other]
 
 
-def limited(ms: int) -> Miss:
+def limited(ms: int) -> Failure:
     document = {"code": "rate_limited", "applied": "no", "retryable": True, "retry_after_ms": ms}
-    return Miss.of_problem(document)
+    return Failure.of_problem(document)
 
 
 def test_a_limited_call_waits_on_its_node_and_ends_as_not_done():
@@ -240,7 +240,7 @@ def test_a_job_with_writes_waits_for_the_limit_as_long_as_it_is_held():
 
 
 def test_a_long_wait_outlasts_several_tokens(monkeypatch):
-    expired = Miss("unauthenticated", "the JWT has expired", retryable=False, has_new_token=True)
+    expired = Failure("unauthenticated", "the JWT has expired", retryable=False, has_new_token=True)
     start = time.monotonic()
     plan = calls.call(calls.Cluster(["http://a"], 60), calls.Request("GET", "/v1/kv/a", wait=60))
     next(plan)

@@ -17,7 +17,7 @@ from support import PATIENCE, urls
 import flotilla
 from flotilla._core.steps import Send
 from flotilla._io import settings
-from flotilla._io.http import miss_of
+from flotilla._io.http import failure_of
 from flotilla._io.settings import resolve
 
 
@@ -153,14 +153,14 @@ def test_a_request_without_tls_gets_a_hint(secure):
         httpx.get(step.url, timeout=PATIENCE, verify=False, trust_env=False)
     # The port resets the connection if it has not read the whole request.
     for error in (raised.value, httpx.ReadError("reset"), httpx.WriteError("broken pipe")):
-        assert "if it uses TLS" in miss_of(step, error).message
-    assert "TLS" not in miss_of(replace(step, stream=True), httpx.ReadError("reset")).message
+        assert "if it uses TLS" in failure_of(step, error).message
+    assert "TLS" not in failure_of(replace(step, stream=True), httpx.ReadError("reset")).message
 
 
 def test_an_alert_that_the_program_is_handling_does_not_settle_a_lost_answer():
     lost = httpx.ReadError("reset")
     lost.__context__ = ssl.SSLError(ssl.SSL_ERROR_SSL, "[SSL: TLSV1_ALERT_UNKNOWN_CA]")
-    assert miss_of(Send("PUT", "https://node/v1/kv", {}, None, 1, 0), lost).unknown
+    assert failure_of(Send("PUT", "https://node/v1/kv", {}, None, 1, 0), lost).unknown
 
 
 def test_a_cancelled_handshake_closes_its_socket(secure):

@@ -15,7 +15,7 @@ from support import PATIENCE, work
 import flotilla
 from flotilla._core import outages
 from flotilla._core.calls import Cluster
-from flotilla._core.errors import Miss
+from flotilla._core.errors import Failure
 from flotilla._core.steps import Send
 from flotilla._core.watch import watch
 
@@ -208,7 +208,7 @@ def test_a_watch_that_has_begun_outlasts_a_proxy(connect, mock):
 
 def test_a_refused_watch_is_logged_and_its_pauses_grow(caplog):
     flow = watch(Cluster(["http://node"], 3600), key="a")
-    refusal = Miss("too_many_watchers", "no room", retryable=True, retry_after=1)
+    refusal = Failure("too_many_watchers", "no room", retryable=True, retry_after=1)
     pauses = []
     for _ in range(6):
         assert isinstance(next(flow), Send)

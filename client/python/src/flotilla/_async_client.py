@@ -9,18 +9,18 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, prefixes, queues, several, worker
+from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
 from ._io.async_work import AsyncWork
-from ._io.asynchronous import AsyncDriver, Delay, Items
+from ._io.asynchronous import AsyncDriver, CancelShield, Items
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
 from ._io.source import Source
-from ._io.unawaited import catch_up, noted
+from ._io.unawaited import catch_up, recorded
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,7 +28,7 @@ L = TypeVar("L", bound="AsyncLock")
 Body = AsyncIterable[bytes] | Iterable[bytes] | bytes
 
 
-class AsyncLock(claims.Held):
+class AsyncLock(claims.LockBase):
     """A lock that a task renews. Pass it to writes as `fence`."""
 
     def __init__(self, client: "AsyncClient", claim: claims.Claim):
@@ -60,20 +60,20 @@ class AsyncLock(claims.Held):
         self._keeper.cancel()
         if not self._claim.is_over:
             plan = claims.release(self._cluster, self._claim, check=check)
-            with Delay() as delay:
+            with CancelShield() as delay:
                 await self._driver.run(plan, delay)
         if not self._keeper.done():
             await asyncio.wait([self._keeper], timeout=1)
 
 
-class AsyncJob(AsyncLock, claims.Taken):
+class AsyncJob(AsyncLock, claims.JobBase):
     """A job of a queue. Its claim is a lock with the name of its key."""
 
     def __init__(self, client: "AsyncClient", claim: claims.Claim):
         super().__init__(client, claim)
         self._calls: list[Coroutine[Any, Any, Any]] = []
         for name in ("release", "finish", "fail"):
-            setattr(self, name, noted(getattr(self, name), self._calls))
+            setattr(self, name, recorded(getattr(self, name), self._calls))
 
     async def release(self) -> None:
         """Gives the job back before the end of its block."""
@@ -106,7 +106,7 @@ class AsyncJob(AsyncLock, claims.Taken):
         await self._driver.run(claims.complete(self._cluster, self._claim))
 
 
-class _Block(claims.Block, Generic[L]):
+class _Block(claims.ClaimContext, Generic[L]):
     def __init__(
         self, client: "AsyncClient", plan: Callable[[], Plan[claims.Claim]], kind: type[L]
     ):
@@ -117,7 +117,7 @@ class _Block(claims.Block, Generic[L]):
     async def __aenter__(self) -> L:
         driver = self._client._driver
         cluster = self._client._cluster
-        with Delay() as delay:
+        with CancelShield() as delay:
             claim = await driver.run(self._use(), delay)
             if delay.is_cancelled():
                 await driver.run(claims.release(cluster, claim, check=False), delay)
@@ -297,9 +297,9 @@ class AsyncClient:
     list = _iterator(keys.scan)
     count = _call(keys.count)
     delete_prefix = _call(prefixes.delete_prefix)
-    batch = _call(several.batch)
-    txn = _call(several.txn)
-    update = _call(several.update)
+    batch = _call(multi_key.batch)
+    txn = _call(multi_key.txn)
+    update = _call(multi_key.update)
     watch = _stream(watches.watch, _events)
     lock = _claim(claims.acquire, AsyncLock)
     holder = _call(claims.holder)

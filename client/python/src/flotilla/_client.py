@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, cast
 
-from ._core import claims, keys, large, prefixes, queues, several, worker
+from ._core import claims, keys, large, multi_key, prefixes, queues, worker
 from ._core import watch as watches
 from ._core.calls import Cluster
 from ._core.operations import Operation
 from ._core.steps import Flow, Plan, Upload
 from ._core.values import Duration, Entry, Event, Key
-from ._io.blocking import Items, Keeper, run
+from ._io.blocking import ClaimThread, Items, run
 from ._io.blocking_work import Work
 from ._io.connections import Pool
 from ._io.settings import Endpoints, Options, resolve
@@ -32,10 +32,10 @@ T = TypeVar("T")
 L = TypeVar("L", bound="Lock")
 
 
-class Lock(claims.Held):
+class Lock(claims.LockBase):
     """A lock that a thread renews. Pass it to writes as `fence`."""
 
-    def __init__(self, keeper: Keeper, claim: claims.Claim):
+    def __init__(self, keeper: ClaimThread, claim: claims.Claim):
         super().__init__(claim)
         self._pool = keeper.pool
         self._cluster = keeper.cluster
@@ -58,7 +58,7 @@ class Lock(claims.Held):
             self._keeper.end()
 
 
-class Job(Lock, claims.Taken):
+class Job(Lock, claims.JobBase):
     """A job of a queue. Its claim is a lock with the name of its key."""
 
     def finish(self, writes: Iterable[Operation] = ()) -> None:
@@ -84,7 +84,7 @@ class Job(Lock, claims.Taken):
         run(self._pool, claims.complete(self._cluster, self._claim))
 
 
-class _Block(claims.Block, Generic[L]):
+class _Block(claims.ClaimContext, Generic[L]):
     def __init__(self, client: "Client", plan: Callable[[], Plan[claims.Claim]], kind: type[L]):
         super().__init__(plan)
         self._client = client
@@ -92,7 +92,7 @@ class _Block(claims.Block, Generic[L]):
 
     def __enter__(self) -> L:
         plan = self._use()
-        keeper = self._keeper = Keeper(self._client._pool, self._client._cluster, self)
+        keeper = self._keeper = ClaimThread(self._client._pool, self._client._cluster, self)
         try:
             self._held = self._kind(keeper, keeper.obtain(plan))
             return self._held
@@ -293,9 +293,9 @@ class Client:
     list = _iterator(keys.scan)
     count = _call(keys.count)
     delete_prefix = _call(prefixes.delete_prefix)
-    batch = _call(several.batch)
-    txn = _call(several.txn)
-    update = _call(several.update)
+    batch = _call(multi_key.batch)
+    txn = _call(multi_key.txn)
+    update = _call(multi_key.update)
     watch = _stream(watches.watch, _events)
     lock = _claim(claims.acquire, Lock)
     holder = _call(claims.holder)

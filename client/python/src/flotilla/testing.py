@@ -20,7 +20,7 @@ from ._client import Client
 from ._core.calls import TEST_SCOPE, Request, call
 from ._core.errors import NotDoneError
 from ._core.keys import groups_of_tests
-from ._core.surroundings import monotonic, unique_name
+from ._core.runtime import monotonic, unique_name
 from ._core.values import key64
 from ._io.blocking import run
 

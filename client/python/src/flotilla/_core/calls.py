@@ -8,10 +8,10 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
-from .errors import Miss
+from .errors import Failure
+from .runtime import monotonic, rng, unique_name, warn
 from .session import Session
 from .steps import Answer, Plan, Send, Sleep, T, Upload
-from .surroundings import chance, monotonic, unique_name, warn
 from .turns import Turns
 from .values import Document, Duration, duration_text, key_bytes, seconds
 
@@ -25,10 +25,10 @@ _SENDINGS_MAX = 3
 _ACCEPTED_SECONDS = 1.0
 
 #: All attempts of a write with one idempotency key get these answers, so they settle earlier ones.
-FINAL = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
+FINAL_CODES = ("not_found", "precondition_failed", "lock_lost", "not_a_number")
 # These come from the shard. Another node would not do better.
 _SHARD_CODES = ("no_leader", "key_locked", "key_moving")
-#: A node works, but has no room. Watches and waits of others may keep the room for hours.
+#: A node works, but is at its limit. Watches and waits of others may keep it there for hours.
 FULL_CODES = ("client_limit", "too_many_watchers", "overloaded")
 _FULL_PAUSE_MIN = 1.0
 _FULL_PAUSE_MAX = 8.0
@@ -61,7 +61,7 @@ class Cluster:
         self.searches: dict[object, object] = {}
         self.session = Session()
         self.turns = Turns()
-        self.current = chance.randrange(len(urls))
+        self.current = rng.randrange(len(urls))
         #: When the cluster has last refused to keep a delay.
         self.keep_refused = -float("inf")
         #: When the refusal of a watch was last logged. A client may have thousands of them.
@@ -73,7 +73,7 @@ class Cluster:
     def first(self) -> int:
         """Returns the node to ask first. The children of one process spread over the nodes."""
         if self._process != this_process():
-            self.current = chance.randrange(len(self.urls))
+            self.current = rng.randrange(len(self.urls))
             self._process = this_process()
         return self.current
 
@@ -102,7 +102,7 @@ class Request:
     wait: float = 0
     silence: float = SILENCE_MIN
     urgent: bool = False
-    parting: bool = False
+    cleanup: bool = False
     #: Members of a node's answer. A success without them comes from somebody else.
     members: Collection[str] = ()
     #: Runs after an attempt whose outcome is unknown, with the time at which `wait` ends.
@@ -114,17 +114,17 @@ class Request:
         if idempotency_key == "":
             warn("an empty idempotency_key is ignored: a repetition of this call is applied again")
         name = idempotency_key or unique_name()
-        return replace(self, idempotency_key=name, changes=True, final=FINAL)
+        return replace(self, idempotency_key=name, changes=True, final=FINAL_CODES)
 
 
 class Attempts:
     """The attempts of one call: the node for the next one, the pause before it, and the end."""
 
-    def __init__(self, cluster: Cluster, timeout: float, wait: float = 0, parting: bool = False):
+    def __init__(self, cluster: Cluster, timeout: float, wait: float = 0, cleanup: bool = False):
         self._cluster = cluster
-        self._parting = parting
+        self._parting = cleanup
         self._at = cluster.first()
-        #: Until this time, the request would hold its room on a node.
+        #: Until this time, the request would count toward the limits of a node.
         self.lasting_end = monotonic() + wait
         self.restart(timeout, wait)
 
@@ -133,13 +133,13 @@ class Attempts:
         self.deadline = monotonic() + wait + timeout
         # An attempt without time for its answer would turn "not done" into "unknown".
         self._last_start = self.deadline - min(0.5, timeout / 4)
-        self._failures = self._misfits = self._unanswered = self._limited = 0
+        self._failures = self._tls_failures = self._unanswered = self._limited = 0
         self._full_rounds = 0
         self._was_full = False
         self._renewal_start = float("-inf")
         self._renewal_gap = _ACCEPTED_SECONDS if wait > 0 else float("inf")
         self._upgrade_end: float | None = None
-        self._best: Miss | None = None
+        self._best: Failure | None = None
 
     @property
     def url(self) -> str:
@@ -162,40 +162,40 @@ class Attempts:
         left = self.deadline - monotonic() - wait
         return max(0.01, min(first * (1 << min(steps, 8)), _SILENCE_MAX, left))
 
-    def failed(self, miss: Miss) -> Plan[Miss | None]:
+    def failed(self, failure: Failure) -> Plan[Failure | None]:
         """Turns to the next node. Returns the failure to report if the call must end instead."""
         count = len(self._cluster.urls)
         now = monotonic()
-        if miss.has_new_token and self._renewal_start <= now < self._last_start:
+        if failure.has_new_token and self._renewal_start <= now < self._last_start:
             self._renewal_start = now + self._renewal_gap
             return None
-        if not miss.retryable:
-            return miss
+        if not failure.retryable:
+            return failure
         # The explanation of a node tells more than a refused connection.
-        if self._best is None or miss.problem or not self._best.problem:
-            self._best = miss
-        if miss.code == "rate_limited":
+        if self._best is None or failure.problem or not self._best.problem:
+            self._best = failure
+        if failure.code == "rate_limited":
             # The node works, so the call stays there.
             self._limited += 1
-            return (yield from self._pause(_pause_after(miss, self._limited - 1)))
+            return (yield from self._pause(_pause_after(failure, self._limited - 1)))
         following = (self._at + 1) % count
-        if self._cluster.current == self._at and miss.code not in _SHARD_CODES:
+        if self._cluster.current == self._at and failure.code not in _SHARD_CODES:
             self._cluster.current = following
         self._at = following
         self._failures += 1
-        self._unanswered += miss.unknown or miss.code in ("timeout", *_SHARD_CODES)
-        self._misfits = self._misfits + 1 if miss.code == "tls" else 0
-        if miss.code == "upgrade_pending":
+        self._unanswered += failure.unknown or failure.code in ("timeout", *_SHARD_CODES)
+        self._tls_failures = self._tls_failures + 1 if failure.code == "tls" else 0
+        if failure.code == "upgrade_pending":
             self._upgrade_end = self._upgrade_end or now + _UPGRADE_SECONDS
-        if self._misfits >= count or now >= (self._upgrade_end or float("inf")):
-            return replace(miss, retryable=False)
-        self._was_full |= miss.code in FULL_CODES
+        if self._tls_failures >= count or now >= (self._upgrade_end or float("inf")):
+            return replace(failure, retryable=False)
+        self._was_full |= failure.code in FULL_CODES
         rounds, rest = divmod(self._failures, count)
-        pause = 0 if rest else max(_pause_after(miss, rounds), self._pause_while_full())
+        pause = 0 if rest else max(_pause_after(failure, rounds), self._pause_while_full())
         return (yield from self._pause(pause))
 
     def _pause_while_full(self) -> float:
-        """Ends a round. Returns the pause of a watch or a wait for which a node had no room."""
+        """Ends a round. Returns the pause of a watch or a wait if a node was at its limit."""
         if not self._was_full:
             return 0
         self._was_full = False
@@ -203,9 +203,9 @@ class Attempts:
         self._full_rounds += 1
         # The last attempt must still fit into the time limit.
         left = min(self.lasting_end, self._last_start - _PAUSE_MAX) - monotonic()
-        return min(growing * chance.uniform(0.5, 1), left)
+        return min(growing * rng.uniform(0.5, 1), left)
 
-    def _pause(self, pause: float) -> Plan[Miss | None]:
+    def _pause(self, pause: float) -> Plan[Failure | None]:
         if monotonic() + pause >= self._last_start:
             return self._best
         if pause > 0:
@@ -213,20 +213,20 @@ class Attempts:
         # In a busy program, the pause can last much longer.
         return self.overdue()
 
-    def overdue(self) -> Miss | None:
+    def overdue(self) -> Failure | None:
         """Returns the failure to report if it is too late for another attempt."""
         return self._best if monotonic() >= self._last_start else None
 
 
-def _pause_after(miss: Miss, rounds: int) -> float:
+def _pause_after(failure: Failure, rounds: int) -> float:
     growing = min(0.02 * (1 << min(rounds, 8)), _PAUSE_MAX)
-    return max(growing * chance.uniform(0.5, 1), miss.retry_after * chance.uniform(1, 1.2))
+    return max(growing * rng.uniform(0.5, 1), failure.retry_after * rng.uniform(1, 1.2))
 
 
 def call(cluster: Cluster, request: Request, timeout: Duration | None = None) -> Plan[Answer]:
     """Asks one node after another. Returns a successful answer, or raises a `FlotillaError`."""
     limit = cluster.timeout(timeout)
-    attempts = Attempts(cluster, limit, request.wait, request.parting)
+    attempts = Attempts(cluster, limit, request.wait, request.cleanup)
     wait_end = monotonic() + request.wait
     headers, body = _encode(request)
     if request.query.get("consistency") == "session":
@@ -253,7 +253,7 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
         url = attempts.url + target(request.path, query.items())
         urgent = request.urgent or upload is not None
         step = Send(request.method, url, headers, body, wait + silence, deadline, waits=wait > 0)
-        return replace(step, urgent=urgent, parting=request.parting, again=again)
+        return replace(step, urgent=urgent, cleanup=request.cleanup, again=again)
 
     unknown = False
     sendings = 0
@@ -264,22 +264,22 @@ def call(cluster: Cluster, request: Request, timeout: Duration | None = None) ->
             cluster.session.add(outcome.headers)
             if outcome.is_of_closed_cluster and outcome.status < 500:
                 attempts.move_on()
-        miss = miss_of(outcome) or _unless_from_node(outcome, request)
-        if miss is None or miss.code in ("queue_empty", "locked"):
+        failure = failure_of(outcome) or _unless_from_node(outcome, request)
+        if failure is None or failure.code in ("queue_empty", "locked"):
             cluster.was_accepted = True
-        if miss is None:
+        if failure is None:
             answer: Answer = outcome
             answer.follows_loss = unknown
             return answer
         # A node stores nothing before it has the last byte.
-        unknown |= request.changes and miss.unknown and (upload is None or upload.is_complete)
-        if upload is not None and upload.has_begun and miss.code != "rate_limited":
+        unknown |= request.changes and failure.unknown and (upload is None or upload.is_complete)
+        if upload is not None and upload.has_begun and failure.code != "rate_limited":
             sendings += 1
             attempts.restart(limit)
-        last = yield from attempts.failed(miss)
+        last = yield from attempts.failed(failure)
         if upload is not None and (not upload.can_repeat or sendings >= _SENDINGS_MAX):
-            last = last or miss
-        if request.after_loss is not None and miss.unknown and miss.code != "closed":
+            last = last or failure
+        if request.after_loss is not None and failure.unknown and failure.code != "closed":
             changed = yield from request.after_loss(wait_end)
             request = replace(request, query={**request.query, **changed})
             last = last or attempts.overdue()
@@ -310,20 +310,20 @@ def target(path: str, query: Collection[tuple[str, str | bytes | int | None]]) -
     return f"{path}?{'&'.join(pairs)}"
 
 
-def miss_of(outcome: Answer | Miss) -> Miss | None:
+def failure_of(outcome: Answer | Failure) -> Failure | None:
     """Returns None for a successful answer."""
-    if isinstance(outcome, Miss):
+    if isinstance(outcome, Failure):
         return outcome
     status = outcome.status
     if status < 300:
         return None
     problem = _document(outcome) or {}
     if isinstance(problem.get("code"), str) and "applied" in problem:
-        return replace(Miss.of_problem(problem), has_new_token=outcome.has_new_token)
+        return replace(Failure.of_problem(problem), has_new_token=outcome.has_new_token)
     # A proxy has answered. Its 502 or 503 does not show whether a node has got the request.
     unknown = status >= 500 and status not in (501, 505)
     after = outcome.headers.get("retry-after", "")
-    return Miss(
+    return Failure(
         "bad_answer",
         f"the answer has the status {status} and no explanation",
         unknown,
@@ -332,7 +332,7 @@ def miss_of(outcome: Answer | Miss) -> Miss | None:
     )
 
 
-def _unless_from_node(answer: Answer, request: Request) -> Miss | None:
+def _unless_from_node(answer: Answer, request: Request) -> Failure | None:
     is_value = request.method == "GET" and "flotilla-revision" in answer.headers
     is_json = answer.headers.get("content-type", "").startswith("application/json")
     if is_json and request.members:
@@ -340,7 +340,7 @@ def _unless_from_node(answer: Answer, request: Request) -> Miss | None:
         is_json = all(name in document for name in request.members)
     if is_value or is_json:
         return None
-    return Miss("bad_answer", "the answer does not come from a node of Flotilla", unknown=True)
+    return Failure("bad_answer", "the answer does not come from a node of Flotilla", unknown=True)
 
 
 def _document(answer: Answer) -> Document | None:

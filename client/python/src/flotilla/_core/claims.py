@@ -17,12 +17,12 @@ from .delays import time_text
 from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError, QueueEmptyError
 from .failure_text import failure_text
 from .job_code import is_interruption
+from .multi_key import txn
 from .operations import Delete, Operation
 from .outages import Outages, logger
-from .releases import LEAVE_SECONDS, Taker, is_gone, leave, leave_later
-from .several import txn
+from .runtime import monotonic, rng, unique_name, warn
 from .steps import Detach, Plan, Sleep
-from .surroundings import chance, monotonic, unique_name, warn
+from .unlocking import LEAVE_SECONDS, TakeOwner, is_gone, leave, leave_later
 from .values import (
     Document,
     Duration,
@@ -53,8 +53,8 @@ _LIMITED_SECONDS = 0.5
 _FULL_PAUSE_MIN = 4.0
 _FULL_PAUSE_MAX = 16.0
 #: The part of its time to live for which a claim is trusted. The rest is for stopping the work.
-_TRUSTED = 0.9
-_GRANT = ("owner", "token")
+_TRUSTED_SHARE = 0.9
+_GRANT_MEMBERS = ("owner", "token")
 
 _job_numbers = itertools.count()
 
@@ -107,11 +107,11 @@ class Claim:
     def remaining(self) -> float:
         if self.is_over or self.loss is not None or self.is_inherited:
             return 0
-        return max(0, self.renewed + _TRUSTED * self.ttl - monotonic())
+        return max(0, self.renewed + _TRUSTED_SHARE * self.ttl - monotonic())
 
     @property
     def is_overdue(self) -> bool:
-        return monotonic() >= self.renewed + _TRUSTED * self.ttl
+        return monotonic() >= self.renewed + _TRUSTED_SHARE * self.ttl
 
     @property
     def has_seen_loss(self) -> bool:
@@ -148,7 +148,7 @@ def lacks_separator(prefix: Key) -> bool:
     return any(unicodedata.category(last)[0] in "LNM" for last in key_text(prefix)[-1:])
 
 
-class Held:
+class LockBase:
     """What the locks and jobs of both clients have in common."""
 
     def __init__(self, claim: Claim):
@@ -171,7 +171,7 @@ class Held:
         self._claim.check()
 
 
-class Taken(Held):
+class JobBase(LockBase):
     """What the jobs of both clients have in common."""
 
     @property
@@ -189,7 +189,7 @@ class Taken(Held):
         return self._claim.last_error
 
 
-class Block:
+class ClaimContext:
     """The result of `lock` and `take` in both clients. It serves one `with` block."""
 
     def __init__(self, plan: Callable[[], Plan[Claim]]):
@@ -226,19 +226,19 @@ def acquire(
     def ask(is_last: bool) -> Request:
         # `stay` keeps the place in the queue until the next request.
         query = {"key64": key64(name), "stay": None if is_last else "true"}
-        return Request("POST", "/v1/locks", query, body=body, members=_GRANT).once(None)
+        return Request("POST", "/v1/locks", query, body=body, members=_GRANT_MEMBERS).once(None)
 
-    doubt = _Doubt()
+    unconfirmed = _UnconfirmedGrant()
     try:
         outages = Outages(cluster, f"the wait for the lock {key_text(name)!r}")
-        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt, outages))
+        return (yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), unconfirmed, outages))
     except FlotillaError as error:
         # A place in the queue may remain, or a lock whose answer was lost.
-        has_place = error.code == "locked" or (error.code == "closed" and doubt.requests > 1)
-        if error.retryable or has_place or doubt.may_hold:
+        has_place = error.code == "locked" or (error.code == "closed" and unconfirmed.requests > 1)
+        if error.retryable or has_place or unconfirmed.may_hold:
             failure = yield from leave(cluster, key_text(name), owner, None, LEAVE_SECONDS)
-            doubt.may_hold &= not is_gone(failure)
-        doubt.check(error)
+            unconfirmed.may_hold &= not is_gone(failure)
+        unconfirmed.check(error)
         raise
 
 
@@ -264,7 +264,7 @@ def take(
     query = take_query(prefix, ttl, policy)
     # A repetition must be the same request, so it needs the same owner.
     owner = f"python-{idempotency_key[:200]}" if idempotency_key else None
-    taker = Taker(cluster, key_bytes(prefix), owner)
+    taker = TakeOwner(cluster, key_bytes(prefix), owner)
 
     def ask(_is_last: bool) -> Request:
         request = _take_request(taker, query)
@@ -272,21 +272,21 @@ def take(
             return replace(request, idempotency_key=idempotency_key, after_loss=None)
         return request
 
-    doubt = _Doubt()
+    unconfirmed = _UnconfirmedGrant()
     outages = Outages(cluster, f"the wait for a job of {key_text(prefix)!r}")
     try:
-        claim = yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), doubt, outages)
+        claim = yield from _obtain(cluster, ask, seconds(ttl), seconds(wait), unconfirmed, outages)
         claim.retries = policy.retries
         return claim
     except FlotillaError as error:
         # A node may have granted a job whose answer has not arrived.
-        if doubt.may_hold or (error.code == "closed" and doubt.requests > 1):
+        if unconfirmed.may_hold or (error.code == "closed" and unconfirmed.requests > 1):
             is_confirmed = yield from taker.leave()
-            doubt.may_hold &= not is_confirmed
-        is_empty = error.code == "queue_empty" and not doubt.may_hold
+            unconfirmed.may_hold &= not is_confirmed
+        is_empty = error.code == "queue_empty" and not unconfirmed.may_hold
         if is_empty and isinstance(error, OutcomeUnknownError):
             raise QueueEmptyError("the queue has no free job", error.code, error.problem) from error
-        doubt.check(error)
+        unconfirmed.check(error)
         raise
 
 
@@ -303,7 +303,7 @@ def take_wait(ttl: float) -> float:
     return min(_WAIT_MAX, max(_TAKE_WAIT_MIN, ttl - 2 * _TAKE_SILENCE))
 
 
-def _take_request(taker: Taker, query: Document) -> Request:
+def _take_request(taker: TakeOwner, query: Document) -> Request:
     return Request(
         "POST",
         "/v1/queues",
@@ -311,13 +311,13 @@ def _take_request(taker: Taker, query: Document) -> Request:
         changes=True,
         silence=_TAKE_SILENCE,
         urgent=True,
-        members=_GRANT,
+        members=_GRANT_MEMBERS,
         after_loss=taker.after_loss,
     )
 
 
 def take_several(
-    cluster: Cluster, taker: Taker, query: Document, count: int, ttl: float, wait: float
+    cluster: Cluster, taker: TakeOwner, query: Document, count: int, ttl: float, wait: float
 ) -> Plan[list[Claim]]:
     """Asks once for up to `count` jobs. Each of them needs `refresh` before its work."""
     request = replace(_take_request(taker, query), wait=wait)
@@ -349,7 +349,7 @@ def refresh(cluster: Cluster, claim: Claim) -> Plan[None]:
 
 
 @dataclass
-class _Doubt:
+class _UnconfirmedGrant:
     """What the requests for one claim may have left behind."""
 
     requests: int = 0
@@ -367,7 +367,7 @@ def _obtain(
     ask: Callable[[bool], Request],
     ttl: float,
     wait: float,
-    doubt: _Doubt,
+    unconfirmed: _UnconfirmedGrant,
     outages: Outages,
 ) -> Plan[Claim]:
     end = monotonic() + wait
@@ -386,21 +386,21 @@ def _obtain(
         step = min(left, wait_max) if has_answered else 0
         is_last = step == left
         request = replace(ask(is_last), wait=step, changes=True, final=("locked",), urgent=True)
-        doubt.requests += 1
+        unconfirmed.requests += 1
         is_replayed = has_no_place = False
         try:
             answer = yield from call(cluster, request)
             claim = _claim_of(answer.json(), ttl, sent)
             is_replayed = is_named and "flotilla-replayed" in answer.headers
-            doubt.may_hold = True
+            unconfirmed.may_hold = True
             # After a wait, the client does not know when the time to live has begun.
             if is_replayed or monotonic() - sent > ttl / 3:
                 yield from _confirm(cluster, claim, request)
             return claim
         except FlotillaError as error:
             # `locked` also answers the earlier requests of this owner.
-            doubt.may_hold |= isinstance(error, OutcomeUnknownError)
-            doubt.may_hold &= error.code != "locked"
+            unconfirmed.may_hold |= isinstance(error, OutcomeUnknownError)
+            unconfirmed.may_hold &= error.code != "locked"
             is_busy = error.code in ("locked", "queue_empty", "lock_lost") and not is_replayed
             is_limited = error.code == "rate_limited"
             has_no_place = error.code == "locked" and "position" not in error.problem
@@ -417,7 +417,7 @@ def _obtain(
                 yield Sleep(min(error.problem.get("retry_after_ms", 0) / 1000, end - monotonic()))
             has_answered = True
         if step > 0 and has_no_place:
-            yield Sleep(min(chance.uniform(0, full_pause), end - monotonic()))
+            yield Sleep(min(rng.uniform(0, full_pause), end - monotonic()))
             full_pause = min(2 * full_pause, _FULL_PAUSE_MAX)
         elif monotonic() - sent < step / 2:
             yield Sleep(0.1)  # A node at its limit of waiting requests answers at once.

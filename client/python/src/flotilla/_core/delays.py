@@ -8,8 +8,8 @@ from typing import TypeVar
 
 from .calls import Cluster, Request, call
 from .errors import NotDoneError
+from .runtime import monotonic
 from .steps import Plan
-from .surroundings import monotonic
 from .values import Document, Duration, Key, key64, key_bytes, key_of, write_headers
 
 T = TypeVar("T")

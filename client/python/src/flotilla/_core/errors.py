@@ -56,11 +56,11 @@ _CLASSES: Mapping[str, type[NotDoneError]] = {
 }
 
 # A node calls these retryable, but the caller decides whether to ask again.
-_REPORTED = ("locked", "queue_empty", "disk_full")
+_REPORTED_CODES = ("locked", "queue_empty", "disk_full")
 
 
 @dataclass
-class Miss:
+class Failure:
     """One attempt that has not succeeded."""
 
     code: str
@@ -74,13 +74,13 @@ class Miss:
     has_new_token: bool = False
 
     @classmethod
-    def of_problem(cls, problem: Mapping[str, Any]) -> "Miss":
+    def of_problem(cls, problem: Mapping[str, Any]) -> "Failure":
         """Reads the error document of a node."""
         return cls(
             code=problem["code"],
             message=problem.get("detail") or problem.get("title") or problem["code"],
             unknown=problem.get("applied") != "no",
-            retryable=problem.get("retryable") is True and problem["code"] not in _REPORTED,
+            retryable=problem.get("retryable") is True and problem["code"] not in _REPORTED_CODES,
             retry_after=problem.get("retry_after_ms", 0) / 1000,
             problem=problem,
         )

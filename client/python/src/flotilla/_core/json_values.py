@@ -6,7 +6,7 @@ import sys
 from decimal import Decimal
 from typing import Any
 
-from .surroundings import warn
+from .runtime import warn
 
 #: Programs write a float with up to this many digits. A number with more was never a float.
 _FLOAT_DIGITS = 17

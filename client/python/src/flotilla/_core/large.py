@@ -2,11 +2,11 @@
 
 import hashlib
 
-from .calls import SILENCE_MIN, Attempts, Cluster, Request, miss_of, target
+from .calls import SILENCE_MIN, Attempts, Cluster, Request, failure_of, target
 from .delays import put_keeping_delay
-from .errors import Miss, NotDoneError, OutcomeUnknownError
+from .errors import Failure, NotDoneError, OutcomeUnknownError
+from .runtime import monotonic, warn
 from .steps import Answer, Emit, Flow, Plan, Read, Send, Upload
-from .surroundings import monotonic, warn
 from .values import (
     Duration,
     Entry,
@@ -77,19 +77,19 @@ def download(
         silence = attempts.silence(SILENCE_MIN)
         url = attempts.url + path
         outcome = yield Send("GET", url, headers, None, silence, monotonic() + silence, stream=True)
-        miss = miss_of(outcome) or _misfit(outcome, done)
-        if miss is None and entry is None:
+        failure = failure_of(outcome) or _mismatch(outcome, done)
+        if failure is None and entry is None:
             cluster.session.add(outcome.headers)
             entry = entry_of_headers(name, outcome.headers, None)
             revision = entry.revision
             yield Emit(entry)
             attempts.restart(limit)
-        while miss is None and entry is not None:
+        while failure is None and entry is not None:
             if done == entry.size:
                 return
             piece = yield Read(attempts.silence(SILENCE_MIN))
             if not isinstance(piece, bytes):
-                miss = piece or Miss("timeout", f"{attempts.url} has stopped sending")
+                failure = piece or Failure("timeout", f"{attempts.url} has stopped sending")
                 break
             digest.update(piece)
             done += len(piece)
@@ -97,10 +97,10 @@ def download(
                 raise NotDoneError("the value does not have its SHA-256", "digest_mismatch")
             yield Emit(piece)
             attempts.restart(limit)
-        assert miss is not None
-        if revision is not None and miss.code in ("precondition_failed", "not_found"):
+        assert failure is not None
+        if revision is not None and failure.code in ("precondition_failed", "not_found"):
             raise NotDoneError("the value was replaced or deleted", "value_gone")
-        if last := (yield from attempts.failed(miss)):
+        if last := (yield from attempts.failed(failure)):
             raise last.error(False)
 
 
@@ -111,9 +111,9 @@ def check_whole(missing: int) -> None:
         raise NotDoneError(message, "closed")
 
 
-def _misfit(answer: Answer, done: int) -> Miss | None:
+def _mismatch(answer: Answer, done: int) -> Failure | None:
     headers = answer.headers
     fits = done == 0 or headers.get("content-range", "").startswith(f"bytes {done}-")
     if fits and "flotilla-revision" in headers and "content-length" in headers:
         return None
-    return Miss("bad_answer", "the answer lacks the revision, the length or the range")
+    return Failure("bad_answer", "the answer lacks the revision, the length or the range")

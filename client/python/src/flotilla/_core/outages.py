@@ -1,16 +1,16 @@
-"""Decides which errors a loop waits out that should run for months, and reports them."""
+"""Tells transient errors from permanent ones for long-running loops, and logs the former."""
 
 import logging
 
 from .calls import Cluster
 from .errors import FlotillaError
+from .runtime import monotonic, rng
 from .steps import Plan, Sleep
-from .surroundings import chance, monotonic
 
 logger = logging.getLogger("flotilla")
 
 #: Only a change of the program or of its rights helps after these. All other codes can pass.
-_LASTING = frozenset(
+_PERMANENT_CODES = frozenset(
     [
         "bad_key",
         "bad_request",
@@ -35,15 +35,15 @@ _PAUSE_MAX = 2.0
 _REPORT_GAP = 60.0
 
 
-def can_heal(cluster: Cluster, code: str) -> bool:
-    """Returns whether a wait can end the errors with this code."""
+def is_transient(cluster: Cluster, code: str) -> bool:
+    """Returns whether a request that has failed with this code may succeed later."""
     if code == "unauthenticated":
         # The issuer of the tokens may be away.
         return cluster.was_accepted and not cluster.has_fixed_token
     if code in ("unreachable", "timeout", "tls"):
         # Before the first answer, these mean a wrong address or certificate.
         return cluster.has_answered
-    return code not in _LASTING
+    return code not in _PERMANENT_CODES
 
 
 class Outages:
@@ -56,8 +56,8 @@ class Outages:
         self._reported: dict[str, float] = {}
 
     def wait_out(self, error: FlotillaError) -> Plan[None]:
-        """Logs an error, and pauses. Raises the error if no wait can heal it."""
-        if not can_heal(self._cluster, error.code):
+        """Logs an error, and pauses. Raises the error if it is permanent."""
+        if not is_transient(self._cluster, error.code):
             raise error
         now = monotonic()
         recent = {code: at for code, at in self._reported.items() if now - at < _REPORT_GAP}
@@ -66,7 +66,7 @@ class Outages:
             logger.warning("%s waits and tries again: %s (%s)", self._subject, error, error.code)
         pause = self._pause
         self._pause = min(2 * pause, _PAUSE_MAX)
-        yield Sleep(pause * chance.uniform(0.5, 1))
+        yield Sleep(pause * rng.uniform(0.5, 1))
 
     def end(self) -> None:
         """Records a success, so that the next pause is short again."""

@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping
 
 from .calls import Cluster, Request, call
 from .errors import FlotillaError, NotDoneError
+from .runtime import rng
 from .steps import Plan, Sleep, T
-from .surroundings import chance
 from .values import Document, Duration
 
 #: The usual page, and the largest one that nodes allow by default.
@@ -27,7 +27,7 @@ def after_limit(send: Callable[[], Plan[T]]) -> Plan[T]:
         if error.code != "rate_limited":
             raise
         pause = error.problem.get("retry_after_ms", 0) / 1000
-    yield Sleep(pause * chance.uniform(1, 1.2))
+    yield Sleep(pause * rng.uniform(1, 1.2))
     return (yield from send())
 
 

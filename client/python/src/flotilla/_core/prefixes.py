@@ -4,10 +4,10 @@ from dataclasses import replace
 from functools import partial
 
 from .calls import Cluster, Request, call, target
-from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
+from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
+from .multi_key import batch_request, run_batch
 from .operations import Delete
 from .pages import Pages, after_limit
-from .several import batch_request, run_batch
 from .steps import Plan
 from .values import Duration, Fence, key_of, write_headers
 
@@ -101,16 +101,16 @@ class _Deletion:
             return False
         self.has_begun |= answer.follows_loss
         left: list[Delete] = []
-        refusals: list[Miss] = []
+        refusals: list[Failure] = []
         for operation, result in zip(listed, answer.json()["results"], strict=True):
-            miss = Miss.of_problem(result) if "code" in result else None
-            self.has_begun |= miss is None or miss.unknown
-            if miss is None or result.get("current", True) is None:
+            failure = Failure.of_problem(result) if "code" in result else None
+            self.has_begun |= failure is None or failure.unknown
+            if failure is None or result.get("current", True) is None:
                 continue
-            if miss.retryable or miss.code == "precondition_failed":
+            if failure.retryable or failure.code == "precondition_failed":
                 left.append(Delete(operation.key))
             else:
-                refusals.append(miss)
+                refusals.append(failure)
         if refusals:
             raise refusals[0].error(False)
         if left:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 
-from .errors import Miss
+from .errors import Failure
 from .values import Document
 
 T_co = TypeVar("T_co", covariant=True)
@@ -34,7 +34,7 @@ class Upload(Protocol):
 
 @dataclass(frozen=True)
 class Send:
-    """Sends a request. The result is an `Answer` with any status, or a `Miss`."""
+    """Sends a request. The result is an `Answer` with any status, or a `Failure`."""
 
     method: str
     url: str
@@ -51,7 +51,7 @@ class Send:
     #: Whether the node may hold the request until a lock or a job is free.
     waits: bool = False
     #: Gives something back, and so is sent even after the client was closed.
-    parting: bool = False
+    cleanup: bool = False
     #: Returns the step anew after a wait for a turn, with the node and the time that apply then.
     again: Callable[[], "Send"] | None = None
     #: May travel in one request with concurrent ones.
@@ -64,7 +64,7 @@ class Send:
 
 @dataclass(frozen=True)
 class Read:
-    """Reads the stream. The result is bytes, a `Miss` at its end, or None after `seconds`."""
+    """Reads the stream. The result is bytes, a `Failure` at its end, or None after `seconds`."""
 
     seconds: float
 
@@ -72,8 +72,8 @@ class Read:
 @dataclass(frozen=True)
 class Sleep:
     seconds: float
-    #: Lies between parting requests, so closing the client does not shorten it.
-    parting: bool = False
+    #: Lies between cleanup requests, so closing the client does not shorten it.
+    cleanup: bool = False
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ class Answer:
 
 
 Step: TypeAlias = Send | Read | Sleep | Detach
-Outcome: TypeAlias = Answer | Miss | bytes | None
+Outcome: TypeAlias = Answer | Failure | bytes | None
 #: A call with one result.
 Plan: TypeAlias = Generator[Step, Any, T]
 #: A call with many results.

@@ -10,8 +10,8 @@ import contextlib
 import itertools
 from collections.abc import Collection, Iterator
 
+from .runtime import monotonic
 from .steps import Plan, Sleep
-from .surroundings import monotonic
 
 #: Time after which a running function loses its turn. It may wait for a call behind it.
 _FUNCTION_SECONDS = 0.25
@@ -19,9 +19,9 @@ _FUNCTION_SECONDS = 0.25
 _LAPSE_SECONDS = 2.0
 #: Longest pause of a call for which others wait.
 _SHARED_PAUSE_MAX = 1.0
-#: Pause between two looks, for each call that is ahead. A turn takes longer than that.
-_LOOK_SECONDS = 0.002
-_LOOK_SECONDS_MAX = 0.5
+#: Pause between two polls, for each call that is ahead. A turn takes longer than that.
+_POLL_SECONDS = 0.002
+_POLL_SECONDS_MAX = 0.5
 
 
 class _Ticket(int):
@@ -73,7 +73,7 @@ class Turn:
             pause = min(pause, _SHARED_PAUSE_MAX) if is_shared else pause
             yield from _sleep(ticket, pause, end)
         while (ahead := self._ahead(ticket)) > 0 and monotonic() < end:
-            yield from _sleep(ticket, min(ahead * _LOOK_SECONDS, _LOOK_SECONDS_MAX), end)
+            yield from _sleep(ticket, min(ahead * _POLL_SECONDS, _POLL_SECONDS_MAX), end)
         return monotonic() < end
 
     @contextlib.contextmanager

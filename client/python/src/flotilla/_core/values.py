@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from . import json_values
 from .errors import NotDoneError
-from .surroundings import warn
+from .runtime import warn
 
 #: Bytes that are not UTF-8 appear in a `str` as surrogates, as they do in names of files.
 Key: TypeAlias = str | bytes

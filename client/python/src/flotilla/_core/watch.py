@@ -5,11 +5,11 @@ from collections.abc import Generator, Iterable
 from dataclasses import replace
 from typing import Any
 
-from .calls import FULL_CODES, SILENCE_MIN, Attempts, Cluster, miss_of, target
-from .errors import Miss
-from .outages import can_heal, logger
+from .calls import FULL_CODES, SILENCE_MIN, Attempts, Cluster, failure_of, target
+from .errors import Failure
+from .outages import is_transient, logger
+from .runtime import monotonic, warn
 from .steps import Emit, Flow, Plan, Read, Send, Step
-from .surroundings import monotonic, warn
 from .values import Duration, Event, Key, entry_of, key64, key_of, key_text, seconds
 
 #: Nodes send something at least every 30 seconds.
@@ -111,33 +111,35 @@ class _Watch:
             silence = self._attempts.silence(SILENCE_MIN)
             deadline = monotonic() + silence
             outcome = yield Send("GET", url, _LIVENESS, None, silence, deadline, stream=True)
-            miss = self._refusal(miss_of(outcome)) or (
+            failure = self._refusal(failure_of(outcome)) or (
                 yield from self._receive("flotilla-liveness" in outcome.headers)
             )
-            if miss is None:
+            if failure is None:
                 return
-            self._log(miss)
-            if last := (yield from self._attempts.failed(miss)):
+            self._log(failure)
+            if last := (yield from self._attempts.failed(failure)):
                 raise last.error(False)
 
-    def _log(self, miss: Miss) -> None:
+    def _log(self, failure: Failure) -> None:
         """Logs a failure after which the program may get no changes for a long time."""
         now = monotonic()
-        if miss.code in _CLOSED_CODES and not self._has_warned:
+        if failure.code in _CLOSED_CODES and not self._has_warned:
             self._has_warned = True
-        elif miss.code in _REFUSAL_CODES and now - self._cluster.refusal_logged >= _LOG_GAP:
+        elif failure.code in _REFUSAL_CODES and now - self._cluster.refusal_logged >= _LOG_GAP:
             self._cluster.refusal_logged = now
         else:
             return
-        logger.warning("a watch waits and tries again: %s (%s)", miss.message, miss.code)
+        logger.warning("a watch waits and tries again: %s (%s)", failure.message, failure.code)
 
-    def _refusal(self, miss: Miss | None) -> Miss | None:
-        """A watch that has begun waits out every error that a wait can heal."""
-        if miss is not None and self._has_begun and can_heal(self._cluster, miss.code):
-            return replace(miss, retryable=True)
-        return miss
+    def _refusal(self, failure: Failure | None) -> Failure | None:
+        """A watch that has begun retries after every transient error."""
+        if failure is not None and self._has_begun and is_transient(self._cluster, failure.code):
+            return replace(failure, retryable=True)
+        return failure
 
-    def _receive(self, has_beats: bool) -> Generator[Step | Emit[Event | None], Any, Miss | None]:
+    def _receive(
+        self, has_beats: bool
+    ) -> Generator[Step | Emit[Event | None], Any, Failure | None]:
         """Follows one connection. Returns why it has ended, or None if the watch was idle."""
         if self._initial or self._position is not None:
             yield from self._begin()
@@ -148,21 +150,23 @@ class _Watch:
         while not parser.is_overfull:
             left = reported + self._idle - monotonic() if is_live else _CHECK_SECONDS
             chunk = yield Read(min(_CHECK_SECONDS, max(0.01, left)))
-            if isinstance(chunk, Miss):
+            if isinstance(chunk, Failure):
                 return chunk
             if chunk is None:
                 is_idle = is_live and self._has_begun and monotonic() - reported >= self._idle
-                if miss := (yield from self._check(heard, has_beats, is_idle)):
-                    return miss
+                if failure := (yield from self._check(heard, has_beats, is_idle)):
+                    return failure
                 if is_idle:
                     return None
                 continue
             for fields in parser.feed(chunk):
                 if fields["event"] == "error":
-                    miss = Miss.of_problem(json.loads(fields["data"]))
-                    self._is_in_doubt |= miss.code == "no_leader"
+                    failure = Failure.of_problem(json.loads(fields["data"]))
+                    self._is_in_doubt |= failure.code == "no_leader"
                     # The token has expired. The next connection reads the current one.
-                    return replace(miss, retryable=miss.retryable or miss.code == "unauthenticated")
+                    return replace(
+                        failure, retryable=failure.retryable or failure.code == "unauthenticated"
+                    )
                 if fields["event"] == "live":
                     is_live = True
                     self._is_in_doubt = self._has_warned = False
@@ -177,7 +181,7 @@ class _Watch:
             if has_beats and is_live:
                 self._attempts.restart(self._outage)
             heard = monotonic()
-        return Miss("bad_answer", "an event of the watch is too large", retryable=False)
+        return Failure("bad_answer", "an event of the watch is too large", retryable=False)
 
     def _begin(self) -> Flow[None]:
         if not self._has_begun:
@@ -185,11 +189,11 @@ class _Watch:
             yield Emit(None)
             self._attempts.restart(self._outage)
 
-    def _check(self, heard: float, has_beats: bool, is_idle: bool) -> Plan[Miss | None]:
+    def _check(self, heard: float, has_beats: bool, is_idle: bool) -> Plan[Failure | None]:
         """Tells a quiet watch from a node that is frozen, or cut off from the others."""
         url = self._attempts.url
         if monotonic() - heard > (_MISSED_BEATS_SECONDS if has_beats else _SILENCE_MAX):
-            return Miss("timeout", f"the watch on {url} is silent")
+            return Failure("timeout", f"the watch on {url} is silent")
         # An idle watch ends, so it cannot wait for the next heartbeat.
         if has_beats and not is_idle:
             return None
@@ -197,11 +201,11 @@ class _Watch:
         outcome = yield Send(
             "GET", f"{url}/readyz", {}, None, _CHECK_SECONDS, deadline, urgent=True
         )
-        if isinstance(outcome, Miss):
+        if isinstance(outcome, Failure):
             return outcome
         # A proxy may refuse this path although the node works.
         if outcome.status >= 500:
-            return Miss("unreachable", f"{url} is not ready")
+            return Failure("unreachable", f"{url} is not ready")
         if self._has_begun:
             self._attempts.restart(self._outage)
         return None

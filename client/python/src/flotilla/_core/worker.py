@@ -11,9 +11,9 @@ from .claims import Claim, Policy
 from .errors import FlotillaError, LockLostError, NotDoneError, OutcomeUnknownError
 from .failure_text import failure_text
 from .outages import Outages, logger
-from .releases import Taker
+from .runtime import monotonic
 from .steps import Plan, Sleep
-from .surroundings import monotonic
+from .unlocking import TakeOwner
 from .values import Duration, Key, key_bytes, key_text, seconds
 
 _CONCURRENCY_MAX = 1000
@@ -21,11 +21,11 @@ _CONCURRENCY_MAX = 1000
 _COUNT_MAX = 100
 #: Time for which a worker takes single jobs after a node has refused to hand out several.
 _SINGLE_SECONDS = 60.0
-_LOOK_MIN = 0.05
-_LOOK_MAX = 1.0
+_POLL_SECONDS_MIN = 0.05
+_POLL_SECONDS_MAX = 1.0
 _FINISH_SECONDS = 60.0
 _PAUSE_SECONDS = 0.1
-_FATES = {
+_STATE_TEXTS = {
     "waiting": "it returns to the queue",
     "delayed": "it returns after a delay",
     "failed": "it is now a dead letter",
@@ -72,14 +72,14 @@ class Worker:
         self._retries = options.policy.retries
         self._query = claims.take_query(prefix, options.ttl, options.policy)
         self._outages = Outages(cluster, f"the worker of {key_text(prefix)!r}")
-        self._sees_looks = options.stop is None or job_code.observe(options.stop)
+        self._can_observe_stop = options.stop is None or job_code.observe(options.stop)
         self._bystanders = {threading.main_thread().ident, threading.get_ident()}
         #: The number of takes in progress.
         self.takes = 0
         self._reserved = 0
         self._running = 0
         self._single_end = float("-inf")
-        self._look = _LOOK_MIN
+        self._look = _POLL_SECONDS_MIN
         self._was_empty = False
         self._is_ending = False
         #: The first of them is the exception of `work`.
@@ -135,7 +135,7 @@ class Worker:
             return []
         self._outages.end()
         if taken:
-            self._look = _LOOK_MIN
+            self._look = _POLL_SECONDS_MIN
             self._was_empty = False
         return taken
 
@@ -144,7 +144,7 @@ class Worker:
         wait = self._look if self._options.until_empty else claims.take_wait(ttl)
         # The first take does not wait, so that a wrong address fails within the usual time.
         wait = wait if self._cluster.was_accepted else 0
-        taker = Taker(self._cluster, self._prefix)
+        taker = TakeOwner(self._cluster, self._prefix)
         sent = monotonic()
         taken = yield from claims.take_several(self._cluster, taker, self._query, count, ttl, wait)
         if not taken and monotonic() - sent < wait / 2:
@@ -157,7 +157,7 @@ class Worker:
         if is_empty and self._was_empty:
             self.end()
         self._was_empty = is_empty
-        self._look = _LOOK_MIN if is_empty else min(2 * self._look, _LOOK_MAX)
+        self._look = _POLL_SECONDS_MIN if is_empty else min(2 * self._look, _POLL_SECONDS_MAX)
 
     def admit(self, claim: Claim) -> Plan[bool]:
         """Returns whether the function may start."""
@@ -180,7 +180,7 @@ class Worker:
     def settle(self, claim: Claim, result: object, error: BaseException | None) -> Plan[None]:
         """Finishes a job only if its function has certainly done the work, or reports `error`."""
         stop = self._options.stop
-        if not self._sees_looks and stop is not None and stop.is_set():
+        if not self._can_observe_stop and stop is not None and stop.is_set():
             claim.has_seen_stop = True
         if error is not None:
             yield from self._after_error(claim, error)
@@ -225,11 +225,11 @@ class Worker:
     def _fail(
         self, claim: Claim, error: BaseException | str, trace: BaseException | None
     ) -> Plan[None]:
-        fate = _FATES.get(claim.state or "", "its function had ended the claim before")
+        fate = _STATE_TEXTS.get(claim.state or "", "its function had ended the claim before")
         if not claim.is_over:
             try:
                 state = yield from claims.fail(self._cluster, claim, error)
-                fate = _FATES.get(state, f"its state is {state}")
+                fate = _STATE_TEXTS.get(state, f"its state is {state}")
             except FlotillaError as failure:
                 fate = f"it returns when its claim has expired: {failure}"
         text = "attempt %d of the job %r has failed%s; %s"

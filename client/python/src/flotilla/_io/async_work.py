@@ -10,7 +10,7 @@ from typing import Any, Generic, Protocol, TypeAlias, TypeVar
 from .._core import job_code
 from .._core.claims import Claim
 from .._core.worker import Worker
-from .asynchronous import AsyncDriver, Delay
+from .asynchronous import AsyncDriver, CancelShield
 from .waits import SLICE_SECONDS
 
 
@@ -122,7 +122,7 @@ class AsyncWork(Generic[J]):
             await asyncio.sleep(SLICE_SECONDS)
 
     async def _take(self, count: int) -> None:
-        with Delay() as delay:
+        with CancelShield() as delay:
             taken = await self._driver.run(self._worker.take(count), delay)
             self._worker.take_ended(count, len(taken))
             for claim in taken:

@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Any, TypeVar
 
 from .._core.calls import this_process
-from .._core.errors import Miss
+from .._core.errors import Failure
+from .._core.runtime import monotonic
 from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Read, Send, Step
-from .._core.surroundings import monotonic
 from .blocking import detach
 from .combining import PART_BYTES_MAX, Combiner
 from .connections import Pool
@@ -22,17 +22,17 @@ from .waits import SLICE_SECONDS, Pull, StoppedError, Wait, Waiting
 T = TypeVar("T")
 
 #: Ordinary requests that a client sends at a time from one event loop.
-_TURNS = 32
+_REQUESTS_MAX = 32
 #: Requests that may be combined at a time.
-_SEATS = 256
+_COMBINED_CALLS_MAX = 256
 #: A call that has got its turn needs this time for its answer. Otherwise it is better not sent.
 _ANSWER_SECONDS = 0.25
 #: The longest time for which giving back a claim delays a cancellation.
 _DELAY_SECONDS = 3.0
-_UNSENT = Miss("timeout", "the call has waited too long behind others of this client")
+_UNSENT = Failure("timeout", "the call has waited too long behind others of this client")
 
 
-class Delay:
+class CancelShield:
     """Holds back cancellations during its block, and raises one at the end.
 
     A task in the background would not do: the event loop may end with the cancelled task.
@@ -42,7 +42,7 @@ class Delay:
         self._cancellation: asyncio.CancelledError | None = None
         self._end = float("inf")
 
-    def __enter__(self) -> "Delay":
+    def __enter__(self) -> "CancelShield":
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -65,7 +65,7 @@ class Delay:
 
 
 async def _wait(wait: Wait) -> None:
-    if wait.descriptor is None and wait.bell is None:
+    if wait.descriptor is None and wait.wakeup is None:
         return await asyncio.sleep(wait.seconds)
     loop = asyncio.get_running_loop()
     process = this_process()
@@ -75,8 +75,8 @@ async def _wait(wait: Wait) -> None:
         if not woken.done():
             woken.set_result(None)
 
-    if wait.bell is not None:
-        wait.bell.listener = wake
+    if wait.wakeup is not None:
+        wait.wakeup.listener = wake
     if wait.descriptor is not None:
         try:
             (loop.add_writer if wait.is_write else loop.add_reader)(wait.descriptor, wake)
@@ -98,14 +98,14 @@ async def _pull(pull: Pull) -> bytes | None:
     limit = asyncio.timeout(None)
     timer: asyncio.TimerHandle
 
-    def look() -> None:
+    def poll() -> None:
         nonlocal timer
         if pull.must_stop():
             limit.reschedule(0)
         else:
-            timer = loop.call_later(SLICE_SECONDS, look)
+            timer = loop.call_later(SLICE_SECONDS, poll)
 
-    timer = loop.call_later(SLICE_SECONDS, look)
+    timer = loop.call_later(SLICE_SECONDS, poll)
     try:
         async with limit:
             return bytes(memoryview(await anext(pull.pieces)))
@@ -119,7 +119,7 @@ async def _pull(pull: Pull) -> bytes | None:
         timer.cancel()
 
 
-async def _drive(waits: Waiting[Outcome], delay: Delay | None = None) -> Outcome:
+async def _drive(waits: Waiting[Outcome], delay: CancelShield | None = None) -> Outcome:
     with contextlib.closing(waits):
         try:
             wait = next(waits)
@@ -144,7 +144,7 @@ class AsyncDriver:
         self.pool = pool
         self._local = threading.local()
 
-    async def run(self, plan: Plan[T], delay: Delay | None = None) -> T:
+    async def run(self, plan: Plan[T], delay: CancelShield | None = None) -> T:
         """With `delay`, a cancellation only stops the plan, which can still give things back."""
         exchange = Exchange(self.pool, delay.is_cancelled if delay else bool)
         outcome: Outcome = None
@@ -156,7 +156,9 @@ class AsyncDriver:
                 return result
             outcome = await self.perform(exchange, step, delay)
 
-    async def perform(self, exchange: Exchange, step: Step, delay: Delay | None = None) -> Outcome:
+    async def perform(
+        self, exchange: Exchange, step: Step, delay: CancelShield | None = None
+    ) -> Outcome:
         if isinstance(step, Detach):
             detach(self.pool, step.plan)
             return None
@@ -167,7 +169,7 @@ class AsyncDriver:
             return await _in_turn(lanes.turns, step, exchange.perform, delay)
         with lanes.combiner.counted():
             send = functools.partial(lanes.combiner.send, exchange)
-            outcome = await _in_turn(lanes.seats, step, send, delay)
+            outcome = await _in_turn(lanes.combined_calls, step, send, delay)
             if outcome is None and step.again is not None:
                 step = step.again()
             return outcome or await _in_turn(lanes.turns, step, exchange.perform, delay)
@@ -186,8 +188,8 @@ class _Lanes:
     """The state that the calls of one event loop share."""
 
     def __init__(self, pool: Pool):
-        self.turns = asyncio.Semaphore(_TURNS)
-        self.seats = asyncio.Semaphore(_SEATS)
+        self.turns = asyncio.Semaphore(_REQUESTS_MAX)
+        self.combined_calls = asyncio.Semaphore(_COMBINED_CALLS_MAX)
         self.combiner = Combiner(pool.settings, object)
 
 
@@ -195,7 +197,7 @@ async def _in_turn(
     turns: asyncio.Semaphore,
     step: Send,
     send: Callable[[Send], Waiting[Outcome]],
-    delay: Delay | None,
+    delay: CancelShield | None,
 ) -> Outcome:
     if not _needs_turn(step):
         return await _drive(send(step), delay)

@@ -17,7 +17,7 @@ from .._core.steps import Detach, Emit, Flow, Outcome, Plan, Send, Step
 from .combining import Combiner
 from .connections import Pool
 from .exchange import Exchange
-from .waits import SLICE_SECONDS, Bell, Wait, Waiting, pass_signal, start_thread
+from .waits import SLICE_SECONDS, Wait, Waiting, Wakeup, pass_signal, start_thread
 
 T = TypeVar("T")
 
@@ -84,18 +84,18 @@ def _drive(waits: Waiting[Outcome], pause: Callable[[float], None]) -> Outcome:
             assert isinstance(wait, Wait)
             if wait.descriptor is not None:
                 wait.block()
-            elif wait.bell is not None:
-                _listen(wait.bell, wait.seconds)
+            elif wait.wakeup is not None:
+                _listen(wait.wakeup, wait.seconds)
             elif wait.seconds > 0:
                 pause(wait.seconds)
 
 
-def _listen(bell: Bell, seconds: float) -> None:
-    rings = queue.SimpleQueue[None]()
-    bell.listener = lambda: rings.put(None)
-    if not bell.has_rung:
+def _listen(wakeup: Wakeup, seconds: float) -> None:
+    wakeups = queue.SimpleQueue[None]()
+    wakeup.listener = lambda: wakeups.put(None)
+    if not wakeup.is_awake:
         with contextlib.suppress(queue.Empty):
-            rings.get(timeout=seconds)
+            wakeups.get(timeout=seconds)
 
 
 class Items(Iterator[T]):
@@ -141,7 +141,7 @@ class Items(Iterator[T]):
             self._exchange.close()
 
 
-class Keeper:
+class ClaimThread:
     """Obtains, renews and gives back a claim in a thread, where no signal handler can interrupt.
 
     The program only puts something into a queue to end the claim, which is one step of Python. If

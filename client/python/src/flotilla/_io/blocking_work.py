@@ -15,7 +15,7 @@ from .._core.calls import Cluster, this_process
 from .._core.claims import Claim
 from .._core.outages import logger
 from .._core.worker import Worker
-from .blocking import Keeper, run
+from .blocking import ClaimThread, run
 from .connections import Pool
 from .waits import SLICE_SECONDS, start_thread
 
@@ -31,7 +31,7 @@ class Work(Generic[J]):
     """The caller's thread counts the slots, and runs the jobs itself if there is only one.
 
     Each take has a thread, so that no signal handler can interrupt it between a grant and the
-    `Keeper` of the job. Other threads change the counts by putting a function into `_events`.
+    `ClaimThread` of the job. Other threads change the counts by putting a function into `_events`.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class Work(Generic[J]):
         cluster: Cluster,
         worker: Worker,
         function: Callable[[J], object],
-        job_of: Callable[[Keeper, Claim], J],
+        job_of: Callable[[ClaimThread, Claim], J],
     ):
         job_code.check_function(function, can_await=False)
         self._pool = pool
@@ -54,7 +54,7 @@ class Work(Generic[J]):
         self._ready = deque[Claim | None]()
         self._ready_count = threading.Semaphore(0)
         self._takes = set[object]()
-        self._keepers: dict[int, Keeper] = {}
+        self._keepers: dict[int, ClaimThread] = {}
         self._abandoned: set[threading.Thread] = set()
 
     def run(self) -> None:
@@ -103,7 +103,7 @@ class Work(Generic[J]):
         taken = []
         try:
             for claim in run(self._pool, worker.take(count), worker.is_stopped):
-                keeper = self._keepers[id(claim)] = Keeper(self._pool, self._cluster, self)
+                keeper = self._keepers[id(claim)] = ClaimThread(self._pool, self._cluster, self)
                 keeper.adopt(claim)
                 taken.append(claim)
         except BaseException as error:
@@ -149,7 +149,7 @@ class Work(Generic[J]):
             del self._keepers[id(claim)]
             self._events.put(worker.job_ended)
 
-    def _serve_in_time(self, job: J, claim: Claim, keeper: Keeper) -> None:
+    def _serve_in_time(self, job: J, claim: Claim, keeper: ClaimThread) -> None:
         endings: list[_Ending] = []
         context = contextvars.copy_context()
         thread = threading.Thread(

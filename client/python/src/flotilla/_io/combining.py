@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
-from .._core.errors import Miss
+from .._core.errors import Failure
+from .._core.runtime import monotonic
 from .._core.steps import Answer, Outcome, Send
-from .._core.surroundings import monotonic
 from . import http
 from .exchange import Exchange
 from .settings import Settings
-from .waits import SLICE_SECONDS, Bell, Wait, Waiting
+from .waits import SLICE_SECONDS, Wait, Waiting, Wakeup
 
 _TYPE = "application/vnd.flotilla.combined"
 #: A node takes 256 parts and 512 KiB.
@@ -30,13 +30,13 @@ _GATHER_SECONDS = 0.001
 #: Times for which calls go alone after a combined request was refused, or has failed.
 _REFUSED_SECONDS = 60.0
 _FAILED_SECONDS = 5.0
-_BROKEN = Miss("unreachable", "a combined request has ended without this answer", unknown=True)
+_BROKEN = Failure("unreachable", "a combined request has ended without this answer", unknown=True)
 
 
 class _Part:
     def __init__(self, frame: bytes):
         self.frame = frame
-        self.bell = Bell()
+        self.wakeup = Wakeup()
         #: None means that the request was not carried out.
         self.outcome: Outcome = None
         self._ticket = [None]
@@ -50,9 +50,9 @@ class _Part:
         return True
 
     def settle(self, outcome: Outcome) -> None:
-        if not self.bell.has_rung:
+        if not self.wakeup.is_awake:
             self.outcome = outcome
-            self.bell.ring()
+            self.wakeup.wake()
 
 
 @dataclass
@@ -96,7 +96,7 @@ class Combiner:
             return None
         # A token function may have another token for each thread or task.
         token = http.token_of(self._settings)
-        if isinstance(token, Miss):
+        if isinstance(token, Failure):
             return token
         if (frame := _frame_of(step, f"/v1/{rest}")) is None:
             return None
@@ -121,16 +121,16 @@ class Combiner:
         end = min(monotonic() + step.silence + SLICE_SECONDS, step.deadline)
         try:
             if not group.has_left:
-                yield Wait(min(SLICE_SECONDS, step.silence / 4), bell=part.bell)
+                yield Wait(min(SLICE_SECONDS, step.silence / 4), wakeup=part.wakeup)
             # The first call may have left without this one, or a signal may have interrupted it.
             if part.claim():
                 group.has_left = True
                 return None
-            while not part.bell.has_rung:
+            while not part.wakeup.is_awake:
                 exchange.check_process()
                 if (left := end - monotonic()) <= 0:
-                    return Miss("timeout", "the node has not answered in time", unknown=True)
-                yield Wait(min(left, SLICE_SECONDS), bell=part.bell)
+                    return Failure("timeout", "the node has not answered in time", unknown=True)
+                yield Wait(min(left, SLICE_SECONDS), wakeup=part.wakeup)
             return part.outcome
         finally:
             part.claim()  # A cancelled call must not be sent later.
@@ -171,7 +171,7 @@ class Combiner:
             whole = yield from exchange.perform(request)
         except _MalformedError:
             whole = _BROKEN
-        if all(each.bell.has_rung for each in parts):
+        if all(each.wakeup.is_awake for each in parts):
             return None
         if isinstance(whole, Answer) and whole.status < 300:
             whole = _BROKEN

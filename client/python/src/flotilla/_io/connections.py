@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 import h11
 
 from .._core.calls import this_process
-from .._core.surroundings import monotonic
+from .._core.runtime import monotonic
 from .settings import Settings
 from .waits import Wait, pass_signal
 

@@ -14,9 +14,9 @@ import h11
 import httpx
 
 from .._core.calls import this_process
-from .._core.errors import Miss, NotDoneError
+from .._core.errors import Failure, NotDoneError
+from .._core.runtime import monotonic
 from .._core.steps import Answer, Outcome, Read, Send, Sleep
-from .._core.surroundings import monotonic
 from . import http
 from .connections import Connection, Pool
 from .source import Source, SourceError
@@ -26,12 +26,12 @@ T = TypeVar("T")
 
 _CONNECT_SECONDS = 3.0
 #: The time for the last answer after a stop. A node needs much less to answer or to hang up.
-_FAREWELL_SECONDS = 1.0
+_STOP_GRACE_SECONDS = 1.0
 _RECEIVE_BYTES = 64 << 10
 
 
 class Exchange:
-    """After `close` of the client, or once `is_stopped` says so, only parting requests are sent."""
+    """After `close` of the client, or once `is_stopped` says so, only cleanup requests are sent."""
 
     def __init__(self, pool: Pool, is_stopped: Callable[[], bool] = bool):
         self.pool = pool
@@ -39,7 +39,7 @@ class Exchange:
         self._process = this_process()
         self._stream: tuple[Send, Connection] | None = None
         # These describe the current step.
-        self._is_parting = self._has_sent = False
+        self._is_cleanup = self._has_sent = False
         self._silence = self._deadline = 0.0
 
     def check_process(self) -> None:
@@ -55,7 +55,7 @@ class Exchange:
 
     def perform(self, step: Send | Read | Sleep) -> Waiting[Outcome]:
         self.check_process()
-        self._is_parting = not isinstance(step, Read) and step.parting
+        self._is_cleanup = not isinstance(step, Read) and step.cleanup
         if isinstance(step, Sleep):
             end = monotonic() + step.seconds
             while (left := end - monotonic()) > 0 and not self._must_stop():
@@ -73,16 +73,16 @@ class Exchange:
         try:
             return (yield from self._send(step))
         except httpx.HTTPError as error:
-            return http.miss_of(step, error)
+            return http.failure_of(step, error)
         except SourceError as error:
-            return http.source_miss(error)
+            return http.source_failure(error)
         except StoppedError:
             return http.ABANDONED if self._has_sent else http.CLOSED
 
     def _must_stop(self) -> bool:
-        return not self._is_parting and (self.pool.is_closed or self._is_stopped())
+        return not self._is_cleanup and (self.pool.is_closed or self._is_stopped())
 
-    def _read(self, seconds: float) -> Waiting[bytes | Miss | None]:
+    def _read(self, seconds: float) -> Waiting[bytes | Failure | None]:
         assert self._stream is not None
         step, connection = self._stream
         self._silence = seconds
@@ -92,15 +92,15 @@ class Exchange:
         except httpx.TimeoutException:
             return None
         except httpx.HTTPError as error:
-            return http.CLOSED if self._must_stop() else http.miss_of(step, error)
+            return http.CLOSED if self._must_stop() else http.failure_of(step, error)
         except StoppedError:
             return http.CLOSED
         return bytes(event.data) if isinstance(event, h11.Data) else http.ENDED
 
-    def _send(self, step: Send) -> Waiting[Answer | Miss]:
+    def _send(self, step: Send) -> Waiting[Answer | Failure]:
         url = urlsplit(step.url)
         head = http.head_of(step, url, self.pool.settings)
-        if isinstance(head, Miss):
+        if isinstance(head, Failure):
             return head
         node = f"{url.scheme}://{url.netloc}"
         pooled = None if step.stream else self.pool.take(node)
@@ -125,14 +125,14 @@ class Exchange:
             while isinstance(event := (yield from self._hear(connection, step)), h11.Data):
                 pieces.append(event.data)
                 received += len(event.data)
-                if miss := http.excess(answer, received):
-                    return miss
+                if failure := http.excess(answer, received):
+                    return failure
                 if step.on_piece is not None:
                     step.on_piece(answer, event.data)
             answer.body = b"".join(pieces)
             answer.has_new_token = answer.status == 401 and http.is_stale(head, self.pool.settings)
             is_done = connection.http.our_state is connection.http.their_state is h11.DONE
-            is_cut = step.waits and self._is_parting
+            is_cut = step.waits and self._is_cleanup
             if answer.is_of_closed_cluster:
                 # A proxy would keep these connections open, and the name may lead elsewhere soon.
                 self.pool.close_idle(math.inf)
@@ -189,8 +189,8 @@ class Exchange:
         except StoppedError:
             if step.waits:
                 connection.shut_down(socket.SHUT_WR)
-            self._is_parting = True
-            self._deadline = min(self._deadline, monotonic() + _FAREWELL_SECONDS)
+            self._is_cleanup = True
+            self._deadline = min(self._deadline, monotonic() + _STOP_GRACE_SECONDS)
         try:
             return (yield from self._receive(connection))
         except httpx.HTTPError:
@@ -283,7 +283,7 @@ class Exchange:
 
     def _ready(self, descriptor: int, *, is_write: bool, silence: float = 0) -> Waiting[None]:
         end = min(monotonic() + (silence or self._silence), self._deadline)
-        # The last look comes after the end, so a program that was stalled still gets its answer.
+        # The last check follows the deadline, so a stalled program still gets its answer.
         while not Wait(0, descriptor, is_write).block():
             if self._must_stop():
                 raise StoppedError

@@ -7,7 +7,7 @@ from urllib.parse import SplitResult
 import h11
 import httpx
 
-from .._core.errors import Miss
+from .._core.errors import Failure
 from .._core.steps import Answer, Send
 from .settings import Settings
 from .source import Source, SourceError
@@ -19,12 +19,12 @@ ANSWER_BYTES_MAX = 64 << 20
 #: With TLS 1.3, the client hears only after its request that its certificate was refused.
 _REFUSAL = re.compile(r"\[SSL: \w+_ALERT_\w*(CERTIFICATE|UNKNOWN_CA)")
 
-CLOSED = Miss("closed", "the client is closed", retryable=False)
-ABANDONED = Miss("closed", "the client is closed", unknown=True, retryable=False)
-ENDED = Miss("unreachable", "the node has ended the stream")
+CLOSED = Failure("closed", "the client is closed", retryable=False)
+ABANDONED = Failure("closed", "the client is closed", unknown=True, retryable=False)
+ENDED = Failure("unreachable", "the node has ended the stream")
 
 
-def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | Miss:
+def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | Failure:
     headers = {"host": url.netloc, "accept": "*/*; deprecated=no", "user-agent": "flotilla-python"}
     headers |= step.headers
     if isinstance(source := step.body, Source):
@@ -36,7 +36,7 @@ def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | M
     elif step.body or step.method in ("POST", "PUT"):
         headers["content-length"] = str(len(step.body) if isinstance(step.body, bytes) else 0)
     token = token_of(settings) if step.token is None else step.token
-    if isinstance(token, Miss):
+    if isinstance(token, Failure):
         return token
     if token:
         headers["authorization"] = f"Bearer {token}"
@@ -46,14 +46,14 @@ def head_of(step: Send, url: SplitResult, settings: Settings) -> h11.Request | M
     return h11.Request(method=step.method, target=target, headers=list(headers.items()))
 
 
-def token_of(settings: Settings) -> str | Miss:
+def token_of(settings: Settings) -> str | Failure:
     try:
         token = settings.token().strip()
     except Exception as error:
         pass_signal(error)
-        return Miss("no_token", f"the token cannot be read: {error}", retryable=False)
+        return Failure("no_token", f"the token cannot be read: {error}", retryable=False)
     if not all("!" <= each <= "~" for each in token):
-        return Miss("no_token", "the token has characters that no token has", retryable=False)
+        return Failure("no_token", "the token has characters that no token has", retryable=False)
     return token
 
 
@@ -80,36 +80,36 @@ def _text(value: bytes) -> str:
         return value.decode("latin-1")
 
 
-def excess(answer: Answer, received: int) -> Miss | None:
+def excess(answer: Answer, received: int) -> Failure | None:
     """Checks the size of an answer that is collected in memory."""
     if max(received, int(answer.headers.get("content-length", 0))) > ANSWER_BYTES_MAX:
         message = "the answer is larger than 64 MiB: use download"
-        return Miss("value_too_large", message, unknown=True, retryable=False)
+        return Failure("value_too_large", message, unknown=True, retryable=False)
     return None
 
 
-def miss_of(step: Send, error: Exception) -> Miss:
+def failure_of(step: Send, error: Exception) -> Failure:
     node = _node(step)
     unknown = not isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     if _REFUSAL.match(str(error)):
-        return Miss("tls", f"TLS with {node} has failed: {error}")
+        return Failure("tls", f"TLS with {node} has failed: {error}")
     if isinstance(error, httpx.TimeoutException):
-        return Miss("timeout", f"{node} has not answered in time", unknown)
+        return Failure("timeout", f"{node} has not answered in time", unknown)
     cause: BaseException | None = error
     while cause is not None and not unknown:
         if isinstance(cause, ssl.SSLError) and cause.errno == ssl.SSL_ERROR_SSL:
-            return Miss("tls", f"TLS with {node} has failed: {cause}")
+            return Failure("tls", f"TLS with {node} has failed: {cause}")
         cause = cause.__cause__ or cause.__context__
     is_reset = isinstance(error, httpx.ReadError | httpx.WriteError) and not step.stream
     is_plain = node.startswith("http:") and (is_reset or "without sending a response" in str(error))
     hint = "; if it uses TLS, give `ca` or an address with https://" if is_plain else ""
-    return Miss("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
+    return Failure("unreachable", f"{node} cannot be reached: {error!r}{hint}", unknown)
 
 
-def source_miss(error: SourceError) -> Miss:
+def source_failure(error: SourceError) -> Failure:
     cause = error.args[0]
     message = f"the source of the upload has failed: {cause!r}"
-    return Miss("source_failed", message, retryable=False, cause=cause)
+    return Failure("source_failed", message, retryable=False, cause=cause)
 
 
 def _node(step: Send) -> str:

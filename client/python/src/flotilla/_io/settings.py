@@ -15,7 +15,7 @@ from typing import TypeAlias, TypedDict
 
 import httpx
 
-from .._core.surroundings import monotonic
+from .._core.runtime import monotonic
 from .._core.values import Duration
 
 _MEMBERS = ("endpoints", "token", "ca", "cert", "key")

@@ -8,11 +8,11 @@ from typing import Any
 
 Call = Coroutine[Any, Any, Any]
 
-_LOOK_SECONDS = 0.01
+_POLL_SECONDS = 0.01
 
 
-class _Noting(functools.partial[Call]):
-    """A method that notes its calls. `inspect` sees through a partial, to the `async def`."""
+class _RecordingMethod(functools.partial[Call]):
+    """A method that records its calls. `inspect` sees through a partial, to the `async def`."""
 
     calls: list[Call]
 
@@ -22,11 +22,11 @@ class _Noting(functools.partial[Call]):
         return call
 
 
-def noted(method: Callable[..., Call], calls: list[Call]) -> Callable[..., Call]:
+def recorded(method: Callable[..., Call], calls: list[Call]) -> Callable[..., Call]:
     """Returns a method that adds each of its calls to a list."""
-    noting = _Noting(method)
-    noting.calls = calls
-    return noting
+    recording = _RecordingMethod(method)
+    recording.calls = calls
+    return recording
 
 
 async def catch_up(calls: list[Call]) -> None:
@@ -38,4 +38,4 @@ async def catch_up(calls: list[Call]) -> None:
         if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
             await call
         while inspect.getcoroutinestate(call) != inspect.CORO_CLOSED:  # noqa: ASYNC110
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)

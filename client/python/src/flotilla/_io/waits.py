@@ -22,26 +22,26 @@ class StoppedError(Exception):
     """The client was closed, or the program no longer wants the result."""
 
 
-class Bell:
-    """Lets one call wake another. The waiting one sets `listener`, and then checks `has_rung`."""
+class Wakeup:
+    """Lets one call wake another. The waiting one sets `listener`, and then checks `is_awake`."""
 
     def __init__(self) -> None:
-        self.has_rung = False
+        self.is_awake = False
         self.listener: Callable[[], object] = bool
 
-    def ring(self) -> None:
-        self.has_rung = True
+    def wake(self) -> None:
+        self.is_awake = True
         self.listener()
 
 
 @dataclass(frozen=True)
 class Wait:
-    """Waits for a descriptor, for a bell, or only for `seconds`. It may end early."""
+    """Waits for a descriptor, for a wakeup, or only for `seconds`. It may end early."""
 
     seconds: float
     descriptor: int | None = None
     is_write: bool = False
-    bell: Bell | None = None
+    wakeup: Wakeup | None = None
 
     def block(self) -> bool:
         """Returns whether the descriptor is ready."""

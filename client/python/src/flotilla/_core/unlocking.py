@@ -1,13 +1,13 @@
-"""Gives claims back, also those of takes whose answer was lost."""
+"""Releases locks and jobs, including jobs that were granted in an answer that was lost."""
 
 from collections.abc import Collection
 from dataclasses import replace
 
 from .calls import Cluster, Request, call, this_process
 from .errors import FlotillaError
-from .outages import can_heal
+from .outages import is_transient
+from .runtime import monotonic, unique_name
 from .steps import Detach, Plan, Sleep
-from .surroundings import monotonic, unique_name
 from .values import Document, key64, key_of
 
 LEAVE_SECONDS = 2.0
@@ -24,7 +24,7 @@ def leave(
 ) -> Plan[FlotillaError | None]:
     """Ends a claim. Returns the failure, if there is one. The claim then expires by itself."""
     try:
-        yield from call(cluster, replace(_leave_request(name, owner, token), parting=True), timeout)
+        yield from call(cluster, replace(_leave_request(name, owner, token), cleanup=True), timeout)
     except FlotillaError as error:
         return error
     return None
@@ -41,7 +41,7 @@ def leave_later(cluster: Cluster, name: str, owner: str, token: int, end: float)
         try:
             yield from call(cluster, _leave_request(name, owner, token), LEAVE_SECONDS)
         except FlotillaError as error:
-            if not is_gone(error) and can_heal(cluster, error.code):
+            if not is_gone(error) and is_transient(cluster, error.code):
                 continue
         return
 
@@ -57,7 +57,7 @@ def is_gone(failure: FlotillaError | None) -> bool:
     return failure is None or failure.code == "lock_lost"
 
 
-class Taker:
+class TakeOwner:
     """The owner in the requests of one take.
 
     A job whose answer is lost would cost an attempt when its claim expires. So the client gives
@@ -106,17 +106,17 @@ def _search(cluster: Cluster) -> Plan[None]:
 
 def _search_queue(cluster: Cluster, prefix: bytes, owners: dict[str, float]) -> Plan[None]:
     began = monotonic()
-    failure = yield from _leave_all(cluster, prefix, owners, parting=False)
+    failure = yield from _leave_all(cluster, prefix, owners, cleanup=False)
     age_max = _LATE_SECONDS
     if failure is not None:
-        age_max = _SEARCH_SECONDS if can_heal(cluster, failure.code) else float("-inf")
+        age_max = _SEARCH_SECONDS if is_transient(cluster, failure.code) else float("-inf")
     for owner, at in owners.items():
         if began - at >= age_max:
             cluster.lost_takes.pop(owner, None)
 
 
 def _leave_all(
-    cluster: Cluster, prefix: bytes, owners: Collection[str], *, parting: bool = True
+    cluster: Cluster, prefix: bytes, owners: Collection[str], *, cleanup: bool = True
 ) -> Plan[FlotillaError | None]:
     """Ends the claims of some owners below a prefix. Returns the failure, if there is one."""
     timeout = min(LEAVE_SECONDS, cluster.timeout(None))
@@ -126,10 +126,10 @@ def _leave_all(
     while True:
         query = {"prefix": prefix, "cursor": cursor}
         request = Request("GET", "/v1/locks", query, silence=1, urgent=True, members=("items",))
-        # A program waits for a parting search, so all its pages share the time.
-        left = max(0.01, end - monotonic()) if parting else timeout
+        # A program waits for a search during cleanup, so all its pages share the time.
+        left = max(0.01, end - monotonic()) if cleanup else timeout
         try:
-            page = (yield from call(cluster, replace(request, parting=parting), left)).json()
+            page = (yield from call(cluster, replace(request, cleanup=cleanup), left)).json()
         except FlotillaError as error:
             return error
         for item in page["items"]:
@@ -138,5 +138,5 @@ def _leave_all(
                 result = result if is_gone(failure) else failure
         if (cursor := page.get("next_cursor")) is None:
             return result
-        if parting and monotonic() >= end:
+        if cleanup and monotonic() >= end:
             return FlotillaError("the queue has too many claims to search", "timeout")

@@ -1,4 +1,4 @@
-"""The clock, chance and warnings. The mocks in a program's tests do not reach the first two."""
+"""The clock, random numbers and warnings. Mocks in a program's tests affect only warnings."""
 
 import functools
 import os
@@ -16,12 +16,12 @@ monotonic: Callable[[], float] = (
     else functools.partial(time.monotonic)
 )
 #: It neither follows nor advances `random.seed`.
-chance = random.SystemRandom()
+rng = random.SystemRandom()
 
 
 def unique_name() -> str:
     """With a mock of `uuid.uuid4`, different writes would pass for repetitions of one."""
-    return str(uuid.UUID(int=chance.getrandbits(128), version=4))
+    return str(uuid.UUID(int=rng.getrandbits(128), version=4))
 
 
 def warn(message: str) -> None:

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
-from .calls import FINAL, Cluster, Request, call
+from .calls import FINAL_CODES, Cluster, Request, call
 from .delays import keeping_delays
-from .errors import FlotillaError, Miss, NotDoneError, OutcomeUnknownError
+from .errors import Failure, FlotillaError, NotDoneError, OutcomeUnknownError
 from .operations import (
     Compare,
     Get,
@@ -17,8 +17,8 @@ from .operations import (
     operation_json,
     result_of,
 )
+from .runtime import monotonic, rng
 from .steps import Plan, Sleep
-from .surroundings import chance, monotonic
 from .turns import Turn
 from .values import Document, Duration, Entry, Fence, Key, key_bytes, write_headers
 
@@ -62,7 +62,7 @@ def run_batch(
     left = cluster.timeout(timeout)
     deadline = monotonic() + left
     results: list[Document] = []
-    misses: dict[int, Miss] = {}
+    failures: dict[int, Failure] = {}
     uncertain: set[int] = set()
     # A node that gets the same request again applies only what has not succeeded yet.
     for rounds in range(1, _BATCH_ROUNDS_MAX + 1):
@@ -72,7 +72,7 @@ def run_batch(
             if not results:
                 raise
             if isinstance(error, OutcomeUnknownError):
-                uncertain.update(misses)
+                uncertain.update(failures)
             break
         earlier = results
         results = answer.json()["results"]
@@ -80,21 +80,27 @@ def run_batch(
         for at, each in enumerate(earlier):
             if "code" not in each and not isinstance(given[at], Get):
                 results[at] = each
-        misses = {at: Miss.of_problem(each) for at, each in enumerate(results) if "code" in each}
-        uncertain.update(at for at, miss in misses.items() if miss.unknown or answer.follows_loss)
+        failures = {
+            at: Failure.of_problem(each) for at, each in enumerate(results) if "code" in each
+        }
+        uncertain.update(
+            at for at, failure in failures.items() if failure.unknown or answer.follows_loss
+        )
         pause = 0.05 * rounds
         left = deadline - monotonic() - pause
-        if left < 0.5 or not any(miss.retryable for miss in misses.values()):
+        if left < 0.5 or not any(failure.retryable for failure in failures.values()):
             break
         yield Sleep(pause)
 
     def outcome(at: int, operation: Operation) -> Result | FlotillaError:
-        miss = misses.get(at)
-        if miss is None:
+        failure = failures.get(at)
+        if failure is None:
             return result_of(operation, results[at])
         if isinstance(operation, Get):
-            return None if miss.code == "not_found" else miss.error(False)
-        return miss.error(at in uncertain and miss.code not in FINAL, request.idempotency_key)
+            return None if failure.code == "not_found" else failure.error(False)
+        return failure.error(
+            at in uncertain and failure.code not in FINAL_CODES, request.idempotency_key
+        )
 
     return [outcome(at, each) for at, each in enumerate(given)]
 
@@ -179,14 +185,14 @@ def update(
             # On an overloaded cluster, a pause may outlast the call.
             overload *= 4
             pause = min(max(pause * 3, 4 * reading), 2, max(0, deadline - monotonic()) / 4)
-            chosen = chance.uniform(0, overload or pause)
+            chosen = rng.uniform(0, overload or pause)
             # The turn must leave time for the read, too.
             if not (yield from turn.wait(contested, chosen, deadline - 1.5 * reserve)):
                 break
     finally:
         turn.end()
     if not has_conflict:
-        raise Miss("timeout", "reading the keys has left no time to write").error(False)
+        raise Failure("timeout", "reading the keys has left no time to write").error(False)
     raise NotDoneError("others have changed the keys in every attempt", "conflict")
 
 
