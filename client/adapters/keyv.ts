@@ -234,7 +234,11 @@ export class KeyvFlotilla {
       last = typeof call === "object" ? call : call === "delete" ? null : last;
     }
     if (calls.some(({ call }) => typeof call === "object")) {
-      await (last === null ? this.#client.delete(key) : this.#put(key, last));
+      if (last === null) {
+        await this.#client.delete(key);
+      } else {
+        await this.#put(key, last);
+      }
       if (hasFormer) {
         await this.#client.delete(former);
       }

@@ -1,4 +1,4 @@
-import type { ApiAnswer, ApiRequest, Caller, CallOptions } from "../connection/caller.ts";
+import type { Caller, CallOptions } from "../connection/caller.ts";
 import * as backups from "../calls/admin/backups.ts";
 import { runBatch } from "../calls/keys/batch.ts";
 import {
@@ -11,25 +11,25 @@ import {
 } from "../calls/shared/checks.ts";
 import { compact, type Compaction } from "../calls/admin/compaction.ts";
 import { deletePrefix } from "../calls/keys/delete-prefix.ts";
-import { answerWith } from "../connection/failed-attempt.ts";
 import { enqueue } from "../recipes/queues/enqueue.ts";
 import { countKeys, listEntries } from "../calls/keys/list.ts";
-import type {
-  CasResult,
-  DeleteOptions,
-  DeletePrefixOptions,
-  KeyOptions,
-  ListOptions,
-  LoadOptions,
-  PutOptions,
-  RangeOptions,
-  ReadOptions,
-  TransactionOptions,
-  UpdateJsonOptions,
-  CompactOptions,
-  LockOptions,
-  MirrorOptions,
-  WatchOptions,
+import {
+  type CasResult,
+  type DeleteOptions,
+  type DeletePrefixOptions,
+  type KeyOptions,
+  type ListOptions,
+  type LoadOptions,
+  type PutOptions,
+  type RangeOptions,
+  type ReadOptions,
+  type TransactionOptions,
+  type UpdateJsonOptions,
+  type CompactOptions,
+  type LockOptions,
+  type MirrorOptions,
+  type WatchOptions,
+  callOptionsOf,
 } from "../calls/shared/options.ts";
 import { putValue, replaceValue } from "../calls/keys/put.ts";
 import {
@@ -54,7 +54,7 @@ import { ClusterAdmin } from "../calls/admin/cluster-admin.ts";
 import { NamespaceAdmin } from "../calls/admin/namespaces.ts";
 import { TerraformStates } from "../calls/admin/terraform.ts";
 import { stoppable, stoppableRuns } from "../base/cancellation.ts";
-import { NotDoneError, type FlotillaError } from "../base/errors.ts";
+import { type FlotillaError, badRequest } from "../base/errors.ts";
 import {
   JsonUpdates,
   parseEntry,
@@ -66,13 +66,7 @@ import { getEntry } from "../calls/large/load.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
 import { elect, type ElectOptions } from "../recipes/locks/elect.ts";
 import { acquire, holder, type Lock, type LockHolder } from "../recipes/locks/lock.ts";
-import {
-  announce,
-  announceAll,
-  type AnnouncedKeys,
-  type Announcement,
-  type GroupTtl,
-} from "../recipes/announce.ts";
+import { announce, announceAll, type Announcement, type GroupTtl } from "../recipes/announce.ts";
 import type { Job } from "../recipes/queues/job.ts";
 import { take, type TakeOptions } from "../recipes/queues/take.ts";
 import { work, type WorkOptions } from "../recipes/queues/worker.ts";
@@ -91,21 +85,11 @@ import type { Duration } from "../base/time.ts";
 import type { OpenTransaction } from "../recipes/transactions/attempt.ts";
 import { Transact } from "../recipes/transactions/transact.ts";
 import { untilSwapped } from "../recipes/transactions/update.ts";
-import {
-  Entry,
-  fixedKey,
-  jsonOf,
-  jsonType,
-  keyBytes,
-  type Key,
-  type Value,
-} from "../base/values.ts";
+import { Entry, fixedKey, jsonOf, jsonType, type Key, type Value } from "../base/values.ts";
 import { PrefixView, type View } from "./view.ts";
 import { watch, type WatchEvent } from "../calls/keys/watch.ts";
+import { deleteKey, increment, append, touch } from "../calls/keys/write.ts";
 import * as wire from "../connection/http/wire.ts";
-
-/** The parts of a write that its key and its options do not determine. */
-type Content = Pick<ApiRequest, "body" | "headers" | "isUrgent">;
 
 /**
  * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,
@@ -242,14 +226,7 @@ export class FlotillaClient implements AsyncDisposable {
 
   /** Deletes a key. Succeeds even if there is no such key. */
   async delete(key: Key, given: DeleteOptions = {}): Promise<DeleteResult> {
-    const options = checkOptions("delete", given);
-    const { ifRevision, previous } = options;
-    const headers = ifRevision === undefined ? {} : wire.conditionHeaders(ifRevision);
-    const fixed = fixedKey(key);
-    const answer = await orNull(this.#write("DELETE", fixed, { previous }, { headers }, options));
-    return answer === null
-      ? { deleted: false }
-      : wire.deleteResultOf(fixed, wire.parseDocument(answer.body));
+    return deleteKey(this.#caller, key, checkOptions("delete", given));
   }
 
   /**
@@ -260,8 +237,7 @@ export class FlotillaClient implements AsyncDisposable {
     const options = checkOptions("deletePrefix", given);
     checkName("the prefix", prefix);
     if (prefix === "") {
-      const message = "the prefix must not be empty, because that would delete all keys";
-      throw new NotDoneError({ code: "bad_request", message, status: 400 });
+      throw badRequest("the prefix must not be empty, because that would delete all keys");
     }
     return deletePrefix(this.#caller, prefix, options);
   }
@@ -271,10 +247,7 @@ export class FlotillaClient implements AsyncDisposable {
     key: Key,
     given: KeyOptions & { readonly by?: number | bigint; readonly ttl?: Ttl } = {},
   ): Promise<bigint> {
-    const options = checkOptions("increment", given);
-    const query = { op: "increment", by: String(options.by ?? 1), ...wire.ttlQuery(options.ttl) };
-    const answer = await this.#write("POST", key, query, {}, options);
-    return BigInt(wire.text(wire.parseDocument(answer.body)["value"]));
+    return increment(this.#caller, key, checkOptions("increment", given));
   }
 
   /** Adds text or bytes at the end of a value. */
@@ -283,15 +256,12 @@ export class FlotillaClient implements AsyncDisposable {
     value: string | Uint8Array,
     given: KeyOptions & { readonly ttl?: Ttl } = {},
   ): Promise<{ readonly revision: string }> {
-    const options = checkOptions("append", given);
-    const query = { op: "append", ...wire.ttlQuery(options.ttl) };
-    const answer = await this.#write("POST", key, query, wire.valueBody(value), options);
-    return { revision: wire.text(wire.parseDocument(answer.body)["revision"]) };
+    return append(this.#caller, key, value, checkOptions("append", given));
   }
 
   /** Sets a new time to live. Returns false if there is no such key. */
   async touch(key: Key, ttl: Duration | "none", options: KeyOptions = {}): Promise<boolean> {
-    return this.#touch(key, ttl, checkOptions("touch", options));
+    return touch(this.#caller, key, ttl, checkOptions("touch", options));
   }
 
   /** Lists entries in the order of their keys. Reads them in pages, while the loop runs. */
@@ -464,14 +434,7 @@ export class FlotillaClient implements AsyncDisposable {
    * people that are present. Delete it with `end`, or use `await using`.
    */
   announce(key: string, value: Value, ttl: Duration = "15s"): Promise<Announcement> {
-    const isUrgent = true;
-    const keys: AnnouncedKeys = {
-      closing: this.#caller.closing,
-      put: (...all) => putValue(this.#caller, ...all, { isUrgent }),
-      touch: (...all) => this.#touch(...all, { isUrgent }),
-      delete: (name) => this.delete(name),
-    };
-    return announce(keys, key, value, ttl);
+    return announce(this.#caller, key, value, ttl);
   }
 
   /**
@@ -552,43 +515,4 @@ export class FlotillaClient implements AsyncDisposable {
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
-
-  async #touch(
-    key: Key,
-    ttl: Duration | "none",
-    options: KeyOptions,
-    more: Content = {},
-  ): Promise<boolean> {
-    const query = { op: "touch", ...wire.ttlQuery(ttl) };
-    const answer = await orNull(this.#write("POST", key, query, more, options));
-    return answer !== null && Boolean(answerWith(answer, "revision"));
-  }
-
-  #write(
-    method: "POST" | "DELETE",
-    key: Key,
-    query: wire.QueryParameters,
-    content: Content,
-    options: KeyOptions,
-  ): Promise<ApiAnswer> {
-    const headers = { ...content.headers, ...wire.fenceHeaders(options.fence) };
-    const path = wire.keyPath(key, query);
-    return this.#caller.call(
-      {
-        method,
-        path,
-        kind: "write",
-        mayCombine: true,
-        key: keyBytes(key),
-        ...content,
-        headers,
-      },
-      options,
-    );
-  }
-}
-
-/** Returns the options that a call passes on to its reads. */
-function callOptionsOf({ timeout, signal }: CallOptions): CallOptions {
-  return timeout === undefined ? { signal } : { timeout, signal };
 }

@@ -63,7 +63,7 @@ export function stoppableRuns<T>(
     const listeners = signals.map((signal) => onAbort(signal, () => stop.abort(signal.reason)));
     // After an abort, the program may never ask for another item.
     stop.signal.addEventListener("abort", () => listeners.forEach((remove) => remove()));
-    signals.forEach((signal) => signal.aborted && stop.abort(signal.reason));
+    signals.filter(({ aborted }) => aborted).forEach(({ reason }) => stop.abort(reason));
     try {
       for await (const items of start(stop.signal)) {
         for (const item of items) {

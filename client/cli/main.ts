@@ -22,7 +22,7 @@ function createProgram(words: readonly string[]): Command {
   const program = new Command("flotilla").description(introduction).helpCommand(false);
   program.exitOverride();
   program.configureOutput({ writeOut: (text) => print(text.replace(/\n$/, "")) });
-  program.configureHelp({ subcommandTerm: termOf });
+  program.configureHelp({ subcommandTerm: signatureOf });
   for (const [flags, text] of Object.entries(commonOptions)) {
     const name = /--([a-z]+)/.exec(flags)?.[1] ?? "";
     const option = new Option(flags, text).env(`FLOTILLA_${name.toUpperCase()}`);
@@ -91,7 +91,7 @@ function familyOf(program: Command, name: string, group: string): Command {
 }
 
 /** Returns a command with its arguments, for the list of all commands. */
-function termOf(command: Command): string {
+function signatureOf(command: Command): string {
   if (command.commands.length > 0) {
     const words = command.commands.map((each) => each.name()).join("|");
     return `${command.name()} ${command.name() in families ? words : `[${words}]`}`;
@@ -203,4 +203,8 @@ watchOutput();
 const reported = await main().then(() => "", fail);
 // The completion script is printed with `console.log`, whose errors arrive a moment later.
 await new Promise((resolve) => process.nextTick(resolve));
-await finishOutput().catch((error: Error) => reported.includes(error.message) || fail(error));
+await finishOutput().catch((error: Error) => {
+  if (!reported.includes(error.message)) {
+    fail(error);
+  }
+});

@@ -1,14 +1,15 @@
 import type { Caller } from "../connection/caller.ts";
-import type { PutOptions } from "../calls/shared/options.ts";
 import { afterChange, hasCode } from "../base/errors.ts";
 import { isStreamed } from "../calls/large/source.ts";
 import { Setbacks } from "../connection/transient-errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
 import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
+import { touch, deleteKey } from "../calls/keys/write.ts";
+import { putValue } from "../calls/keys/put.ts";
 
 /** How to renew and to end an announcement. */
-interface Upkeep {
+interface KeepAlive {
   /** The key, or the name of the group. */
   readonly name: string;
   readonly ttlMs: number;
@@ -23,7 +24,7 @@ interface Upkeep {
  * after the end of the program, or at once with `await using` or `end`.
  */
 export class Announcement implements AsyncDisposable {
-  readonly #upkeep: Upkeep;
+  readonly #keepAlive: KeepAlive;
   readonly #setbacks: Setbacks;
   readonly #forget: () => void;
   #timer: Timer;
@@ -35,12 +36,12 @@ export class Announcement implements AsyncDisposable {
    * Do not call this constructor. `Flotilla.announce` and `Flotilla.announceAll` store the keys
    * first.
    */
-  constructor(upkeep: Upkeep) {
-    this.#upkeep = upkeep;
-    this.#setbacks = new Setbacks(`the announcement of ${upkeep.name}`);
-    this.#aliveUntilMs = now() + upkeep.ttlMs;
+  constructor(keepAlive: KeepAlive) {
+    this.#keepAlive = keepAlive;
+    this.#setbacks = new Setbacks(`the announcement of ${keepAlive.name}`);
+    this.#aliveUntilMs = now() + keepAlive.ttlMs;
     this.#timer = this.#renewLater();
-    this.#forget = onAbort(upkeep.closing, () => this.#timer.cancel());
+    this.#forget = onAbort(keepAlive.closing, () => this.#timer.cancel());
   }
 
   /** False after `end`, and while the keys may have expired because no renewal has succeeded. */
@@ -58,7 +59,7 @@ export class Announcement implements AsyncDisposable {
       this.#forget();
       // Wait for a running renewal. Otherwise, it could store the keys again after their deletion.
       await this.#renewing;
-      await this.#upkeep.remove().catch((error: unknown) => {
+      await this.#keepAlive.remove().catch((error: unknown) => {
         if (!hasCode(error, "closed")) {
           throw error;
         }
@@ -71,7 +72,7 @@ export class Announcement implements AsyncDisposable {
   }
 
   #renewLater(): Timer {
-    return after(this.#upkeep.ttlMs / 3, () => {
+    return after(this.#keepAlive.ttlMs / 3, () => {
       this.#renewing = this.#renew();
     });
   }
@@ -79,31 +80,23 @@ export class Announcement implements AsyncDisposable {
   async #renew(): Promise<void> {
     const sentMs = now();
     try {
-      await this.#upkeep.renew();
-      this.#aliveUntilMs = sentMs + this.#upkeep.ttlMs;
+      await this.#keepAlive.renew();
+      this.#aliveUntilMs = sentMs + this.#keepAlive.ttlMs;
     } catch (error) {
       if (hasCode(error, "closed")) {
         return;
       }
       this.#setbacks.report(error);
     }
-    if (!this.#isEnded && !this.#upkeep.closing.aborted) {
+    if (!this.#isEnded && !this.#keepAlive.closing.aborted) {
       this.#timer = this.#renewLater();
     }
   }
 }
 
-/** The methods of a client that an announcement needs. */
-export interface AnnouncedKeys {
-  readonly closing: AbortSignal;
-  put(key: string, value: Value, options: PutOptions): Promise<unknown>;
-  touch(key: string, ttl: Duration, options: { readonly timeout: Duration }): Promise<boolean>;
-  delete(key: string): Promise<unknown>;
-}
-
 /** Announces one key. */
 export async function announce(
-  keys: AnnouncedKeys,
+  caller: Caller,
   key: string,
   value: Value,
   ttl: Duration,
@@ -112,15 +105,20 @@ export async function announce(
   // A renewal stores the value of this call again, even if the program has changed it.
   const fixed = isStreamed(value) ? null : encodeValue(value);
   const options = { ttl: ttlMs, ...(fixed && { contentType: fixed.contentType }) };
-  const store = (): Promise<unknown> => keys.put(key, fixed?.bytes ?? value, options);
+  const urgent = { isUrgent: true };
+  const store = () => putValue(caller, key, fixed?.bytes ?? value, options, urgent);
   await store();
   return new Announcement({
     name: key,
     ttlMs,
-    closing: keys.closing,
-    // The key may have expired, for example while this machine was asleep.
-    renew: async () => (await keys.touch(key, ttlMs, { timeout: ttlMs })) || store(),
-    remove: () => keys.delete(key),
+    closing: caller.closing,
+    renew: async () => {
+      // The key may have expired, for example while this machine was asleep.
+      if (!(await touch(caller, key, ttlMs, { timeout: ttlMs }, urgent))) {
+        await store();
+      }
+    },
+    remove: () => deleteKey(caller, key, {}),
   });
 }
 
@@ -158,9 +156,9 @@ export async function announceAll(
     aliveUntilMs = sentMs + ttlMs;
   };
   const remove = (): Promise<unknown> => send("DELETE", ttlMs);
-  const upkeep = { name: group, ttlMs, closing: caller.closing, renew, remove };
+  const keepAlive = { name: group, ttlMs, closing: caller.closing, renew, remove };
   // An earlier run of this program may have left the group behind. Delete its old keys.
-  await upkeep.remove();
+  await keepAlive.remove();
   await renew().catch((error: unknown) => Promise.reject(afterChange(error)));
-  return new Announcement(upkeep);
+  return new Announcement(keepAlive);
 }

@@ -1,7 +1,7 @@
 import { backupStatusSchema, storedBackupsSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
-import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { lacksRoute, upgradePending } from "../../base/errors.ts";
 import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
 
 /** Time for which a node waits for its target. */
@@ -122,11 +122,8 @@ export async function storedBackupsDocument(
   try {
     return parseDocument((await caller.call({ ...request, waitMs: listingMs }, options)).body);
   } catch (cause) {
-    if (cause instanceof FlotillaError && cause.status === 404 && cause.code !== "bad_answer") {
-      const message = "the node's release cannot list backups: use `flotilla backups TARGET`";
-      throw new NotDoneError({ code: "upgrade_pending", message, cause });
-    }
-    throw cause;
+    const message = "the node's release cannot list backups: use `flotilla backups TARGET`";
+    throw lacksRoute(cause) ? upgradePending(message, cause) : cause;
   }
 }
 

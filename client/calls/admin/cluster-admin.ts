@@ -13,8 +13,9 @@ import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
 import { askCluster } from "./cluster-view.ts";
 import { type ClusterHealth, healthOf, healthPath } from "./health.ts";
 import { pause } from "../../base/cancellation.ts";
-import { FlotillaError, hasCode, NotDoneError } from "../../base/errors.ts";
+import { hasCode, NotDoneError, lacksRoute, upgradePending } from "../../base/errors.ts";
 import { signalsOf } from "../large/attempts.ts";
+import { callOptionsOf } from "../shared/options.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** The operations and bytes of each user; see `ClusterAdmin.usage`. */
@@ -92,11 +93,10 @@ export class ClusterAdmin {
   async setLeaderZones(zones: readonly string[], options: CallOptions = {}): Promise<void> {
     checkOptions("setLeaderZones", options);
     const request = { path: wire.paths.leaderZones, ...wire.jsonBody({ leader_zones: zones }) };
-    try {
-      await this.#caller.call({ method: "PUT", kind: "write", ...request }, options);
-    } catch (cause) {
-      throw hasCode(cause, "no_such_route") ? tooOld("set leader zones") : cause;
-    }
+    await needsRoute(
+      "set leader zones",
+      this.#caller.call({ method: "PUT", kind: "write", ...request }, options),
+    );
   }
 
   /** Returns the zones in which leaders should be, the most preferred first. */
@@ -112,21 +112,15 @@ export class ClusterAdmin {
   /** Returns what is wrong with the cluster, as the node that answers sees it. */
   async health(options: CallOptions = {}): Promise<ClusterHealth> {
     checkOptions("health", options);
-    try {
-      return healthOf(await this.#send("GET", healthPath, options));
-    } catch (cause) {
-      throw hasCode(cause, "no_such_route") ? tooOld("judge the cluster") : cause;
-    }
+    const answer = this.#send("GET", healthPath, options);
+    return healthOf(await needsRoute("judge the cluster", answer));
   }
 
   /** Returns the operations and bytes of each user, added up over all nodes that answer. */
   async usage(options: CallOptions = {}): Promise<ClusterUsage> {
     checkOptions("usage", options);
-    try {
-      return resultOf(usageSchema, await this.#send("GET", "/v1/usage", options));
-    } catch (cause) {
-      throw hasCode(cause, "no_such_route") ? tooOld("count the usage by user") : cause;
-    }
+    const answer = this.#send("GET", "/v1/usage", options);
+    return resultOf(usageSchema, await needsRoute("count the usage by user", answer));
   }
 
   /** Returns whether nodes can be stopped together at this moment, without an outage. */
@@ -164,9 +158,8 @@ export class ClusterAdmin {
     return clusterJobOf(await this.#send("DELETE", wire.jobPath(String(id)), options));
   }
 
-  #send(method: "GET" | "DELETE", path: string, { timeout, signal }: CallOptions) {
-    const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
-    return callJson(this.#caller, method, path, options);
+  #send(method: "GET" | "DELETE", path: string, options: CallOptions) {
+    return callJson(this.#caller, method, path, callOptionsOf(options));
   }
 }
 
@@ -183,12 +176,7 @@ export async function startChange(
   try {
     return wire.parseDocument((await caller.call(request, options)).body);
   } catch (cause) {
-    // A 404 without an error document comes from a proxy.
-    const lacksRoute =
-      cause instanceof FlotillaError &&
-      cause.status === 404 &&
-      !["no_such_shard", "bad_answer"].includes(cause.code);
-    throw lacksRoute ? tooOld("change shards or replicas") : cause;
+    throw lacksRoute(cause, "no_such_shard") ? tooOld("change shards or replicas") : cause;
   }
 }
 
@@ -206,7 +194,13 @@ function requestOf(change: ClusterChange, isDryRun: boolean): ApiRequest {
   return { method: "POST", path: pathOf(wire.paths.shards), kind, ...wire.jsonBody(change) };
 }
 
+/** Waits for an answer. If the node lacks the route, says that its release cannot do `what`. */
+function needsRoute<Answer>(what: string, answer: Promise<Answer>): Promise<Answer> {
+  return answer.catch((cause: unknown) => {
+    throw hasCode(cause, "no_such_route") ? tooOld(what) : cause;
+  });
+}
+
 function tooOld(what: string): NotDoneError {
-  const message = `the release of this node cannot ${what}: upgrade all nodes`;
-  return new NotDoneError({ code: "upgrade_pending", message });
+  return upgradePending(`the release of this node cannot ${what}: upgrade all nodes`);
 }

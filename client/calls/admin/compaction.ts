@@ -6,7 +6,7 @@ import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
 import { pause } from "../../base/cancellation.ts";
 import { endpointAt } from "../../connection/nodes/endpoints.ts";
-import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { FlotillaError, NotDoneError, lacksRoute, upgradePending } from "../../base/errors.ts";
 import { signalsOf } from "../large/attempts.ts";
 import { limit, milliseconds, now, unlessAborted } from "../../base/time.ts";
 import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
@@ -27,12 +27,10 @@ export async function compact(caller: Caller, options: CompactOptions): Promise<
   const { url, nodes, cluster_id: clusterId } = await askCluster(caller, options);
   const members = new Map(nodes.map((node) => [node.node_id, node.http_address]));
   const ids = [...new Set(options.nodes ?? members.keys())];
-  const stranger = ids.find((id) => !members.has(id));
-  if (stranger !== undefined) {
-    throw new NotDoneError({
-      code: "no_such_node",
-      message: `the cluster has no node ${stranger}`,
-    });
+  const unknownId = ids.find((id) => !members.has(id));
+  if (unknownId !== undefined) {
+    const message = `the cluster has no node ${unknownId}`;
+    throw new NotDoneError({ code: "no_such_node", message });
   }
   // A node may answer at another address than it advertises. `find` reports those that do not.
   const learning = caller.endpoints.learn().catch(() => {});
@@ -90,12 +88,8 @@ class NodeCompaction {
   async run(url: string): Promise<Compaction> {
     const nodeId = this.#nodeId;
     let status = await this.#status(url, "POST").catch((cause: unknown) => {
-      // A 404 without an error document comes from a proxy.
-      if (cause instanceof FlotillaError && cause.status === 404 && cause.code !== "bad_answer") {
-        const message = "its release cannot compact on request: upgrade the node";
-        throw new NotDoneError({ code: "upgrade_pending", message, cause });
-      }
-      throw cause;
+      const message = "its release cannot compact on request: upgrade the node";
+      throw lacksRoute(cause) ? upgradePending(message, cause) : cause;
     });
     while (status.nodeId === nodeId && status.state === "running") {
       this.#options.onProgress?.(nodeId, status.progress);

@@ -1,11 +1,12 @@
 import { namespaceSchema } from "../../../cluster/documents/resources.ts";
 import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
 import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
-import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { lacksRoute, upgradePending } from "../../base/errors.ts";
 import { type Duration, milliseconds } from "../../base/time.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
+import { callOptionsOf } from "../shared/options.ts";
 
 /** Options of `namespaces.create`. A setting that is left out stays as it is. */
 export interface NamespaceOptions extends CallOptions {
@@ -39,22 +40,16 @@ export class NamespaceAdmin {
       throw new RangeError("the history of a namespace must be whole seconds, such as 90s or 1h");
     }
     const body = wire.jsonBody({ quota_bytes: quotaBytes, history_seconds: seconds });
-    const answer = await send(
-      this.#caller,
-      { method: "PUT", path: pathOf(name), ...body },
-      options,
-    );
+    const request = { method: "PUT", path: pathOf(name), ...body } as const;
+    const answer = await send(this.#caller, request, options);
     return infoOf(wire.parseDocument(answer.body));
   }
 
   /** Returns all namespaces by name. */
   async list(options: CallOptions = {}): Promise<NamespaceInfo[]> {
     checkOptions("namespaces.list", options);
-    const { body } = await send(
-      this.#caller,
-      { method: "GET", path: wire.paths.namespaces },
-      options,
-    );
+    const request = { method: "GET", path: wire.paths.namespaces } as const;
+    const { body } = await send(this.#caller, request, options);
     return wire.listOf(wire.parseDocument(body)["namespaces"]).map(infoOf);
   }
 
@@ -79,22 +74,13 @@ export async function deleteNamespace(
   };
 }
 
-async function send(
-  caller: Caller,
-  request: Omit<ApiRequest, "kind">,
-  { timeout, signal }: CallOptions,
-) {
-  const options = { signal, ...(timeout === undefined ? {} : { timeout }) };
+async function send(caller: Caller, request: Omit<ApiRequest, "kind">, options: CallOptions) {
   try {
     const kind = request.method === "GET" ? "repeatable" : "write";
-    return await caller.call({ ...request, kind }, options);
+    return await caller.call({ ...request, kind }, callOptionsOf(options));
   } catch (cause) {
-    const lacksRoute =
-      cause instanceof FlotillaError &&
-      cause.status === 404 &&
-      !["no_such_namespace", "bad_answer"].includes(cause.code);
     const message = "the release of this node has no namespaces: upgrade all nodes";
-    throw lacksRoute ? new NotDoneError({ code: "upgrade_pending", message, cause }) : cause;
+    throw lacksRoute(cause, "no_such_namespace") ? upgradePending(message, cause) : cause;
   }
 }
 

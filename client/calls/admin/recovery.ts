@@ -1,7 +1,7 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { type Caller, type CallOptions } from "../../connection/caller.ts";
-import { NotDoneError } from "../../base/errors.ts";
+import { badRequest } from "../../base/errors.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** Time for which a node usually works on a request before it gives up. */
@@ -112,8 +112,4 @@ export async function applyRecovery(
 async function ask(caller: Caller, method: "GET" | "POST", path: string, options: CallOptions) {
   const request = { method, path, kind: "repeatable", waitMs: workMs } as const;
   return wire.parseDocument((await caller.call(request, options)).body);
-}
-
-function badRequest(message: string): NotDoneError {
-  return new NotDoneError({ code: "bad_request", message, status: 400 });
 }

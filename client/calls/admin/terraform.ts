@@ -1,7 +1,7 @@
 import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
-import { hasCode, NotDoneError } from "../../base/errors.ts";
+import { hasCode, NotDoneError, upgradePending } from "../../base/errors.ts";
 import { milliseconds } from "../../base/time.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
@@ -64,9 +64,7 @@ export class TerraformStates {
       return wire.parseDocument((await this.#caller.call(request, options)).body);
     } catch (cause) {
       const message = "the release of this node keeps no versions of states: upgrade all nodes";
-      throw hasCode(cause, "no_such_route")
-        ? new NotDoneError({ code: "upgrade_pending", message, cause })
-        : cause;
+      throw hasCode(cause, "no_such_route") ? upgradePending(message, cause) : cause;
     }
   }
 }

@@ -42,9 +42,10 @@ export async function runBatch(
     };
     let answer: ApiAnswer;
     try {
-      answer = await (attempt === 0
-        ? keepingDelaysOf(caller, documents, [], how, send)
-        : send(documents));
+      answer =
+        attempt === 0
+          ? await keepingDelaysOf(caller, documents, [], how, send)
+          : await send(documents);
     } catch (error) {
       if (attempt === 0 || !(error instanceof FlotillaError)) {
         throw error;
@@ -52,7 +53,8 @@ export async function runBatch(
       // Return the results of the previous attempt. But if this attempt may have been applied,
       // the outcome of the operations that it has repeated is unknown.
       if (error.applied === "unknown") {
-        results.forEach((each, at) => isRepeated(each) && uncertain.add(at));
+        const repeated = results.flatMap((each, at) => (isRepeated(each) ? [at] : []));
+        repeated.forEach((at) => uncertain.add(at));
       }
       break;
     }

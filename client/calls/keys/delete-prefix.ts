@@ -1,5 +1,10 @@
 import type { Caller } from "../../connection/caller.ts";
-import { FlotillaError, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
+import {
+  FlotillaError,
+  NotDoneError,
+  OutcomeUnknownError,
+  afterChange,
+} from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -28,7 +33,7 @@ export function deletePrefix(
 ): Promise<number> {
   return options.idempotencyKey
     ? deleteOnce(caller, prefix, options)
-    : new NamedDeletion(caller, prefix, options, stop).run();
+    : new ListedDeletion(caller, prefix, options, stop).run();
 }
 
 /** Lets the nodes choose the keys. They keep their choice under the program's idempotency key. */
@@ -45,15 +50,15 @@ async function deleteOnce(
     do {
       const path = wire.pathWith(wire.paths.range, { prefix, cursor });
       const send = () => caller.call({ method: "DELETE", path, kind: "write", headers }, options);
-      const { body } = await (cursor === undefined ? send() : afterLimit(signals, send));
+      const { body } = cursor === undefined ? await send() : await afterLimit(signals, send);
       const page = wire.parseDocument(body);
       count += Number(page["deleted_keys"]);
       options.onDeleted?.(count);
-      cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+      cursor = wire.nextCursorOf(page);
     } while (cursor !== undefined);
     return count;
   } catch (error) {
-    throw count > 0 ? partlyDone(error, options.idempotencyKey) : error;
+    throw count > 0 ? afterChange(error, options.idempotencyKey) : error;
   }
 }
 
@@ -63,7 +68,7 @@ async function deleteOnce(
  * would use up the client's share of them. A header names the prefix, so that the cluster can
  * record the deletion.
  */
-class NamedDeletion {
+class ListedDeletion {
   readonly #caller: Caller;
   readonly #options: DeletePrefixOptions;
   readonly #prefix: string;
@@ -106,7 +111,7 @@ class NamedDeletion {
       await this.#round(last, false);
       return this.#count;
     } catch (error) {
-      throw this.#count > 0 ? partlyDone(error) : error;
+      throw this.#count > 0 ? afterChange(error) : error;
     } finally {
       listing.end();
     }
@@ -144,7 +149,7 @@ class NamedDeletion {
       return this.#delete(entries.slice(half), hasMore);
     }
     const results = wire.listOf(wire.parseDocument(answer.body)["results"]);
-    const left: LeftKey[] = [];
+    const left: RemainingKey[] = [];
     const errors: unknown[] = [];
     entries.forEach(({ keyBytes: key }, at) => {
       const result = results[at] ?? {};
@@ -158,7 +163,7 @@ class NamedDeletion {
         errors.push(wire.errorOf(isUncertain ? { ...result, applied: "unknown" } : result));
       }
     });
-    throwWorst([...errors, ...(left.length > 0 ? await this.#deleteLeft(left, headers) : [])]);
+    throwWorst([...errors, ...(left.length > 0 ? await this.#deleteRemaining(left, headers) : [])]);
   }
 
   /** Sends one batch. Resolves to null if it must be smaller. */
@@ -187,7 +192,7 @@ class NamedDeletion {
    * Deletes keys at any revision, because a busy key would never keep one for long enough. The
    * idempotency key of the batch makes late attempts harmless. Returns the errors.
    */
-  async #deleteLeft(left: readonly LeftKey[], headers: Readonly<Record<string, string>>) {
+  async #deleteRemaining(left: readonly RemainingKey[], headers: Readonly<Record<string, string>>) {
     const operations = left.map(({ key }) => ({ op: "delete", key }) as const);
     const send = () => runBatch(this.#caller, operations, this.#requestOptions, headers);
     const results = await afterLimit([...this.#signals, this.#caller.closing], send).catch(
@@ -201,7 +206,7 @@ class NamedDeletion {
     return left.flatMap(({ isUncertain }, at) => {
       const result = results[at];
       if (result instanceof FlotillaError) {
-        return [isUncertain ? partlyDone(result) : result];
+        return [isUncertain ? afterChange(result) : result];
       }
       this.#count += Number(isUncertain || Object(result).deleted === true);
       return [];
@@ -210,7 +215,7 @@ class NamedDeletion {
 }
 
 /** A key that its batch has not deleted, unless an attempt without an answer has. */
-interface LeftKey {
+interface RemainingKey {
   readonly key: Uint8Array;
   readonly isUncertain: boolean;
 }
@@ -220,9 +225,4 @@ function throwWorst(errors: readonly unknown[]): void {
   if (errors.length > 0) {
     throw errors.find((error) => error instanceof OutcomeUnknownError) ?? errors[0];
   }
-}
-
-/** Returns the error for a call that may have deleted keys before it failed. */
-function partlyDone(error: unknown, idempotencyKey: string | null = null): unknown {
-  return error instanceof NotDoneError ? new OutcomeUnknownError(error, idempotencyKey) : error;
 }

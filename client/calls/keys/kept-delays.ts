@@ -51,7 +51,7 @@ export async function keepingDelays<T>(
       await tryKeeping(caller, first, call);
       isAccepted = true;
     } catch (error) {
-      const isRefused = hasCode(error, "bad_request") || hasCode(error, "unknown_parameter");
+      const isRefused = hasCode(error, "bad_request", "unknown_parameter");
       if (!isRefused || !(error instanceof NotDoneError)) {
         throw error;
       }

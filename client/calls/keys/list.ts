@@ -68,7 +68,7 @@ export async function countKeys(caller: Caller, given: RangeOptions): Promise<nu
   do {
     const page = wire.parseDocument(await read({ count: true, cursor }));
     count += Number(page["count"]);
-    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+    cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
   return count;
 }

@@ -41,7 +41,7 @@ export class PageSize {
     const mayWait = cursor !== undefined && !isAhead;
     try {
       const signals = [signal, this.#closing];
-      const body = await (mayWait ? afterLimit(signals, () => send(limit)) : send(limit));
+      const body = mayWait ? await afterLimit(signals, () => send(limit)) : await send(limit);
       const fitting = Math.floor(((limit ?? usualPageItems) * longPageBytes) / body.length);
       const isLong = this.#mayBeLong && fitting > usualPageItems;
       this.#limit = isLong ? Math.min(fitting, longPageItems) : undefined;

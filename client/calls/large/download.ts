@@ -90,20 +90,12 @@ export async function download(
     }
     return (chunks = interruptible(reader.read(first, range), cancel));
   };
-  const {
-    key,
-    keyBytes: bytes,
-    contentType,
-    revision,
-    createRevision,
-    version,
-    expiresInMs,
-  } = entry;
+  const { key, contentType, revision, createRevision, version, expiresInMs } = entry;
   const stream = () => streamOf(take(), cancel);
   const fields = { key, contentType, revision, createRevision, version, expiresInMs };
   return {
     ...fields,
-    keyBytes: bytes,
+    keyBytes: entry.keyBytes,
     sizeBytes,
     sha256,
     range,

@@ -113,8 +113,8 @@ export async function load(caller: Caller, entry: Entry, options: ReadOptions): 
   await inTurn(caller, options, async () => {
     const value = allocate(entry.key, large.sizeBytes);
     let at = 0;
-    for await (const piece of (await download(caller, entry, { timeout, signal, consistency })) ??
-      []) {
+    const pieces = await download(caller, entry, { timeout, signal, consistency });
+    for await (const piece of pieces ?? []) {
       value.set(piece, at);
       at += piece.length;
     }

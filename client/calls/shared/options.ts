@@ -191,3 +191,8 @@ export interface CompactOptions extends CallOptions {
   /** Called while a node works, with the part that it has done, from 0 to 1. */
   readonly onProgress?: (nodeId: string, progress: number) => void;
 }
+
+/** Returns only the time limit and the signal, which a call passes on to each of its requests. */
+export function callOptionsOf({ timeout, signal }: CallOptions): CallOptions {
+  return timeout === undefined ? { signal } : { timeout, signal };
+}

@@ -8,7 +8,7 @@ import {
 import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
 import { type Caller, callJson } from "../../connection/caller.ts";
 import { segmentOf } from "../../connection/http/path-names.ts";
-import { FlotillaError, NotDoneError } from "../../base/errors.ts";
+import { FlotillaError, lacksRoute, upgradePending } from "../../base/errors.ts";
 import {
   jsonBody,
   listOf,
@@ -200,12 +200,8 @@ function claimsText(claims: CamelCased<typeof loginSchema>["claims"]): string {
 
 /** Throws a clearer error if the node lacks the route. */
 function explainOldNode(cause: unknown): never {
-  const lacksRoute =
-    cause instanceof FlotillaError &&
-    cause.status === 404 &&
-    !["no_such_user", "bad_answer"].includes(cause.code);
   const message = "the release of this node has no login rules and limits: upgrade all nodes";
-  throw lacksRoute ? new NotDoneError({ code: "upgrade_pending", message, cause }) : cause;
+  throw lacksRoute(cause, "no_such_user") ? upgradePending(message, cause) : cause;
 }
 
 /** Deletes a user with its tokens, login rules and limit. */

@@ -99,6 +99,14 @@ export function note(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
+/** Asks the person at the terminal. Throws an `Exit` with `refusal` unless the answer is yes. */
+export async function confirmOrExit(message: string, refusal: string, initialValue = false) {
+  const { confirm } = await import("@clack/prompts");
+  if ((await confirm({ message, initialValue, output: process.stderr })) !== true) {
+    throw new Exit(exitCodes.error, refusal);
+  }
+}
+
 /** Tells the user that a command that waits has lost its connection, or has it again. */
 export function noteConnection(state: ConnectionState): void {
   note(state.isConnected ? "connected again" : `not connected, still trying: ${state.reason}`);
@@ -132,9 +140,8 @@ export async function tableText(
   rows: readonly (readonly string[])[],
 ): Promise<string> {
   const { default: Table } = await import("cli-table3");
-  const none = { top: "", bottom: "", left: "", right: "", mid: "" };
   const chars = Object.fromEntries(
-    Object.entries(none).flatMap(([side]) => [
+    ["top", "bottom", "left", "right", "mid"].flatMap((side) => [
       [side, ""],
       [`${side}-mid`, ""],
       [`${side}-left`, ""],

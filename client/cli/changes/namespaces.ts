@@ -11,6 +11,7 @@ import {
   report,
   sizeText,
   timeText,
+  confirmOrExit,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 
@@ -55,11 +56,7 @@ export async function remove(input: Input, { caller }: Connection): Promise<void
     if (!process.stdin.isTTY) {
       throw new UsageError(`this deletes all keys of the namespace ${name}: confirm it with --yes`);
     }
-    const { confirm } = await import("@clack/prompts");
-    const message = `Delete the namespace ${name} with all its keys?`;
-    if ((await confirm({ message, initialValue: false, output: process.stderr })) !== true) {
-      throw new Exit(exitCodes.error, "nothing was deleted");
-    }
+    await confirmOrExit(`Delete the namespace ${name} with all its keys?`, "nothing was deleted");
   }
   const outcome = await deleteNamespace(caller, name);
   if (!outcome.deleted) {

@@ -14,7 +14,7 @@ const handshakeMs = 2000;
 /** Time for which calls are repeated without a note. An election takes less. */
 const quietMs = 2000;
 /** Time without a failure after which the next failure counts as a new one. */
-const calmMs = 10_000;
+const failureGapMs = 10_000;
 
 /** A connection to a cluster. */
 export interface Connection {
@@ -65,7 +65,7 @@ export async function callerFor(input: Input): Promise<Caller> {
 }
 
 /** Resolves to the addresses and credentials that `callerFor` uses. */
-export async function settingsFor(input: Input): Promise<Context> {
+async function settingsFor(input: Input): Promise<Context> {
   // An empty variable counts as not set, as it does for a node.
   const given: Context = Object.fromEntries(
     contextMembers.flatMap((name) => (input.text(name) ? [[name, input.text(name)]] : [])),
@@ -87,7 +87,7 @@ function retryNotes(): (failure: FailureDetails) => void {
   const told = new Set<string>();
   let [firstMs, lastMs] = [0, -Infinity];
   return ({ code, message }) => {
-    firstMs = now() - lastMs > calmMs ? now() : firstMs;
+    firstMs = now() - lastMs > failureGapMs ? now() : firstMs;
     lastMs = now();
     if (lastMs - firstMs >= quietMs && !told.has(code)) {
       told.add(code);
@@ -135,8 +135,8 @@ async function savedFor(given: Context, chosen: string | undefined): Promise<Con
     const known = [...contexts.keys()].join(", ") || "none";
     throw new UsageError(`there is no context ${name} in ${contextPath()}; known: ${known}`);
   }
-  const lent = contextMembers.filter((each) => saved[each] && given[each] === undefined);
-  if (chosen !== undefined || given.endpoints === undefined || lent.length === 0) {
+  const inherited = contextMembers.filter((each) => saved[each] && given[each] === undefined);
+  if (chosen !== undefined || given.endpoints === undefined || inherited.length === 0) {
     return saved;
   }
   const own = urlsOf(saved.endpoints ?? "", saved.ca).map(plainUrl);
@@ -144,7 +144,7 @@ async function savedFor(given: Context, chosen: string | undefined): Promise<Con
   if (others.length === 0) {
     return saved;
   }
-  const what = `${lent.map((each) => `--${each}`).join(", ")} of the context ${name}`;
+  const what = `${inherited.map((each) => `--${each}`).join(", ")} of the context ${name}`;
   if (given.ca === undefined && (await isSignedBy(saved.ca, others))) {
     note(`flotilla: using ${what}, because ${given.endpoints} has a certificate of its authority`);
     return saved;

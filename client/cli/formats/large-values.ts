@@ -14,7 +14,7 @@ import { entryJson, note, sizeText, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 
 /** Large values up to this size are loaded, so that JSON can show text as text. */
-export const loadedBytesMax = 16 * 1024 * 1024;
+const loadedBytesMax = 16 * 1024 * 1024;
 const readBytes = 256 * 1024;
 
 /** Stores a value with the options that describe it. */
@@ -106,11 +106,6 @@ export async function* chunksOfFile(file: FileHandle, sizeBytes: number): AsyncG
   }
 }
 
-/** Writes the bytes of a download to the standard output. Rejects unless all of them are right. */
-export async function writeValue(value: Download): Promise<void> {
-  await writeAll(value, value);
-}
-
 /**
  * Prints an entry as a line of JSON, between the members of `before` and `after`. A large value is
  * fetched. If it is gone, the line has `gone` in place of it.
@@ -136,7 +131,7 @@ export async function writeEntryJson(
     return write(`${json}\n`);
   }
   await write(`${json.slice(0, -1)},"encoding":"base64","value":"`);
-  await writeAll(value, inBase64(value));
+  await writeValue(value, inBase64(value));
   await write('"}\n');
 }
 
@@ -159,10 +154,12 @@ export async function* inBase64(chunks: AsyncIterable<Uint8Array>): AsyncGenerat
   yield part.toString("base64", 0, filled);
 }
 
-async function writeAll(
-  { key, sizeBytes }: Download,
-  chunks: AsyncIterable<Uint8Array | string>,
+/** Writes a download, or `chunks` made of it, to the standard output. Rejects if it is damaged. */
+export async function writeValue(
+  value: Download,
+  chunks: AsyncIterable<Uint8Array | string> = value,
 ): Promise<void> {
+  const { key, sizeBytes } = value;
   const progress = process.stdout.isTTY ? null : startProgress("Downloading", sizeBytes, sizeText);
   try {
     for await (const chunk of chunks) {

@@ -36,7 +36,7 @@ export async function readCluster(
   const [best = answers.views[0]] = views;
   caller.endpoints.prefer(best.url, best.document);
   const asked = answers.views.find(({ url }) => early.has(url));
-  const loads = new Map(await (asked && early.get(asked.url)));
+  const loads = new Map(asked === undefined ? [] : await early.get(asked.url));
   if (loads.size === 0 || state.nodes.some(({ id, isUp }) => isUp && !loads.has(id))) {
     (await loadsFrom(best)).forEach((load, id) => loads.set(id, load));
   }

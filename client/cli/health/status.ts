@@ -10,7 +10,7 @@ import { type Caller, callJson } from "../../connection/caller.ts";
 import type { BackupStatus } from "../../calls/admin/backups.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { now, sleep } from "../../base/time.ts";
-import { keyOf, paths, placePath, text } from "../../connection/http/wire.ts";
+import { keyOf, paths, locatePath, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
@@ -40,8 +40,8 @@ export async function status(input: Input, { caller }: Connection): Promise<void
     throw new UsageError(`--wait must be healthy, not ${goal}`);
   }
   const timeoutMs = input.duration("timeout") ?? waitMs;
-  const found = await (goal === undefined ? examine(caller) : untilHealthy(caller, timeoutMs));
-  await show(input, found, await readBackups(caller, goal === undefined ? {} : briefly));
+  const found = goal === undefined ? await examine(caller) : await untilHealthy(caller, timeoutMs);
+  await show(input, found, await readBackups(caller, goal === undefined ? {} : shortTimeout));
   process.exitCode = exitCodeOf[found.health];
   if (goal !== undefined && !found.isHealthy) {
     const code = Math.max(exitCodes.error, exitCodeOf[found.health]);
@@ -49,33 +49,33 @@ export async function status(input: Input, { caller }: Connection): Promise<void
   }
 }
 
-/** Interval between two looks. It exceeds the time for which a node repeats a verdict. */
+/** Interval between two checks. It exceeds the time for which a node repeats a verdict. */
 const pauseMs = 500;
 /** The options of each request, for which `--timeout` would be far too long. */
-const briefly = { timeout: 3000 };
+const shortTimeout = { timeout: 3000 };
 
 /**
- * Resolves when two looks in a row have found the cluster healthy, because a node may learn of a
- * change a moment later than the script that made it. After `timeoutMs`, the last look decides.
+ * Resolves when two checks in a row have found the cluster healthy, because a node may learn of a
+ * change a moment later than the script that made it. After `timeoutMs`, the last check decides.
  * Nodes that do not answer yet are no error before that.
  */
 async function untilHealthy(caller: Caller, timeoutMs: number): Promise<Examination> {
   const deadlineMs = now() + timeoutMs;
   let before = null as string | null;
   for (;;) {
-    const look = await examine(caller, briefly).catch((error: unknown) => {
+    const found = await examine(caller, shortTimeout).catch((error: unknown) => {
       if (error instanceof FlotillaError && describeFailure(error).code === exitCodes.unavailable) {
         return error;
       }
       throw error;
     });
     const isOver = now() >= deadlineMs;
-    if (look instanceof FlotillaError && isOver) {
-      throw look;
+    if (found instanceof FlotillaError && isOver) {
+      throw found;
     }
-    const obstacles = look instanceof FlotillaError ? look.code : obstaclesOf(look);
-    if (!(look instanceof FlotillaError) && (isOver || (look.isHealthy && before === ""))) {
-      return look;
+    const obstacles = found instanceof FlotillaError ? found.code : obstaclesOf(found);
+    if (!(found instanceof FlotillaError) && (isOver || (found.isHealthy && before === ""))) {
+      return found;
     }
     if (obstacles !== "" && obstacles !== before) {
       note(`Waiting: ${obstacles}`);
@@ -206,15 +206,15 @@ function plain(state: ClusterState) {
 /** Shows the shard and the nodes of a key, and the part of the key that decides them. */
 export async function locate(input: Input, { caller }: Connection): Promise<void> {
   const key = input.argument(0);
-  const place = await callJson(caller, "GET", placePath(key));
+  const location = await callJson(caller, "GET", locatePath(key));
   if (formatOf(input) === "json") {
-    printJson(place);
+    printJson(location);
     return;
   }
   const tag = /\{([^}]+)\}/.exec(key)?.[1];
-  const voters = Array.isArray(place["voters"]) ? place["voters"].join(", ") : "";
-  print(`${key} is on shard ${text(place["shard"])}, with replicas on ${voters}.`);
-  print(`${text(place["leader"]) || "No node"} leads the shard.`);
+  const voters = Array.isArray(location["voters"]) ? location["voters"].join(", ") : "";
+  print(`${key} is on shard ${text(location["shard"])}, with replicas on ${voters}.`);
+  print(`${text(location["leader"]) || "No node"} leads the shard.`);
   print(
     tag === undefined
       ? "The hash of the whole key decides this. Keys with the same {tag} share a shard."

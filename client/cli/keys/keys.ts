@@ -20,8 +20,10 @@ import {
   timeText,
   valueText,
   write,
+  confirmOrExit,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { Caller } from "../../connection/caller.ts";
 
 const lineFeed = Buffer.from("\n");
 
@@ -89,14 +91,9 @@ export async function del(input: Input, { client, caller }: Connection): Promise
     );
   }
   if (prefix !== undefined && !input.has("yes") && process.stdin.isTTY) {
-    const { confirm } = await import("@clack/prompts");
-    const message = `Delete all keys that begin with ${prefix}?`;
-    if ((await confirm({ message, output: process.stderr })) !== true) {
-      throw new Exit(exitCodes.error, "nothing was deleted");
-    }
+    await confirmOrExit(`Delete all keys that begin with ${prefix}?`, "nothing was deleted", true);
   }
-  const undo =
-    prefix && (await (await import("../backup/undo.ts")).undoOfDeletion(input, caller, prefix));
+  const undo = prefix === undefined ? null : await undoAdvice(input, caller, prefix);
   let count = 0;
   let isUnknown = false;
   // Let the running requests end, so that the count is exact. A second signal ends the process.
@@ -110,9 +107,11 @@ export async function del(input: Input, { client, caller }: Connection): Promise
     count = total;
   };
   try {
-    await (prefix === undefined
-      ? deleteKeys(client, keys, onDeleted, stop.signal)
-      : deletePrefix(caller, prefix, { onDeleted }, stop.signal));
+    if (prefix === undefined) {
+      await deleteKeys(client, keys, onDeleted, stop.signal);
+    } else {
+      await deletePrefix(caller, prefix, { onDeleted }, stop.signal);
+    }
     const isSilent = prefix === undefined && !process.stderr.isTTY;
     report(input, { deleted: count }, isSilent ? null : `${counted(count, "key")} deleted`);
   } catch (error) {
@@ -126,6 +125,11 @@ export async function del(input: Input, { client, caller }: Connection): Promise
       note(undo);
     }
   }
+}
+
+async function undoAdvice(input: Input, caller: Caller, prefix: string) {
+  const { undoOfDeletion } = await import("../backup/undo.ts");
+  return undoOfDeletion(input, caller, prefix);
 }
 
 async function deleteKeys(

@@ -80,8 +80,10 @@ async function holdAndRun(
         break;
       }
       onHeld(held.token);
-      const { code, wasCut } = await (runner?.run(held, { env: { FLOTILLA_LOCK: name } }) ??
-        holdUntil(held, interrupts.signal));
+      const { code, wasCut } =
+        runner === null
+          ? await holdUntil(held, interrupts.signal)
+          : await runner.run(held, { env: { FLOTILLA_LOCK: name } });
       if (!wasCut && !(await wasTaken(client, held))) {
         process.exitCode = code;
         return;

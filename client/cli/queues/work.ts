@@ -5,13 +5,12 @@ import { claimJob, hasRetries, type TakeOptions } from "../../recipes/queues/tak
 import { untilEmpty } from "../../recipes/queues/worker-steps.ts";
 import { concurrencyMax } from "../../recipes/queues/worker.ts";
 import { Setbacks } from "../../connection/transient-errors.ts";
-import { Exit, exitCodes } from "../base/failure.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import { RunnerPool } from "../watchdog/runner-pool.ts";
 import { hasTerminal } from "../watchdog/runner.ts";
 import { SignalProbe } from "../watchdog/signal-probe.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { note, noteConnection } from "../base/output.ts";
+import { note, noteConnection, confirmOrExit } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 import { attempt, isGentle, type CommandContext } from "./work-attempt.ts";
 
@@ -45,11 +44,7 @@ async function checkPrefix(input: Input, isStrict: boolean): Promise<void> {
   }
   note(`flotilla: ${text}`);
   if (process.stdin.isTTY && process.stderr.isTTY && !input.has("yes")) {
-    const { confirm } = await import("@clack/prompts");
-    const message = `Run and delete all keys that begin with ${prefix}?`;
-    if ((await confirm({ message, initialValue: false, output: process.stderr })) !== true) {
-      throw new Exit(exitCodes.error, "no job was taken");
-    }
+    await confirmOrExit(`Run and delete all keys that begin with ${prefix}?`, "no job was taken");
   }
 }
 

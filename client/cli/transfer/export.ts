@@ -1,7 +1,7 @@
 import { counted } from "../../../cluster/plural.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { PageSize } from "../../calls/keys/page-size.ts";
-import { pagesOf, type PageOptions } from "../../calls/keys/pages.ts";
+import { pagesOf, type PageOptions, type PageReader } from "../../calls/keys/pages.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
 import { download } from "../../calls/large/download.ts";
 import { Entry } from "../../base/values.ts";
@@ -32,19 +32,19 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
   if (input.has("snapshot")) {
     input.refuse(["stale"], "does not go with --snapshot");
   }
-  const salvage = input.has("stale") ? new Salvage(caller, prefix) : null;
+  const staleReader = input.has("stale") ? new StaleReader(caller, prefix) : null;
   const progress = process.stdout.isTTY ? null : startProgress("Exporting", null);
   const file = new ExportFile();
   let count = 0;
   let lost = 0;
   try {
-    for await (const keys of keysOf(input, connection, salvage)) {
+    for await (const keys of keysOf(input, connection, staleReader)) {
       for (const key of keys) {
         if ("line" in key || (key.entry.large === undefined && key.chunks === undefined)) {
           file.add("line" in key ? key.line : fieldsOf(key));
           count++;
         } else {
-          const outcome = await addLarge(file, caller, key, salvage !== null);
+          const outcome = await addLarge(file, caller, key, staleReader !== null);
           count += outcome === "written" ? 1 : 0;
           lost += outcome === "lost" ? 1 : 0;
         }
@@ -54,8 +54,8 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
         }
       }
     }
-    const missing = salvage?.missing ?? [];
-    const ranges = [...(salvage?.lostRanges ?? [])];
+    const missing = staleReader?.missing ?? [];
+    const ranges = [...(staleReader?.lostRanges ?? [])];
     await file.end(missing.length + ranges.length + lost === 0 ? count : null);
     await noteOmissions(caller);
     ranges.forEach((range) => note(range));
@@ -72,7 +72,11 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
       throw error;
     }
     // A terminal needs no mark.
-    await (process.stdout.isTTY ? file.flush() : file.end(null));
+    if (process.stdout.isTTY) {
+      await file.flush();
+    } else {
+      await file.end(null);
+    }
     const { code, text } = describeFailure(error);
     throw new Exit(code, `${text}\nThe export is incomplete: it has ${counted(count, "key")}.`);
   } finally {
@@ -81,10 +85,10 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
 }
 
 /** Adds the lines of a key with a large value. That value may be gone by now. */
-async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSalvage: boolean) {
+async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isStale: boolean) {
   let isWritten = false;
   try {
-    for await (const line of linesOf(caller, key, isSalvage)) {
+    for await (const line of linesOf(caller, key, isStale)) {
       file.add(line);
       await file.writeChunk();
       isWritten = true;
@@ -92,7 +96,7 @@ async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSa
     return isWritten ? "written" : "gone";
   } catch (error) {
     // The chunks of a value are on all shards, also on those that are lost.
-    if (!isSalvage || !(error instanceof FlotillaError)) {
+    if (!isStale || !(error instanceof FlotillaError)) {
       throw error;
     }
     note(`the value of ${quoted(key.entry.key)} cannot be read: ${error.message}`);
@@ -103,7 +107,7 @@ async function addLarge(file: ExportFile, caller: Caller, key: ExportedKey, isSa
 async function* keysOf(
   input: Input,
   { client, caller }: Connection,
-  salvage: Salvage | null,
+  staleReader: StaleReader | null,
 ): AsyncGenerator<readonly (ExportedKey | { readonly line: object })[]> {
   const prefix = input.args[0] ?? "";
   if (input.has("snapshot")) {
@@ -113,8 +117,8 @@ async function* keysOf(
   }
   const size = new PageSize(caller.closing);
   const query = { prefix, consistency: "linearizable" };
-  for await (const page of salvage?.pages() ??
-    pagesOf((cursor, options) => readPage(caller, size, query, cursor, options))) {
+  const read: PageReader = (cursor, options) => readPage(caller, size, query, cursor, options);
+  for await (const page of staleReader?.pages() ?? pagesOf(read)) {
     const items = wire.listOf(page["items"]);
     yield items.map((item) =>
       item["large"] === undefined
@@ -240,9 +244,10 @@ async function* withParts(
 ): AsyncGenerator<object> {
   const head = fieldsOf(key);
   yield head;
-  for await (const part of chunks === null || key.entry.large?.sizeBytes === 0
-    ? []
-    : inBase64(chunks)) {
+  if (chunks === null || key.entry.large?.sizeBytes === 0) {
+    return;
+  }
+  for await (const part of inBase64(chunks)) {
     yield { key: head["key"], key64: head["key64"], part };
   }
 }
@@ -296,7 +301,7 @@ function withPlainLines(json: string): string {
 }
 
 /** Lists the keys of all shards that have a reachable replica, and collects the other shards. */
-class Salvage {
+class StaleReader {
   /** The shards whose keys are missing, wholly or in part. */
   missing: readonly string[] = [];
   /** A sentence for each range of keys that is damaged on the disk. */
@@ -327,7 +332,7 @@ class Salvage {
     try {
       return await this.#read(cursor, false, options);
     } catch (error) {
-      const mayBeLost = ["no_leader", "timeout", "damaged"].some((code) => hasCode(error, code));
+      const mayBeLost = hasCode(error, "no_leader", "timeout", "damaged");
       if (options.isAhead || !mayBeLost) {
         throw error;
       }

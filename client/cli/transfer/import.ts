@@ -26,7 +26,7 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   const stop = new AbortController();
   const etcd = input.text("fromEtcd") === undefined ? null : new Gateway(input, stop.signal);
   const namespace = input.text("namespace");
-  const job =
+  const importer =
     etcd !== null && namespace !== undefined
       ? new NamespaceImport(input, connection.caller, etcd, namespace)
       : new Import(input, connection, etcd, stop.signal);
@@ -39,13 +39,13 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   };
   endSignals.forEach((each) => process.on(each, onSignal));
   try {
-    await job.run(isDry);
-    job.warnings.forEach((warning) => note(warning));
-    job.report(isDry);
+    await importer.run(isDry);
+    importer.warnings.forEach((warning) => note(warning));
+    importer.report(isDry);
   } catch (error) {
     const { code, text } = describeFailure(error);
-    const message = `${text}\n${job.state()}`;
-    job.warnings.forEach((warning) => note(warning));
+    const message = `${text}\n${importer.state()}`;
+    importer.warnings.forEach((warning) => note(warning));
     if (received === null) {
       throw new Exit(code, message);
     }
@@ -97,8 +97,11 @@ class Import {
     this.#source = etcd === null ? new Source(input.args[0]) : new EtcdSource(etcd);
     this.#signal = signal;
     const { name } = this.#source;
-    const warn = (text: string): void =>
-      void (this.warnings.size < warningsMax && this.warnings.add(`warning: ${name}: ${text}`));
+    const warn = (text: string): void => {
+      if (this.warnings.size < warningsMax) {
+        this.warnings.add(`warning: ${name}: ${text}`);
+      }
+    };
     this.#reading = { name, mayBePartial: input.has("partial"), warn };
     this.#target = new Target(
       connection,
@@ -129,7 +132,7 @@ class Import {
   /** Returns the last pass. */
   async #passes(isDry: boolean): Promise<Pass> {
     if (isDry) {
-      return this.#check(true, (items) => this.#rehearse(items));
+      return this.#check(true, (items) => this.#predict(items));
     }
     if (this.#source.bytes !== null || this.#source instanceof EtcdSource) {
       const reads = this.#onConflict === "fail";
@@ -159,7 +162,7 @@ class Import {
   }
 
   /** Finds out what a write of these keys would do. */
-  async #rehearse(items: readonly Item[]): Promise<readonly Outcome[]> {
+  async #predict(items: readonly Item[]): Promise<readonly Outcome[]> {
     const outcomes = await this.#target.preview(items);
     const mayReplace = this.#onConflict === "overwrite";
     await this.#target.previewGroups(

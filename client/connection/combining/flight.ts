@@ -138,7 +138,11 @@ export class Flight {
         onConnecting: (isConnecting: boolean) => (this.#isConnecting = isConnecting),
       };
       const answer = await transport.send(request, this.#controller.signal);
-      await (isCombined(answer) ? this.#read(answer) : this.#share(answer));
+      if (isCombined(answer)) {
+        await this.#read(answer);
+      } else {
+        await this.#share(answer);
+      }
     } catch (error) {
       const isUnsent = error instanceof ConnectError;
       if (!isUnsent && !this.#controller.signal.aborted) {

@@ -1,4 +1,4 @@
-import { NotDoneError } from "../../base/errors.ts";
+import { badRequest } from "../../base/errors.ts";
 
 /*
  * Proxies normalize paths. They decode escapes such as `%2F`, merge slashes, and resolve `.` and
@@ -21,8 +21,7 @@ export function survivesInPath(name: string): boolean {
  */
 export function segmentOf(name: string): string {
   if (/^\.{0,2}$|[/\\;%]/.test(name)) {
-    const message = `${JSON.stringify(name)} is not a valid name or id`;
-    throw new NotDoneError({ code: "bad_request", message, status: 400 });
+    throw badRequest(`${JSON.stringify(name)} is not a valid name or id`);
   }
   return encodeURIComponent(name);
 }

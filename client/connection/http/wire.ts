@@ -109,7 +109,7 @@ export function keyPath(key: Key, query: QueryParameters = {}): string {
 }
 
 /** Returns the path that shows the location of a key: its shard and the nodes with a replica. */
-export function placePath(key: Key): string {
+export function locatePath(key: Key): string {
   return namedPath("/v1/cluster/ring", key, {});
 }
 
@@ -523,6 +523,11 @@ export function documentOf(value: unknown): Document {
     throw new TypeError("the answer is not a JSON object");
   }
   return value as Document;
+}
+
+/** Returns the cursor of the next page of a list, or undefined after the last page. */
+export function nextCursorOf(page: Document): string | undefined {
+  return page["more"] === true ? text(page["next_cursor"]) : undefined;
 }
 
 /** Returns a list in a document, or an empty list. */

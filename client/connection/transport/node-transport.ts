@@ -23,7 +23,7 @@ import {
 import { answerNames } from "../http/wire.ts";
 
 /** Time after which the previous result stands in for a lookup that has not ended. */
-const patienceMs = 50;
+const lookupWaitMs = 50;
 const prepareMsMax = 6000;
 /** Time after which an upload begins without `100 Continue`, which some proxies do not send. */
 const continueMs = 2000;
@@ -52,7 +52,7 @@ export class NodeTransport implements Transport {
   /** Whether the port of each origin speaks only TLS, if that is known or being probed. */
   readonly #probes = new Map<string, Promise<boolean>>();
   /** For each connection, the value of `#answers` after its latest answer. */
-  readonly #heard = new WeakMap<Socket, number>();
+  readonly #lastAnswers = new WeakMap<Socket, number>();
   #answers = 0;
 
   constructor(tls: TlsOptions = {}, settings: TlsSettings = optionNames) {
@@ -83,7 +83,7 @@ export class NodeTransport implements Transport {
     const length = body.sizeBytes === null ? {} : { "content-length": `${body.sizeBytes}` };
     const headers = { ...own, ...length, expect: "100-continue" };
     return this.#exchange({ method: "PUT", url, headers, isPatient: true }, signal, (sending) => {
-      pump(sending, body).catch((error: Error) => sending.destroy(error));
+      writeBody(sending, body).catch((error: Error) => sending.destroy(error));
     });
   }
 
@@ -109,16 +109,19 @@ export class NodeTransport implements Transport {
       let answer: IncomingMessage | null = null;
       const sending = send(url, options, (message) => {
         answer = message;
-        this.#heard.set(message.socket, ++this.#answers);
+        this.#lastAnswers.set(message.socket, ++this.#answers);
         if (message.headers[answerNames.closed] === "true") {
-          this.#leave(message);
+          this.#dropConnections(message);
         }
         resolve(new NodeAnswer(message));
       });
       // The option `signal` of Node.js would also destroy the connection of a complete answer. The
       // error then has no listener, and ends the process.
-      const abort = (): void =>
-        void (answer?.complete !== true && sending.destroy(errorOf(signal.reason)));
+      const abort = (): void => {
+        if (answer?.complete !== true) {
+          sending.destroy(errorOf(signal.reason));
+        }
+      };
       signal.addEventListener("abort", abort);
       sending.on("close", () => signal.removeEventListener("abort", abort));
       let isConnected = false;
@@ -187,7 +190,7 @@ export class NodeTransport implements Transport {
   }
 
   /** Drops the connections to a closed cluster, which a proxy in front of it would keep open. */
-  #leave(message: IncomingMessage): void {
+  #dropConnections(message: IncomingMessage): void {
     const { socket } = message;
     message.once("end", () => socket.destroy());
     this.#closeIdle(this.#answers);
@@ -200,7 +203,7 @@ export class NodeTransport implements Transport {
   #closeIdle(answers: number): void {
     [...this.#agents.values()]
       .flatMap((agent) => Object.values(agent.freeSockets).flatMap((sockets) => sockets ?? []))
-      .filter((socket) => (this.#heard.get(socket) ?? 0) <= answers)
+      .filter((socket) => (this.#lastAnswers.get(socket) ?? 0) <= answers)
       .forEach((socket) => socket.destroy());
   }
 
@@ -265,7 +268,7 @@ function pemFault(error: unknown, { certificateSetting }: TlsSettings): Connecti
 }
 
 /** Writes a body to a request, until it ends or the node answers. */
-async function pump(sending: ClientRequest, body: UploadBody): Promise<void> {
+async function writeBody(sending: ClientRequest, body: UploadBody): Promise<void> {
   let isOver = false;
   let wake = (): void => {};
   const stop = (): void => {
@@ -282,7 +285,11 @@ async function pump(sending: ClientRequest, body: UploadBody): Promise<void> {
   sending.on("close", stop).on("response", (answer) => {
     stop();
     // A connection with half of a request cannot carry another one.
-    answer.on("end", () => void (sending.writableEnded || sending.destroy()));
+    answer.on("end", () => {
+      if (!sending.writableEnded) {
+        sending.destroy();
+      }
+    });
   });
   const timer = after(continueMs, () => wake());
   const mayBegin = await step((done) => sending.once("continue", done).flushHeaders());
@@ -395,7 +402,7 @@ class HostNames {
     return known === undefined
       ? lookup
       : new Promise((resolve, reject) => {
-          const timer = after(patienceMs, () => resolve(known));
+          const timer = after(lookupWaitMs, () => resolve(known));
           void lookup.then(resolve, reject).finally(() => timer.cancel());
         });
   }

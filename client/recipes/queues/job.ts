@@ -14,7 +14,7 @@ import { milliseconds, sleep, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry } from "../../base/values.ts";
 import { jsonBody, queuePath, transactionJson, ttlText } from "../../connection/http/wire.ts";
 import { errorText } from "./error-text.ts";
-import { sendFinish, type FinishKind, type JobClaim } from "./requests.ts";
+import { type FinishKind, type JobClaim, QueueRequests } from "./requests.ts";
 
 /** Options of `fail`, which replace the backoff. Give at most one of these. */
 export interface FailOptions {
@@ -200,7 +200,7 @@ export class Job extends Lock {
   }
 
   async #delete(kind: FinishKind): Promise<void> {
-    await Job.awaitFinish(this, sendFinish(this.#caller, this, kind));
+    await Job.awaitFinish(this, QueueRequests.of(this.#caller).finish(this, kind));
     this.#isFinished = true;
     this.#isSettled = true;
     this.end();

@@ -1,5 +1,5 @@
 import type { Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
-import { NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
+import { afterChange } from "../../base/errors.ts";
 import { randomName } from "../../base/encoding.ts";
 import { textOf } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
@@ -46,7 +46,7 @@ async function* pagesOf(caller: Caller, prefix: string, jobs: boolean, options: 
     const { body } = await caller.call({ method: "GET", path, kind: "read" }, options);
     const page = wire.parseDocument(body);
     yield page;
-    cursor = page["more"] === true ? wire.text(page["next_cursor"]) : undefined;
+    cursor = wire.nextCursorOf(page);
   } while (cursor !== undefined);
 }
 
@@ -109,6 +109,6 @@ export async function requeue(
     } while (cursor !== undefined);
     return count;
   } catch (error) {
-    throw count > 0 && error instanceof NotDoneError ? new OutcomeUnknownError(error, name) : error;
+    throw count > 0 ? afterChange(error, name) : error;
   }
 }

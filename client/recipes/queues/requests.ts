@@ -5,7 +5,7 @@ import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
 import { optionalText } from "./queue-admin.ts";
 import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
 import { randomName } from "../../base/encoding.ts";
-import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { keyBytes, textOf, type Entry } from "../../base/values.ts";
 import {
@@ -217,14 +217,5 @@ function takenOf(document: Document, owner: string): Pick<Taken, "entry" | "clai
 }
 
 function refusesCount(error: unknown): boolean {
-  return (
-    error instanceof FlotillaError &&
-    hasCode(error, "unknown_parameter") &&
-    error.problem["parameter"] === "count"
-  );
-}
-
-/** Deletes a job and ends its claim; see `QueueRequests.finish`. */
-export function sendFinish(caller: Caller, claim: Claim, kind: FinishKind): Promise<void> {
-  return QueueRequests.of(caller).finish(claim, kind);
+  return hasCode(error, "unknown_parameter") && error.problem["parameter"] === "count";
 }

@@ -1,7 +1,7 @@
 import { checkWriteOptions, fixedFence } from "../../calls/shared/checks.ts";
 import { idOf, lockKey } from "../../base/binary-keys.ts";
 import { toBase64 } from "../../base/encoding.ts";
-import { NotDoneError } from "../../base/errors.ts";
+import { badRequest } from "../../base/errors.ts";
 import type {
   AppendOperation,
   Comparison,
@@ -133,7 +133,7 @@ export class TransactionRun implements OpenTransaction {
   }
 
   fence(lock: Fence): void {
-    this.#requireRoom(0);
+    this.#checkCanAdd(0);
     const given = this.#scope?.fence(fixedFence(lock)) ?? fixedFence(lock);
     const fence = this.#fence ?? given;
     const { name, token } = fence;
@@ -148,7 +148,7 @@ export class TransactionRun implements OpenTransaction {
       throw new TypeError("finish needs a job from take or work");
     }
     this.fence(job);
-    this.#requireRoom(1);
+    this.#checkCanAdd(1);
     this.#add({ op: "delete", key: lockKey(job) });
     this.#job = job;
   }
@@ -167,7 +167,7 @@ export class TransactionRun implements OpenTransaction {
   }
 
   #fetch(keys: ReadonlyMap<string, Key>): void {
-    this.#requireRoom(keys.size);
+    this.#checkCanAdd(keys.size);
     if (keys.size === 0) {
       return;
     }
@@ -190,7 +190,7 @@ export class TransactionRun implements OpenTransaction {
   }
 
   #write(write: Write, options: object): void {
-    this.#requireRoom(1);
+    this.#checkCanAdd(1);
     checkWriteOptions(write.op, options);
     const given = { ...options, ...write };
     this.#add(this.#scope?.operations([given])[0] ?? given);
@@ -203,13 +203,12 @@ export class TransactionRun implements OpenTransaction {
     this.#writes.push(draft.json);
   }
 
-  #requireRoom(parts: number): void {
+  #checkCanAdd(parts: number): void {
     if (this.#hasEnded) {
       throw new TypeError("the transaction has ended; await all its work inside its function");
     }
     if (this.#entries.size + this.#writes.length + parts > partsMax) {
-      const message = `the transaction has more than ${partsMax} reads and writes`;
-      throw new NotDoneError({ code: "bad_request", message, status: 400 });
+      throw badRequest(`the transaction has more than ${partsMax} reads and writes`);
     }
   }
 }

@@ -79,9 +79,11 @@ export class JsonUpdates {
     const earlier = this.#ends.get(id);
     const transact = new Transact(this.#caller, body, options);
     const result = earlier === undefined ? transact.run() : transact.runAfter(earlier);
-    const end: Promise<unknown> = Promise.allSettled([earlier, result]).then(
-      () => this.#ends.get(id) === end && this.#ends.delete(id),
-    );
+    const end: Promise<unknown> = Promise.allSettled([earlier, result]).then(() => {
+      if (this.#ends.get(id) === end) {
+        this.#ends.delete(id);
+      }
+    });
     this.#ends.set(id, end);
     return result;
   }

@@ -37,7 +37,7 @@ export class EtcdSource {
         };
       }
     }
-    const warning = warn && (await snapshot.warning());
+    const warning = warn === null ? null : await snapshot.warning();
     if (warning !== null) {
       warn?.(warning);
     }
