@@ -5,7 +5,7 @@ import { afterChange, FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
 import { milliseconds, type Duration } from "../base/time.ts";
 import type { Entry } from "../base/values.ts";
-import { CircuitBreaker } from "./outage.ts";
+import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,
   prefixOf,
@@ -15,7 +15,7 @@ import {
   ttlOf,
   type AdapterOptions,
 } from "./shared.ts";
-import { Turns, type Waiting } from "./turns.ts";
+import { Turns, type PendingCall } from "./turns.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "delete" | "deletePrefix" | "list">;
 
@@ -208,7 +208,7 @@ export class KeyvFlotilla {
   }
 
   /** Sends only the calls that need the node's value, and the last write. */
-  async #run(key: string, all: readonly Waiting<Call, Stored | null>[]): Promise<void> {
+  async #run(key: string, all: readonly PendingCall<Call, Stored | null>[]): Promise<void> {
     const firstWrite = all.findIndex(({ call }) => !isRead(call));
     const calls = [...all];
     const reads = calls.splice(0, firstWrite < 0 ? all.length : firstWrite);

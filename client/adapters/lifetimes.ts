@@ -1,4 +1,6 @@
-/** Tells a request that chooses a new lifetime for its session from one that passes the old on. */
+/**
+ * Detects whether a request has changed the lifetime of its session, or has kept the loaded one.
+ */
 
 /** The members of a session's cookie that the stores look at. */
 export interface Cookie {

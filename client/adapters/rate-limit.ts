@@ -1,7 +1,7 @@
 /** The entry point `flotilla/rate-limit`. */
 import { FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
-import { CircuitBreaker } from "./outage.ts";
+import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,
   prefixOf,
@@ -11,7 +11,7 @@ import {
   type AdapterOptions,
   type Callback,
 } from "./shared.ts";
-import { Turns, type Waiting } from "./turns.ts";
+import { Turns, type PendingCall } from "./turns.ts";
 
 type Client = Pick<FlotillaClient, "get" | "increment" | "txn">;
 
@@ -145,7 +145,7 @@ function limitNameOf({ routeInfo, groupId, max, timeWindow }: Settings): string 
 async function run(
   client: Client,
   key: string,
-  calls: readonly Waiting<Call, Count>[],
+  calls: readonly PendingCall<Call, Count>[],
 ): Promise<void> {
   let last = await read(client, key).catch((error: unknown) => {
     // Counting needs no right to read.
@@ -171,7 +171,11 @@ async function run(
 }
 
 /** Returns the number of requests up to the next refund or the next other limit. */
-function alikeFrom(calls: readonly Waiting<Call, Count>[], start: number, first: Request): number {
+function alikeFrom(
+  calls: readonly PendingCall<Call, Count>[],
+  start: number,
+  first: Request,
+): number {
   let alike = 1;
   for (let at = start + 1; at < calls.length; at++) {
     const call = calls[at]?.call;

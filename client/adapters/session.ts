@@ -17,7 +17,7 @@ import {
   type AdapterOptions,
   type Callback,
 } from "./shared.ts";
-import { Turns, type Waiting } from "./turns.ts";
+import { Turns, type PendingCall } from "./turns.ts";
 
 type Client = Pick<FlotillaClient, "get" | "put" | "cas" | "delete"> &
   Partial<Pick<FlotillaClient, "list">>;
@@ -175,7 +175,7 @@ class Sessions {
   }
 
   async set(id: string, session: Session): Promise<void> {
-    const text = textOf(id, session);
+    const text = serializeSession(id, session);
     if (!("req" in session && this.lifetimes.has(id, session))) {
       await this.#add(id, { change: () => text, isBlind: true });
     } else {
@@ -189,7 +189,7 @@ class Sessions {
   }
 
   async compareAndSet(id: string, generation: string, session: Session): Promise<void> {
-    const text = textOf(id, session);
+    const text = serializeSession(id, session);
     const isRegenerated = generationOf(id, session) !== generation;
     const isTouch = !isRegenerated && session.isModified?.() === false;
     const isChosen = isRegenerated || this.lifetimes.isChosen(id, session);
@@ -298,7 +298,7 @@ class Sessions {
   }
 
   /** Applies the calls of a turn with one read and one write, unless another process interferes. */
-  async #run(key: string, calls: readonly Waiting<Call, string | null>[]): Promise<void> {
+  async #run(key: string, calls: readonly PendingCall<Call, string | null>[]): Promise<void> {
     const isBlind = calls.some(({ call }) => call.isBlind);
     const ttlMsMin = calls.find(({ call }) => call.ttlMsMin)?.call.ttlMsMin ?? 0;
     let firstData: string | undefined;
@@ -364,7 +364,7 @@ class Sessions {
 
 /** Returns the JSON that the calls leave, if they store any, and a function that answers them. */
 function applyAll(
-  calls: readonly Waiting<Call, string | null>[],
+  calls: readonly PendingCall<Call, string | null>[],
   stored: string | null,
 ): { text: string | null | undefined; answer: () => void } {
   let text: string | null | undefined;
@@ -389,7 +389,7 @@ function storedOf(entry: Entry | null): string | null {
   return entry === null || entry.expiresInMs === 0 ? null : entry.text();
 }
 
-function textOf(id: string, session: Session): string {
+function serializeSession(id: string, session: Session): string {
   const isDigest = textOfSegment(segmentOf(id)) === null;
   return JSON.stringify(isDigest ? { ...session, [idMember]: id } : session);
 }

@@ -3,21 +3,21 @@ import { FlotillaError, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 
 /** A call that waits for its result. Only the first outcome counts. */
-export interface Waiting<Call, Result> {
+export interface PendingCall<Call, Result> {
   readonly call: Call;
   resolve(result: Result): void;
   reject(error: unknown): void;
 }
 
 /** Answers the calls of one turn, in their order. If it fails, those without an answer fail. */
-export type Run<Call, Result> = (
+export type TurnHandler<Call, Result> = (
   key: string,
-  calls: readonly Waiting<Call, Result>[],
+  calls: readonly PendingCall<Call, Result>[],
 ) => Promise<void>;
 
 interface Turn<Call, Result> {
   /** Null once the turn has begun. */
-  calls: Waiting<Call, Result>[] | null;
+  calls: PendingCall<Call, Result>[] | null;
   end: Promise<unknown>;
 }
 
@@ -29,19 +29,19 @@ const waitMsMax = 5000;
  * can share its requests, so a busy key builds up no queue.
  */
 export class Turns<Call, Result> {
-  readonly #run: Run<Call, Result>;
+  readonly #run: TurnHandler<Call, Result>;
   /** The last turn of each key since the last call of `alone`. */
   readonly #last = new Map<string, Turn<Call, Result>>();
-  /** The turns that wait for one of the places. */
+  /** The turns that wait for one of the slots. */
   readonly #ready = new Set<() => void>();
-  #places: number;
+  #freeSlots: number;
   #barrier: Promise<unknown> = Promise.resolve();
   #failure: FlotillaError | null = null;
 
-  /** At most `places` turns run at the same time. */
-  constructor(run: Run<Call, Result>, places = Infinity) {
+  /** At most `slots` turns run at the same time. */
+  constructor(run: TurnHandler<Call, Result>, slots = Infinity) {
     this.#run = run;
-    this.#places = places;
+    this.#freeSlots = slots;
   }
 
   /** Runs a call after the earlier ones of its key. */
@@ -66,8 +66,8 @@ export class Turns<Call, Result> {
     return result;
   }
 
-  #open(key: string, before: Promise<unknown>): Waiting<Call, Result>[] {
-    const calls: Waiting<Call, Result>[] = [];
+  #open(key: string, before: Promise<unknown>): PendingCall<Call, Result>[] {
+    const calls: PendingCall<Call, Result>[] = [];
     const turn: Turn<Call, Result> = { calls, end: before };
     const close = (): void => {
       turn.calls = null;
@@ -89,7 +89,7 @@ export class Turns<Call, Result> {
   async #after(before: Promise<unknown>, work: () => Promise<unknown>): Promise<void> {
     const startMs = now();
     await before;
-    if (--this.#places < 0) {
+    if (--this.#freeSlots < 0) {
       await new Promise<void>((resolve) => this.#ready.add(resolve));
     }
     try {
@@ -103,7 +103,7 @@ export class Turns<Call, Result> {
       });
       this.#failure = null;
     } finally {
-      this.#places++;
+      this.#freeSlots++;
       const [next] = this.#ready;
       if (next !== undefined) {
         this.#ready.delete(next);

@@ -2,7 +2,7 @@ import type { Caller, CallOptions } from "../connection/caller.ts";
 import * as backups from "../calls/admin/backups.ts";
 import { runBatch } from "../calls/keys/batch.ts";
 import {
-  checkFollowed,
+  checkWatchOptions,
   checkName,
   checkOperations,
   checkOptions,
@@ -60,7 +60,7 @@ import {
   parseEntry,
   replacementOf,
   type JsonChange,
-} from "../recipes/transactions/json.ts";
+} from "../recipes/transactions/update-json.ts";
 import { download, type Download, type DownloadOptions } from "../calls/large/download.ts";
 import { getEntry } from "../calls/large/load.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
@@ -80,10 +80,10 @@ import type {
   TransactionResult,
   Ttl,
 } from "../base/operations.ts";
-import { wholeEntry } from "../base/scope.ts";
+import { wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
-import type { OpenTransaction } from "../recipes/transactions/attempt.ts";
-import { Transact } from "../recipes/transactions/transact.ts";
+import type { OpenTransaction } from "../recipes/transactions/open-transaction.ts";
+import { TransactionCall } from "../recipes/transactions/transaction-call.ts";
 import { untilSwapped } from "../recipes/transactions/update.ts";
 import { Entry, fixedKey, jsonOf, jsonType, type Key, type Value } from "../base/values.ts";
 import { PrefixView, type View } from "./view.ts";
@@ -283,12 +283,12 @@ export class FlotillaClient implements AsyncDisposable {
    * repeating a change. The first event is `synced`, unless `initial` or `after` is set.
    */
   watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-    return watch(this.#caller, checkFollowed("watch", options));
+    return watch(this.#caller, checkWatchOptions("watch", options));
   }
 
   /** Returns a copy of some keys in memory. The client applies every change to the copy. */
   async mirror(options: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#caller, checkFollowed("mirror", options));
+    return Mirror.open(this.#caller, checkWatchOptions("mirror", options));
   }
 
   /**
@@ -303,7 +303,7 @@ export class FlotillaClient implements AsyncDisposable {
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     options: TransactionOptions = {},
   ): Promise<Result> {
-    return new Transact(this.#caller, body, checkOptions("transaction", options)).run();
+    return new TransactionCall(this.#caller, body, checkOptions("transaction", options)).run();
   }
 
   /** Compares and writes several keys in one atomic step, with one request. */

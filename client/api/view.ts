@@ -1,7 +1,7 @@
 import type { Announcement, GroupTtl } from "../recipes/announce.ts";
 import type { Caller, CallOptions } from "../connection/caller.ts";
 import {
-  checkFollowed,
+  checkWatchOptions,
   checkName,
   checkOperations,
   checkOptions,
@@ -14,7 +14,7 @@ import type { JobInfo, QueueCounts, RequeueOptions } from "../recipes/queues/que
 import { checkSeparator } from "../base/warnings.ts";
 import { interruptible, stoppable } from "../base/cancellation.ts";
 import type { FlotillaError } from "../base/errors.ts";
-import type { JsonChange } from "../recipes/transactions/json.ts";
+import type { JsonChange } from "../recipes/transactions/update-json.ts";
 import type { Download, DownloadOptions } from "../calls/large/download.ts";
 import type { StreamedValue } from "../calls/large/source.ts";
 import type { Lock, LockHolder } from "../recipes/locks/lock.ts";
@@ -33,11 +33,11 @@ import type { ElectOptions } from "../recipes/locks/elect.ts";
 import type { Job } from "../recipes/queues/job.ts";
 import type { TakeOptions } from "../recipes/queues/take.ts";
 import type { WorkOptions } from "../recipes/queues/worker.ts";
-import { Scope, wholeEntry } from "../base/scope.ts";
+import { PrefixScope, wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
-import type { OpenTransaction } from "../recipes/transactions/attempt.ts";
-import { Transact } from "../recipes/transactions/transact.ts";
-import { Entry, textOf, type Key, type Value } from "../base/values.ts";
+import type { OpenTransaction } from "../recipes/transactions/open-transaction.ts";
+import { TransactionCall } from "../recipes/transactions/transaction-call.ts";
+import { Entry, decodeUtf8, type Key, type Value } from "../base/values.ts";
 import type { WatchEvent } from "../calls/keys/watch.ts";
 import { keysOf } from "../connection/http/wire.ts";
 import type { LockOptions, MirrorOptions, WatchOptions } from "../calls/shared/options.ts";
@@ -52,7 +52,7 @@ export interface View extends Pick<PrefixView, keyof PrefixView> {}
 export class PrefixView {
   readonly #client: View;
   readonly #caller: Caller;
-  readonly #scope: Scope;
+  readonly #scope: PrefixScope;
 
   /** Do not call this constructor. `Flotilla.within` returns views. */
   constructor(client: View, caller: Caller, prefix: string) {
@@ -63,7 +63,7 @@ export class PrefixView {
     checkSeparator(caller, prefix);
     this.#client = client;
     this.#caller = caller;
-    this.#scope = new Scope(prefix);
+    this.#scope = new PrefixScope(prefix);
   }
 
   within(prefix: string): View {
@@ -88,7 +88,7 @@ export class PrefixView {
     const whole = what instanceof Entry ? wholeEntry(what) : this.#scope.key(what);
     const keyBytes = this.#scope.shortKey(whole instanceof Entry ? whole.keyBytes : whole);
     const download = await this.#client.download(whole, options);
-    return download && { ...download, key: textOf(keyBytes), keyBytes };
+    return download && { ...download, key: decodeUtf8(keyBytes), keyBytes };
   }
 
   async put<T = Value>(
@@ -173,19 +173,28 @@ export class PrefixView {
   }
 
   watch(given: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-    const events = this.#client.watch(this.#followed(checkFollowed("watch", given)));
+    const events = this.#client.watch(this.#followed(checkWatchOptions("watch", given)));
     return interruptible(this.#events(events), () => void events.return(undefined));
   }
 
   async mirror(given: MirrorOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#caller, this.#followed(checkFollowed("mirror", given)), this.#scope);
+    return Mirror.open(
+      this.#caller,
+      this.#followed(checkWatchOptions("mirror", given)),
+      this.#scope,
+    );
   }
 
   async transaction<Result>(
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     given: calls.TransactionOptions = {},
   ): Promise<Result> {
-    return new Transact(this.#caller, body, this.#options("transaction", given), this.#scope).run();
+    return new TransactionCall(
+      this.#caller,
+      body,
+      this.#options("transaction", given),
+      this.#scope,
+    ).run();
   }
 
   async txn<
@@ -269,7 +278,7 @@ export class PrefixView {
   async *jobs(prefix: string, options: CallOptions = {}): AsyncGenerator<JobInfo> {
     for await (const job of this.#client.jobs(this.#filledName(prefix), options)) {
       const keyBytes = this.#scope.shortKey(job.keyBytes);
-      yield { ...job, key: textOf(keyBytes), keyBytes };
+      yield { ...job, key: decodeUtf8(keyBytes), keyBytes };
     }
   }
 
@@ -343,7 +352,7 @@ export class PrefixView {
         yield { ...event, key: entry.key, entry };
       } else if ("key" in event) {
         const keyBytes = this.#scope.shortKey(changedKey(event));
-        yield { ...event, key: textOf(keyBytes), ...(event.keyBytes && { keyBytes }) };
+        yield { ...event, key: decodeUtf8(keyBytes), ...(event.keyBytes && { keyBytes }) };
       } else {
         yield event;
       }

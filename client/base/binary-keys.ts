@@ -1,12 +1,12 @@
 /** Keys that are not UTF-8. Their text has U+FFFD in place of bytes, so it does not name them. */
 import { toBase64 } from "./encoding.ts";
 import type { Fence } from "./operations.ts";
-import { prefixedKey, textOf, type Key } from "./values.ts";
+import { prefixedKey, decodeUtf8, type Key } from "./values.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 
 /** Returns whether a key is UTF-8. `text` is its text. */
-export function isText(bytes: Uint8Array, text = textOf(bytes)): boolean {
+export function isText(bytes: Uint8Array, text = decodeUtf8(bytes)): boolean {
   try {
     return !text.includes("\ufffd") || strict.decode(bytes) !== "";
   } catch {
@@ -19,7 +19,7 @@ export function idOf(key: Key): string {
   if (typeof key === "string") {
     return key;
   }
-  const text = textOf(key);
+  const text = decodeUtf8(key);
   // No key has a lone surrogate.
   return isText(key, text) ? text : `\ud800${toBase64(key, "base64")}`;
 }

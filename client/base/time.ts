@@ -129,7 +129,7 @@ function runAbortListeners(this: AbortSignal): void {
 
 let clock = performance;
 let offsetMs = 0;
-/** The lead of real time over `clock` at the last look. Null unless the timers are fake. */
+/** How far real time was ahead of `clock` at the last reading. Null unless the timers are fake. */
 let leadMs: number | null = null;
 
 /**

@@ -228,7 +228,7 @@ function utf8Of(text: string, what: string): Uint8Array {
 }
 
 /** Decodes UTF-8. */
-export function textOf(bytes: Uint8Array): string {
+export function decodeUtf8(bytes: Uint8Array): string {
   return decoder.decode(bytes);
 }
 
@@ -294,7 +294,7 @@ export class Entry {
   declare readonly valueError?: FlotillaError;
 
   constructor(fields: EntryFields) {
-    this.key = textOf(fields.keyBytes);
+    this.key = decodeUtf8(fields.keyBytes);
     this.keyBytes = fields.keyBytes;
     this.value = fields.value;
     this.contentType = fields.contentType;
@@ -314,7 +314,7 @@ export class Entry {
 
   /** Returns the value as text. */
   text(): string {
-    return textOf(this.value);
+    return decodeUtf8(this.value);
   }
 
   /**

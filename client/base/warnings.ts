@@ -1,4 +1,4 @@
-/** The warnings that this program has got. */
+/** The warnings that have been printed. */
 const warned = new Set<string>();
 
 /** Prints a warning about a mistake in the program, unless it has been printed before. */
@@ -9,7 +9,7 @@ export function warnOnce(text: string): void {
   }
 }
 
-/** A program may have a view for each of its users. */
+/** Limits the warnings, because a program may create a view for each of its users. */
 const viewWarningsMax = 5;
 const openPrefixes = new WeakMap<object, Set<string>>();
 
@@ -18,7 +18,7 @@ export function lacksSeparator(prefix: string): boolean {
   return /[\p{L}\p{N}\p{M}]$/u.test(prefix);
 }
 
-/** Records that the user has had a warning about this prefix. */
+/** Suppresses the warning about this prefix, because the command has printed its own. */
 export function acceptPrefix(client: object, prefix: string): void {
   openPrefixes.set(client, new Set([prefix]));
 }

@@ -177,7 +177,7 @@ async function main(): Promise<void> {
   }
   const started = programs[words[0] ?? ""];
   if (started !== undefined) {
-    const { become } = await import("./programs.ts");
+    const { execProgram: become } = await import("./programs.ts");
     await become(started, words.slice(1));
   }
   checkEncoding(words);

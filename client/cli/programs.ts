@@ -50,7 +50,7 @@ export function startsNode(words: readonly string[]): boolean {
  * Replaces this process by another program of this package. The server is a separate program, so
  * that the client does not load the server's modules.
  */
-export async function become(program: Program, args: readonly string[]): Promise<void> {
+export async function execProgram(program: Program, args: readonly string[]): Promise<void> {
   if (Number.parseInt(process.versions.node, 10) < nodeVersionMin) {
     const text =
       `this command needs Node.js ${nodeVersionMin}.18 or newer, and this is ${process.version}. ` +

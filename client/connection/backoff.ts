@@ -7,38 +7,40 @@ import type { Miss } from "./failed-attempt.ts";
 
 const pauseMsMin = 10;
 const pauseMsMax = 500;
-/** The feature level rises within a second after the last upgrade. Any other wait is long. */
+/** Time for which `upgrade_pending` is retried. The level rises soon after the last upgrade. */
 const upgradeMs = 2000;
 /** A wait that is refused after this time had a valid token, which has expired. */
 const acceptedMsMin = 1000;
 
-/** The pauses of a watch or a wait for which the nodes have no room. */
+/** The pauses of a watch or a waiting request while all nodes are at their limits. */
 const fullPauseMs = { min: 500, max: 8000 };
 
-/** Returns between half and all of a pause, so that clients that fail together do not return so. */
-export function spread(ms: number): number {
+/**
+ * Returns between half and all of `ms`, so that clients that fail together do not retry together.
+ */
+export function withJitter(ms: number): number {
   return ms * (0.5 + Math.random() / 2);
 }
 
-/** Returns whether an error says that a node works, but has no room for a request. */
-export function isFull(code: string): boolean {
+/** Returns whether an error code says that a node works, but is at one of its limits. */
+export function isAtCapacity(code: string): boolean {
   return code === "client_limit" || code === "too_many_watchers" || code === "overloaded";
 }
 
 /**
- * Returns the pause of a watch or a wait after `earlier` rounds in which no node had room. Others
- * may keep the room for hours, and thousands may have been refused together.
+ * Returns the pause of a watch or a waiting request after `earlier` rounds in which all nodes were
+ * at their limits. That may last for hours, and thousands may have been refused together.
  */
 export function pauseWhileFullMs(earlier: number): number {
-  return spread(Math.min(fullPauseMs.max, fullPauseMs.min * 2 ** earlier));
+  return withJitter(Math.min(fullPauseMs.max, fullPauseMs.min * 2 ** earlier));
 }
 
 /**
  * Returns the pause after the error `rate_limited`. It grows with the number of `earlier` refusals,
  * because many waiting calls are told the same time.
  */
-export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
-  const growingMs = spread(Math.min(pauseMsMax, pauseMsMin * 2 ** earlier));
+export function rateLimitPauseMs(retryAfterMs: unknown, earlier: number): number {
+  const growingMs = withJitter(Math.min(pauseMsMax, pauseMsMin * 2 ** earlier));
   return Math.max(growingMs, (Number(retryAfterMs) || 0) * (1 + Math.random() / 5));
 }
 
@@ -46,7 +48,7 @@ export function limitedPauseMs(retryAfterMs: unknown, earlier: number): number {
  * Makes a request that continues a long call. The earlier ones may have used up the user's limit
  * for longer than a request may take, so it waits once for the time that a node names.
  */
-export async function afterLimit<T>(
+export async function retryOnceIfRateLimited<T>(
   signals: readonly AbortSignal[],
   send: () => Promise<T>,
 ): Promise<T> {
@@ -56,13 +58,16 @@ export async function afterLimit<T>(
     if (!(error instanceof NotDoneError && hasCode(error, "rate_limited"))) {
       throw error;
     }
-    await pause(limitedPauseMs(error.problem["retry_after_ms"], 0), signals);
+    await pause(rateLimitPauseMs(error.problem["retry_after_ms"], 0), signals);
     return send();
   }
 }
 
-/** Repeats a call that the user's rate limit has refused, so that the limit costs no job. */
-export async function pastLimit(signals: readonly AbortSignal[], call: () => Promise<unknown>) {
+/** Repeats a call while the rate limit refuses it, so that a job does not fail for that reason. */
+export async function retryWhileRateLimited(
+  signals: readonly AbortSignal[],
+  call: () => Promise<unknown>,
+) {
   for (;;) {
     try {
       return await call();
@@ -72,7 +77,7 @@ export async function pastLimit(signals: readonly AbortSignal[], call: () => Pro
         throw error;
       }
       // An administrator may raise the limit long before the time that the node has named.
-      await pause(limitedPauseMs(0, Infinity), signals);
+      await pause(rateLimitPauseMs(0, Infinity), signals);
     }
   }
 }
@@ -85,10 +90,10 @@ export class Rounds {
   /** The end of the time for which the request may wait. Null if it does not wait. */
   readonly #waitEndMs: number | null;
   /** The nodes to which the client cannot connect with its settings. */
-  #misfits: Set<Endpoint> | null = null;
+  #tlsFailures: Set<Endpoint> | null = null;
   #upgradeEndMs: number | null = null;
-  #limited = 0;
-  /** Whether a node of this round had no room, and the number of such rounds before it. */
+  #rateLimitCount = 0;
+  /** Whether a node was at its limit in this round, and the number of such rounds before it. */
   #wasFull = false;
   #fullRounds = 0;
   /** When the call last took a newer token. */
@@ -100,13 +105,13 @@ export class Rounds {
   }
 
   /**
-   * Records a failed attempt, and returns the pause before the next one, or Infinity if that would
-   * be in vain. There is no pause while some nodes have not been asked. After all nodes have
+   * Records a failed attempt, and returns the pause before the next one, or Infinity if a retry
+   * cannot help. There is no pause while some nodes have not been asked. After all nodes have
    * failed, the pause grows with each round. A node that refuses the user has not failed.
    */
   pauseAfter(endpoint: Endpoint, attempt: number, { failure, retryAfterMs }: Miss): number {
     if (failure.code === "rate_limited") {
-      return limitedPauseMs(retryAfterMs, this.#limited++);
+      return rateLimitPauseMs(retryAfterMs, this.#rateLimitCount++);
     }
     if (failure.code === "unauthenticated") {
       // A function may return another wrong token each time.
@@ -118,14 +123,14 @@ export class Rounds {
     const count = this.#endpoints.urls.length;
     if (
       failure.cause instanceof TlsError &&
-      (this.#misfits ??= new Set()).add(endpoint).size >= count
+      (this.#tlsFailures ??= new Set()).add(endpoint).size >= count
     ) {
       return Infinity;
     }
     if (failure.code === "upgrade_pending" && now() >= (this.#upgradeEndMs ??= now() + upgradeMs)) {
       return Infinity;
     }
-    this.#wasFull ||= isFull(failure.code);
+    this.#wasFull ||= isAtCapacity(failure.code);
     if (this.tried.add(endpoint).size < count) {
       return 0;
     }
@@ -133,10 +138,10 @@ export class Rounds {
     this.tried.add(endpoint);
     const pauseMs = Math.min(pauseMsMax, pauseMsMin * 2 ** attempt);
     const usualMs = Math.max(pauseMs, Math.min(retryAfterMs, pauseMsMax));
-    return Math.max(spread(usualMs), this.#pauseOfWait());
+    return Math.max(withJitter(usualMs), this.#pauseOfWait());
   }
 
-  /** Ends a round. Returns the pause of a wait for which a node had no room, and otherwise 0. */
+  /** Ends a round. Returns the pause of a waiting request if a node was at its limit, or else 0. */
   #pauseOfWait(): number {
     const wasFull = this.#wasFull;
     this.#wasFull = false;

@@ -10,7 +10,7 @@ import {
 } from "./failed-attempt.ts";
 import { Rounds } from "./backoff.ts";
 import { Combiner } from "./combining/combiner.ts";
-import { AttemptTimeout } from "./combining/flight.ts";
+import { AttemptTimeout } from "./combining/combined-request.ts";
 import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "../base/encoding.ts";
 import { pause } from "../base/cancellation.ts";

@@ -1,8 +1,8 @@
 import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
-import { AttemptTimeout } from "./combining/flight.ts";
+import { AttemptTimeout } from "./combining/combined-request.ts";
 import { OutcomeUnknownError, type FailureDetails } from "../base/errors.ts";
 import { ConnectError, type HttpAnswer } from "./transport/transport.ts";
-import { textOf } from "../base/values.ts";
+import { decodeUtf8 } from "../base/values.ts";
 import { answerNames, parseDocument, text, type Document } from "./http/wire.ts";
 
 /** The result of one attempt that did not succeed. */
@@ -20,7 +20,7 @@ const reportedCodes: readonly unknown[] = [
   // The program decides whether to ask again.
   "locked",
   "queue_empty",
-  // Somebody must make room first. Nodes of release 0.2.0 call this retryable.
+  // An operator must free disk space first. Nodes of release 0.2.0 call this retryable.
   "disk_full",
 ];
 
@@ -86,7 +86,8 @@ function proxyRefusal(status: number, bytes: Uint8Array): string {
     return "a proxy has refused the request as too large (413): raise its limit, such as client_max_body_size of nginx";
   }
   const settings = { url: "", caSetting: "", certificateSetting: "the settings cert and key" };
-  const fault = status === 400 ? connectionFault(textOf(bytes.subarray(0, 1024)), settings) : null;
+  const fault =
+    status === 400 ? connectionFault(decodeUtf8(bytes.subarray(0, 1024)), settings) : null;
   return fault?.isPermanent === true
     ? `${fault.cause}. ${fault.advice}`
     : `the answer has the status ${status} and no explanation`;

@@ -1,4 +1,4 @@
-/** Decides which errors end a worker, an election or a mirror, and reports all others. */
+/** Tells permanent errors, which end a worker, an election or a mirror, from transient ones. */
 import type { Caller } from "./caller.ts";
 import { pause } from "../base/cancellation.ts";
 import { callSafely } from "./connection-state.ts";
@@ -6,8 +6,8 @@ import { FlotillaError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 
 /**
- * The errors that no wait can heal: the request is wrong, or the client may not make it. Any other
- * error may pass, also one that this release does not know, and every answer of a proxy.
+ * The permanent errors: the request is wrong, or the client may not make it. Every other error is
+ * transient, including codes that this release does not know and all answers of proxies.
  */
 const permanentCodes: readonly string[] = [
   "closed",
@@ -33,7 +33,7 @@ const pauseMsMax = 2000;
 const reminderMs = 60_000;
 
 /** Returns whether a request that has failed with this error may succeed later. */
-export function mayHeal(caller: Caller, error: unknown): error is FlotillaError {
+export function isTransient(caller: Caller, error: unknown): error is FlotillaError {
   if (!(error instanceof FlotillaError)) {
     return false;
   }
@@ -48,7 +48,7 @@ export function mayHeal(caller: Caller, error: unknown): error is FlotillaError 
 }
 
 /** Returns the pause after a failure that follows `earlier` ones. */
-export function setbackPauseMs(earlier: number): number {
+export function retryPauseMs(earlier: number): number {
   return Math.min(pauseMsMax, pauseMsMin * 2 ** earlier);
 }
 
@@ -58,8 +58,8 @@ export function warn(text: string): void {
   console.warn(`flotilla: ${text.replace(/[\s\p{Cc}]+/gu, " ")}`);
 }
 
-/** Reports the errors that one long-running task waits out. */
-export class Setbacks {
+/** Reports the transient errors of one long-running task, without flooding the log. */
+export class ErrorReporter {
   readonly #task: string;
   readonly #listener: ((error: unknown) => unknown) | undefined;
   /** The codes that were reported since `#sinceMs`. */
@@ -91,12 +91,12 @@ export class Setbacks {
     }
   }
 
-  /** Throws an error that no wait can heal. Reports any other, and pauses. */
+  /** Throws a permanent error. Reports a transient one, and pauses before the retry. */
   async waitOut(caller: Caller, error: unknown, earlier: number, stop: AbortSignal): Promise<void> {
-    if (!mayHeal(caller, error)) {
+    if (!isTransient(caller, error)) {
       throw error;
     }
     this.report(error);
-    await pause(setbackPauseMs(earlier), [stop, caller.closing]);
+    await pause(retryPauseMs(earlier), [stop, caller.closing]);
   }
 }

@@ -1,7 +1,7 @@
 import type { Caller } from "../connection/caller.ts";
 import { afterChange, hasCode } from "../base/errors.ts";
 import { isStreamed } from "../calls/large/source.ts";
-import { Setbacks } from "../connection/transient-errors.ts";
+import { ErrorReporter } from "../connection/transient-errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
 import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
@@ -25,7 +25,7 @@ interface KeepAlive {
  */
 export class Announcement implements AsyncDisposable {
   readonly #keepAlive: KeepAlive;
-  readonly #setbacks: Setbacks;
+  readonly #errorReporter: ErrorReporter;
   readonly #forget: () => void;
   #timer: Timer;
   #renewing: Promise<unknown> = Promise.resolve();
@@ -38,7 +38,7 @@ export class Announcement implements AsyncDisposable {
    */
   constructor(keepAlive: KeepAlive) {
     this.#keepAlive = keepAlive;
-    this.#setbacks = new Setbacks(`the announcement of ${keepAlive.name}`);
+    this.#errorReporter = new ErrorReporter(`the announcement of ${keepAlive.name}`);
     this.#aliveUntilMs = now() + keepAlive.ttlMs;
     this.#timer = this.#renewLater();
     this.#forget = onAbort(keepAlive.closing, () => this.#timer.cancel());
@@ -86,7 +86,7 @@ export class Announcement implements AsyncDisposable {
       if (hasCode(error, "closed")) {
         return;
       }
-      this.#setbacks.report(error);
+      this.#errorReporter.report(error);
     }
     if (!this.#isEnded && !this.#keepAlive.closing.aborted) {
       this.#timer = this.#renewLater();

@@ -4,7 +4,7 @@ import { peekEntry } from "../calls/shared/read.ts";
 import { hasCode } from "../base/errors.ts";
 import type { Entry } from "../base/values.ts";
 import type { WatchEvent } from "../calls/keys/watch.ts";
-import { loadPatiently } from "../calls/large/load.ts";
+import { loadWithRetries } from "../calls/large/load.ts";
 
 /**
  * Loads the large values of a mirror, within one limit for all of them. If a value is gone, it
@@ -44,7 +44,7 @@ export class MirrorLoader {
     let entry = event.type === "put" ? event.entry : null;
     const signal = this.#signal;
     while (entry?.large !== undefined) {
-      await loadPatiently(this.#caller, entry, { signal, largeBytesMax: this.#freeBytes });
+      await loadWithRetries(this.#caller, entry, { signal, largeBytesMax: this.#freeBytes });
       if (signal.aborted || this.#caller.closing.aborted) {
         return undefined;
       }

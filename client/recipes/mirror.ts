@@ -4,9 +4,9 @@ import { changedKey, idOf } from "../base/binary-keys.ts";
 import { callSafely, logError, type ConnectionState } from "../connection/connection-state.ts";
 import { NotDoneError } from "../base/errors.ts";
 import { MirrorLoader } from "./mirror-loader.ts";
-import type { Scope } from "../base/scope.ts";
-import { mayHeal, warn } from "../connection/transient-errors.ts";
-import { keyBytes, textOf, type Entry, type Key } from "../base/values.ts";
+import type { PrefixScope } from "../base/prefix-scope.ts";
+import { isTransient, warn } from "../connection/transient-errors.ts";
+import { keyBytes, decodeUtf8, type Entry, type Key } from "../base/values.ts";
 import { watch } from "../calls/keys/watch.ts";
 import type { MirrorOptions } from "../calls/shared/options.ts";
 
@@ -29,7 +29,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
   }
 
   /** Resolves when the copy is complete. Applications call `Flotilla.mirror` instead. */
-  static async open(caller: Caller, options: MirrorOptions, scope?: Scope): Promise<Mirror> {
+  static async open(caller: Caller, options: MirrorOptions, scope?: PrefixScope): Promise<Mirror> {
     const { signal } = options;
     const mirror = new Mirror(options);
     const close = (): void => mirror.#closing.abort();
@@ -101,7 +101,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     return this.#entries;
   }
 
-  async #follow(caller: Caller, onSynced: () => void, scope?: Scope): Promise<void> {
+  async #follow(caller: Caller, onSynced: () => void, scope?: PrefixScope): Promise<void> {
     /** The state that arrives after a reset. It replaces the current one when it is complete. */
     let arriving: Map<string, Entry> | null = new Map();
     let isComplete = false;
@@ -121,9 +121,9 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
     const how = { initial: true, signal, onConnection, largeBytesMax: 0 };
     const loader = new MirrorLoader(caller, signal, this.#options.largeBytesMax);
     // A program that waits for the first copy must learn why there is none.
-    const outlasts = (error: unknown): boolean =>
-      (isComplete || listener !== undefined) && mayHeal(caller, error);
-    const events = watch(caller, { ...what, ...how }, listener !== undefined, outlasts);
+    const survives = (error: unknown): boolean =>
+      (isComplete || listener !== undefined) && isTransient(caller, error);
+    const events = watch(caller, { ...what, ...how }, listener !== undefined, survives);
     for await (const event of events) {
       if (event.type === "reset") {
         arriving = new Map();
@@ -162,7 +162,7 @@ export class Mirror implements AsyncDisposable, Iterable<Entry> {
   #onChange(key: Key, entry: Entry | null): void {
     const bytes = keyBytes(key);
     callSafely(
-      () => this.#options.onChange?.(textOf(bytes), entry, bytes),
+      () => this.#options.onChange?.(decodeUtf8(bytes), entry, bytes),
       (error) => this.#report(error),
     );
   }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { Needs } from "../../client/cli/transfer/etcd/namespace.ts";
+import { NamespaceUsage } from "../../client/cli/transfer/etcd/namespace.ts";
 import { nextEra } from "../../cluster/raft/force.ts";
 import { Revision } from "../../cluster/types.ts";
 import type { NamespaceLoadRequest } from "../../server/base/api/restores.ts";
@@ -94,7 +94,7 @@ test("a load gives a lease no more keys than a client could", async () => {
 });
 
 test("the check before an import names each limit, and the way out", () => {
-  const needs = new Needs();
+  const needs = new NamespaceUsage();
   fullLease.forEach((each) => [each, { ...each, lease: 0n }].forEach((it) => needs.add(it)));
   needs.add(key(-1));
   needs.checkQuota("shop", 2_000_100);

@@ -3,7 +3,7 @@ import { Readable } from "node:stream";
 import { describe, test } from "node:test";
 import fc from "fast-check";
 import { readItems, type FileFormat } from "../../client/cli/formats/formats.ts";
-import type { Item } from "../../client/cli/formats/items.ts";
+import type { ImportItem } from "../../client/cli/formats/items.ts";
 import { JsonReader } from "../../client/cli/formats/json-reader.ts";
 import { fuzzParameters } from "../support/seed.ts";
 
@@ -11,7 +11,7 @@ async function read(content: string | Buffer, format?: FileFormat, mayBePartial 
   const warnings: string[] = [];
   const reading = { name: "file", mayBePartial, warn: (text: string) => warnings.push(text) };
   const chunks = Readable.from([Buffer.from(content)]);
-  const items: Item[] = await Readable.from(readItems(chunks, format, reading)).toArray();
+  const items: ImportItem[] = await Readable.from(readItems(chunks, format, reading)).toArray();
   const values = Object.fromEntries(items.map(({ key, value }) => [`${key}`, `${value}`]));
   return { items, values, warnings: warnings.join("\n") };
 }

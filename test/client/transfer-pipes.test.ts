@@ -1,17 +1,21 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import type { Item } from "../../client/cli/formats/items.ts";
-import { Pass, type PassOptions } from "../../client/cli/transfer/pass.ts";
+import type { ImportItem } from "../../client/cli/formats/items.ts";
+import { ImportPass, type ImportPassOptions } from "../../client/cli/transfer/pass.ts";
 
 /** Imports keys. Each batch ends when no more can be sent, the newest first. */
-async function load(keys: readonly string[], valueBytes: number, own: Partial<PassOptions> = {}) {
+async function load(
+  keys: readonly string[],
+  valueBytes: number,
+  own: Partial<ImportPassOptions> = {},
+) {
   const value = Buffer.alloc(valueBytes);
   const open: (() => void)[] = [];
   const stored = new Map<string, number>();
-  const pass = new Pass({
+  const pass = new ImportPass({
     ...{ name: "file", onConflict: "overwrite", skip: 0, readsValues: false },
-    isAlone: () => false,
+    isUngrouped: () => false,
     onBatch: () => {},
     handle: async (items) => {
       await new Promise<void>((resolve) => open.push(resolve));
@@ -23,7 +27,7 @@ async function load(keys: readonly string[], valueBytes: number, own: Partial<Pa
     },
     ...own,
   });
-  async function* items(): AsyncGenerator<Item> {
+  async function* items(): AsyncGenerator<ImportItem> {
     for (const [at, key] of keys.entries()) {
       yield { key: Buffer.from(key), value, line: at + 1, ttlMs: null, contentType: "" };
     }

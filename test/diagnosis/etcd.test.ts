@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Input } from "../../client/cli/base/input.ts";
-import { Gateway } from "../../client/cli/transfer/etcd/gateway.ts";
+import { EtcdGateway } from "../../client/cli/transfer/etcd/gateway.ts";
 import { startShell } from "../client/input/shell.ts";
 import { freePorts, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/eventually.ts";
@@ -40,7 +40,7 @@ async function storeCertificates(folder: string) {
   return (fromEtcd: string, ca?: string, cert?: string, key = cert) => {
     const file = (name?: string, end = "crt") => name && join(folder, `${name}.${end}`);
     const options = { fromEtcd, etcdCa: file(ca), etcdCert: file(cert), etcdKey: file(key, "key") };
-    return new Gateway(new Input([], options), new AbortController().signal);
+    return new EtcdGateway(new Input([], options), new AbortController().signal);
   };
 }
 

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { describe, test, type TestContext } from "node:test";
 import { AnswerReader, type PartAnswer } from "../../client/connection/combining/frames.ts";
-import { textOf } from "../../client/base/values.ts";
+import { decodeUtf8 } from "../../client/base/values.ts";
 import type { Config } from "../../server/base/config/config.ts";
 import type { FinishedRequest } from "../../server/telemetry/request-observer.ts";
 import { eventually } from "../support/eventually.ts";
@@ -34,7 +34,7 @@ async function start(context: TestContext, changes: Partial<Config> = {}) {
 }
 
 const codeOf = ({ status, body }: PartAnswer) =>
-  status < 300 ? status : (JSON.parse(textOf(body)) as { code: string }).code;
+  status < 300 ? status : (JSON.parse(decodeUtf8(body)) as { code: string }).code;
 
 function requestsAre(server: TestServer, count: number) {
   return eventually(`${count} requests are in progress`, limits.stepMs, () =>
@@ -65,7 +65,7 @@ describe("a combined request", () => {
       ...[200, "not_found", "precondition_failed", "unknown_parameter", "value_too_large", 201],
       ...["internal", "bad_request", "bad_request"],
     ]);
-    assert.equal(textOf(answers[0]?.body ?? new Uint8Array()), "ä\n");
+    assert.equal(decodeUtf8(answers[0]?.body ?? new Uint8Array()), "ä\n");
     assert.equal(server.logged.filter((line) => line.includes("request failed")).length, 1);
     const counted = reported.filter(({ route }) => route !== "/v1/combined");
     assert.deepEqual(

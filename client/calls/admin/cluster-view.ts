@@ -2,7 +2,7 @@ import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster
 import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
 import { parseDocument, paths } from "../../connection/http/wire.ts";
 
-type Asked = ClusterBody & { readonly url: string };
+type ClusterView = ClusterBody & { readonly url: string };
 
 const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as const;
 
@@ -10,16 +10,16 @@ const request = { method: "GET", path: paths.cluster, kind: "repeatable" } as co
  * Resolves to the cluster as a node sees it, and to the address of that node. A node that does not
  * know its cluster yet describes an empty one, so the call waits for another answer.
  */
-export function askCluster(caller: Caller, options?: CallOptions): Promise<Asked> {
+export function askCluster(caller: Caller, options?: CallOptions): Promise<ClusterView> {
   return ask(caller, { ...request, isTooEarly }, options);
 }
 
 /** Like `askCluster`, but also takes the answer of a node that does not know its cluster yet. */
-export function askAnyNode(caller: Caller, options?: CallOptions): Promise<Asked> {
+export function askAnyNode(caller: Caller, options?: CallOptions): Promise<ClusterView> {
   return ask(caller, request, options);
 }
 
-async function ask(caller: Caller, sent: ApiRequest, options?: CallOptions): Promise<Asked> {
+async function ask(caller: Caller, sent: ApiRequest, options?: CallOptions): Promise<ClusterView> {
   const { body, url } = await caller.call(sent, options);
   return { ...clusterBodyOf(parseDocument(body)), url };
 }

@@ -12,7 +12,7 @@ import { postJson, runBatch } from "./batch.ts";
 import { listEntries } from "./list.ts";
 import { isWorthRepeating } from "../../connection/failed-attempt.ts";
 import type { DeletePrefixOptions, KeyOptions } from "../shared/options.ts";
-import { afterLimit } from "../../connection/backoff.ts";
+import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 
 /** Keys in one request. The number is halved if a node has a lower limit. */
 const keysPerBatch = 128;
@@ -50,7 +50,8 @@ async function deleteOnce(
     do {
       const path = wire.pathWith(wire.paths.range, { prefix, cursor });
       const send = () => caller.call({ method: "DELETE", path, kind: "write", headers }, options);
-      const { body } = cursor === undefined ? await send() : await afterLimit(signals, send);
+      const { body } =
+        cursor === undefined ? await send() : await retryOnceIfRateLimited(signals, send);
       const page = wire.parseDocument(body);
       count += Number(page["deleted_keys"]);
       options.onDeleted?.(count);
@@ -178,7 +179,7 @@ class ListedDeletion {
       return postJson(this.#caller, wire.paths.batch, { operations }, options, undefined, how);
     };
     try {
-      return await afterLimit([...this.#signals, this.#caller.closing], send);
+      return await retryOnceIfRateLimited([...this.#signals, this.#caller.closing], send);
     } catch (error) {
       const isRefused = error instanceof NotDoneError && [400, 413].includes(error.status ?? 0);
       if (isRefused && entries.length > 1) {
@@ -195,14 +196,15 @@ class ListedDeletion {
   async #deleteRemaining(left: readonly RemainingKey[], headers: Readonly<Record<string, string>>) {
     const operations = left.map(({ key }) => ({ op: "delete", key }) as const);
     const send = () => runBatch(this.#caller, operations, this.#requestOptions, headers);
-    const results = await afterLimit([...this.#signals, this.#caller.closing], send).catch(
-      (error: unknown) => {
-        if (!(error instanceof FlotillaError)) {
-          throw error;
-        }
-        return left.map(() => error);
-      },
-    );
+    const results = await retryOnceIfRateLimited(
+      [...this.#signals, this.#caller.closing],
+      send,
+    ).catch((error: unknown) => {
+      if (!(error instanceof FlotillaError)) {
+        throw error;
+      }
+      return left.map(() => error);
+    });
     return left.flatMap(({ isUncertain }, at) => {
       const result = results[at];
       if (result instanceof FlotillaError) {

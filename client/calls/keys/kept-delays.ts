@@ -1,11 +1,12 @@
 /**
- * Keeps the delay of a job that is read and written back below feature level 7, at which nodes
- * begin to do so. That needs a list, so it is only for keys that `enqueue` has named.
+ * Preserves the delay of a job that a program reads and writes back. From feature level 7 on, nodes
+ * do this themselves. Below it, the client must read the delay with an extra list request, so it
+ * does that only for keys that `enqueue` has named.
  */
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { hasCode, NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { idOf } from "../../base/binary-keys.ts";
 
@@ -98,7 +99,7 @@ export function keepingDelaysOf<T>(
 }
 
 function isEnqueued(key: Uint8Array): boolean {
-  return jobNamePattern.test(textOf(key.subarray(-64)));
+  return jobNamePattern.test(decodeUtf8(key.subarray(-64)));
 }
 
 /** Returns whether a comparison requires a key to be as it was read. */

@@ -1,6 +1,6 @@
 import { FlotillaError } from "../../base/errors.ts";
 import type { PageOptions } from "./pages.ts";
-import { afterLimit } from "../../connection/backoff.ts";
+import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 
 /** The usual page, and the largest one that nodes allow by default. */
 const usualPageItems = 100;
@@ -41,7 +41,9 @@ export class PageSize {
     const mayWait = cursor !== undefined && !isAhead;
     try {
       const signals = [signal, this.#closing];
-      const body = mayWait ? await afterLimit(signals, () => send(limit)) : await send(limit);
+      const body = mayWait
+        ? await retryOnceIfRateLimited(signals, () => send(limit))
+        : await send(limit);
       const fitting = Math.floor(((limit ?? usualPageItems) * longPageBytes) / body.length);
       const isLong = this.#mayBeLong && fitting > usualPageItems;
       this.#limit = isLong ? Math.min(fitting, longPageItems) : undefined;

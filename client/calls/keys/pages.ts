@@ -1,8 +1,8 @@
 import { soon } from "../../base/time.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
 
-/** The options of the request for a page. */
+/** Options of the request for a page. */
 export interface PageOptions {
   readonly signal: AbortSignal;
   /** See `ApiRequest.isAhead`. */
@@ -37,7 +37,7 @@ export async function* pagesOf(
   try {
     let body = await read(undefined, due);
     for (let isFirst = true; ; isFirst = false) {
-      const text = textOf(body);
+      const text = decodeUtf8(body);
       const mayReadAhead = !isFirst && needsNext();
       // The node can work on the next page while this one is parsed.
       const early = mayReadAhead && onPage === undefined ? cursorAtEndOf(text) : null;

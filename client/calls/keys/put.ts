@@ -1,5 +1,5 @@
 import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
-import { inTurn, signalsOf } from "../large/attempts.ts";
+import { withTransferSlot, signalsOf } from "../large/attempts.ts";
 import { digestHeaders } from "../../connection/http/large-headers.ts";
 import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
 import type { StreamedValue } from "../large/source.ts";
@@ -12,7 +12,7 @@ import type { PutOptions } from "../shared/options.ts";
 import { warnOnce } from "../../base/warnings.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
-export type Extras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
+export type PutExtras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
   readonly query?: wire.QueryParameters;
 };
 
@@ -22,7 +22,7 @@ export async function putValue(
   given: Key,
   value: Value | StreamedValue,
   options: PutOptions,
-  { query, ...extras }: Extras = {},
+  { query, ...extras }: PutExtras = {},
 ): Promise<PutResult> {
   const { sizeBytes = null, sha256, allowEmpty } = options;
   const key = fixedKey(given);
@@ -54,7 +54,7 @@ export async function putValue(
   if (bytes === undefined) {
     answer = await upload(caller, request, source, options).finally(() => source.close());
   } else if (bytes.length > smallBytesMax) {
-    answer = await inTurn(caller, options, async () => {
+    answer = await withTransferSlot(caller, options, async () => {
       const hash = caller.transport.sha256();
       for await (const piece of source.read()) {
         hash.update(piece);

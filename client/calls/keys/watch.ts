@@ -5,7 +5,12 @@ import type { Place } from "../../connection/combining/gate.ts";
 import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { stoppableRuns } from "../../base/cancellation.ts";
 import { foreignAnswer } from "../../connection/failed-attempt.ts";
-import { isFull, limitedPauseMs, pauseWhileFullMs, spread } from "../../connection/backoff.ts";
+import {
+  isAtCapacity,
+  rateLimitPauseMs,
+  pauseWhileFullMs,
+  withJitter,
+} from "../../connection/backoff.ts";
 import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import {
   FlotillaError,
@@ -15,12 +20,12 @@ import {
   type FailureDetails,
 } from "../../base/errors.ts";
 import { signalsOf } from "../large/attempts.ts";
-import { loadPatiently } from "../large/load.ts";
+import { loadWithRetries } from "../large/load.ts";
 import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
-import { Setbacks } from "../../connection/transient-errors.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { after, now, sleep, unlessAborted } from "../../base/time.ts";
 import { TlsError } from "../../connection/transport/transport.ts";
-import { keyBytes, textOf, type Entry } from "../../base/values.ts";
+import { keyBytes, decodeUtf8, type Entry } from "../../base/values.ts";
 import {
   answerNames,
   documentOf,
@@ -75,7 +80,7 @@ const pauseMsMin = 10;
 const pauseMsMax = 1000;
 
 /** The state that the connections of one watch share. */
-interface Watching {
+interface WatchState {
   readonly caller: Caller;
   readonly options: WatchOptions;
   /** Aborted when the watch ends, for whatever reason. */
@@ -83,16 +88,18 @@ interface Watching {
   readonly reporter: ConnectionReporter;
   /** Whether the program listens to `reporter`, and so waits for nodes however long it takes. */
   readonly hasListener: boolean;
-  /** Returns whether the watch goes on after an error that would end a plain one. */
-  readonly outlasts: (error: unknown) => boolean;
+  /** Returns whether the watch must reconnect after an error that normally ends it. */
+  readonly survives: (error: unknown) => boolean;
   /** Whether any node has answered a request of this watch. */
   hasAnswered: boolean;
-  /** Whether the last node has failed to deliver. The next one must then show that it can. */
-  isInDoubt: boolean;
+  /** Whether the last node could not deliver events. If so, the next one must prove that it can. */
+  isSuspect: boolean;
   /** The id of the last event, after which the next connection continues. */
   position: string | undefined;
   isSynced: boolean;
-  /** The error of a node of this round that had no room, and the number of such rounds before. */
+  /**
+   * The last refusal by a node at its limit in this round, and the number of such rounds before.
+   */
   full: { refusal: unknown; readonly rounds: number };
 }
 
@@ -107,52 +114,52 @@ export function watch(
   caller: Caller,
   options: WatchOptions,
   hasListener = options.onConnection !== undefined,
-  outlasts: Watching["outlasts"] = () => false,
+  survives: WatchState["survives"] = () => false,
 ): AsyncGenerator<WatchEvent> {
   const start = (signal: AbortSignal) => {
     const reporter = new ConnectionReporter(options.onConnection);
     signal.addEventListener("abort", () => reporter.end());
-    const watching: Watching = {
+    const state: WatchState = {
       caller,
       options,
       signal,
       reporter,
       hasListener,
-      outlasts,
+      survives,
       hasAnswered: false,
-      isInDoubt: false,
+      isSuspect: false,
       position: options.after,
       isSynced: options.after !== undefined,
       full: { refusal: null, rounds: 0 },
     };
-    return follow(watching, hasListener ? Infinity : now() + caller.timeoutMs);
+    return eventsOf(state, hasListener ? Infinity : now() + caller.timeoutMs);
   };
   return stoppableRuns(signalsOf(caller, options), start, () => {});
 }
 
-async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<WatchEvent[]> {
-  const { caller, signal, reporter } = watching;
+async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<WatchEvent[]> {
+  const { caller, signal, reporter } = state;
   const isEnded = (): boolean => signal.aborted;
   const tried = new Set<Endpoint>();
   /** The most informative failure since the last event. */
   let best: FailureDetails | null = null;
   /** Number of nodes in a row that the settings of TLS do not fit. */
-  let misfits = 0;
+  let tlsFailures = 0;
   for (let failures = 0; !isEnded(); failures++) {
-    const place = await nextPlace(watching, tried);
+    const place = await nextPlace(state, tried);
     if (place === null) {
       continue;
     }
     const { endpoint } = place;
     try {
-      for await (const events of receive(watching, place)) {
+      for await (const events of receive(state, place)) {
         if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
-          watching.full = { refusal: null, rounds: 0 };
+          state.full = { refusal: null, rounds: 0 };
           best = null;
           tried.clear();
         }
-        yield* runsOf(watching, events);
+        yield* runsOf(state, events);
         if (isEnded()) {
           return;
         }
@@ -162,7 +169,7 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (isEnded()) {
         return;
       }
-      if (!isTemporary(error) && !watching.outlasts(error)) {
+      if (!isTemporary(error) && !state.survives(error)) {
         throw error;
       }
       const code = error instanceof FlotillaError ? error.code : "unreachable";
@@ -171,23 +178,23 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
       if (hasCode(error, "rate_limited")) {
         // The node works, so the watch stays there.
         reporter.failed(message);
-        printRefusal(watching, error);
-        await sleep(limitedPauseMs(error.problem["retry_after_ms"], failures), signal);
+        printRefusal(state, error);
+        await sleep(rateLimitPauseMs(error.problem["retry_after_ms"], failures), signal);
         continue;
       }
       // An error with a code of the API comes from a node, for example from one that is starting.
-      watching.hasAnswered ||= error instanceof FlotillaError && code !== "bad_answer";
-      misfits = error instanceof TlsError && giveUpMs !== Infinity ? misfits + 1 : 0;
-      const isOver = now() >= giveUpMs || misfits >= caller.endpoints.urls.length;
-      if (!watching.hasAnswered && !caller.endpoints.hasAnswered && isOver) {
+      state.hasAnswered ||= error instanceof FlotillaError && code !== "bad_answer";
+      tlsFailures = error instanceof TlsError && giveUpMs !== Infinity ? tlsFailures + 1 : 0;
+      const isOver = now() >= giveUpMs || tlsFailures >= caller.endpoints.urls.length;
+      if (!state.hasAnswered && !caller.endpoints.hasAnswered && isOver) {
         throw new NotDoneError({ code: "unreachable", message, cause: error });
       }
-      if (isFull(code)) {
-        // Other calls still have room on this node, so they need not avoid it.
-        watching.full.refusal = error;
+      if (isAtCapacity(code)) {
+        // The node is only at its limit of watches, so other calls need not avoid it.
+        state.full.refusal = error;
         reporter.failed(message);
       } else {
-        watching.isInDoubt ||= code === "no_leader";
+        state.isSuspect ||= code === "no_leader";
         // From now on, changes may happen in another cluster.
         reporter[code === "writes_closed" ? "lost" : "failed"](best.message);
         caller.endpoints.failed(endpoint);
@@ -196,61 +203,61 @@ async function* follow(watching: Watching, giveUpMs: number): AsyncGenerator<Wat
     tried.add(endpoint);
     if (!isEnded() && tried.size >= caller.endpoints.urls.length) {
       tried.clear();
-      await sleep(endRound(watching, failures), signal);
+      await sleep(endRound(state, failures), signal);
     }
   }
 }
 
 /** Chooses the next node, and waits for the watch's turn to connect. Null if the wait has ended. */
-async function nextPlace({ caller, options, signal }: Watching, tried: ReadonlySet<Endpoint>) {
+async function nextPlace({ caller, options, signal }: WatchState, tried: ReadonlySet<Endpoint>) {
   const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
   return caller.placeToOpen(() => caller.endpoints.choose(key, tried, true), signal);
 }
 
 /** Ends a round in which all nodes have failed. Returns the pause before the next one. */
-function endRound(watching: Watching, failures: number): number {
-  const { refusal, rounds } = watching.full;
+function endRound(state: WatchState, failures: number): number {
+  const { refusal, rounds } = state.full;
   if (refusal === null) {
-    return spread(Math.min(pauseMsMax, pauseMsMin * 2 ** failures));
+    return withJitter(Math.min(pauseMsMax, pauseMsMin * 2 ** failures));
   }
-  printRefusal(watching, refusal);
-  watching.full = { refusal: null, rounds: rounds + 1 };
+  printRefusal(state, refusal);
+  state.full = { refusal: null, rounds: rounds + 1 };
   return pauseWhileFullMs(rounds);
 }
 
 /** The printed refusals of each client, which may have thousands of refused watches. */
-const refusals = new WeakMap<Caller, Setbacks>();
+const refusals = new WeakMap<Caller, ErrorReporter>();
 
 /** Prints why a watch is refused, unless the program has a listener that gets the reason. */
-function printRefusal({ caller, hasListener }: Watching, error: unknown): void {
+function printRefusal({ caller, hasListener }: WatchState, error: unknown): void {
   if (!hasListener) {
-    const printed = refusals.get(caller) ?? new Setbacks("a watch");
+    const printed = refusals.get(caller) ?? new ErrorReporter("a watch");
     refusals.set(caller, printed);
     printed.report(error);
   }
 }
 
 /** Yields the events to report. Those before an error or a large value are a run of their own. */
-async function* runsOf(watching: Watching, events: readonly ServerSentEvent[]) {
-  const { caller, options, signal, reporter } = watching;
+async function* runsOf(state: WatchState, events: readonly ServerSentEvent[]) {
+  const { caller, options, signal, reporter } = state;
   const run: WatchEvent[] = [];
   for (const { name, id, data } of events) {
-    watching.position = id === "" ? watching.position : id;
+    state.position = id === "" ? state.position : id;
     try {
-      const known = eventOf(name, data, watching.position ?? "", watching.isSynced);
+      const known = eventOf(name, data, state.position ?? "", state.isSynced);
       if (known?.type === "put" && known.entry.large !== undefined) {
         yield run.splice(0);
-        await loadPatiently(caller, known.entry, { ...options, signal });
+        await loadWithRetries(caller, known.entry, { ...options, signal });
       }
       if (name === "live") {
         yield run.splice(0);
-        recordWorking(watching);
+        recordWorking(state);
       }
       if (known !== null) {
-        watching.isSynced ||= known.type === "synced";
+        state.isSynced ||= known.type === "synced";
         // The other shards of a node may deliver while one does not.
-        if (!watching.isInDoubt && !signal.aborted) {
+        if (!state.isSuspect && !signal.aborted) {
           reporter.connected();
         }
         run.push(known);
@@ -264,8 +271,8 @@ async function* runsOf(watching: Watching, events: readonly ServerSentEvent[]) {
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(watching: Watching, { endpoint, leave }: Place) {
-  const { caller, signal, reporter } = watching;
+async function* receive(state: WatchState, { endpoint, leave }: Place) {
+  const { caller, signal, reporter } = state;
   const connection = new AbortController();
   const end = (): void => {
     timer.cancel();
@@ -290,8 +297,8 @@ async function* receive(watching: Watching, { endpoint, leave }: Place) {
         }
       }
     } else if (silentMs >= checkMs / 2) {
-      watching.isInDoubt = !(await caller.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
-      if (watching.isInDoubt) {
+      state.isSuspect = !(await caller.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
+      if (state.isSuspect) {
         connection.abort(new Error("the node does not answer, or is not ready"));
       } else if (isOpen && !connection.signal.aborted) {
         reporter.connected();
@@ -311,16 +318,16 @@ async function* receive(watching: Watching, { endpoint, leave }: Place) {
   let timer = after(checkMs, () => void check());
   signal.addEventListener("abort", end);
   try {
-    const answer = await open(watching, endpoint, connection.signal).finally(leave);
-    isOpen = watching.hasAnswered = true;
+    const answer = await open(state, endpoint, connection.signal).finally(leave);
+    isOpen = state.hasAnswered = true;
     if (answer.header("content-type")?.startsWith("text/event-stream") === false) {
       connection.abort(foreignAnswer(endpoint.url));
       connection.signal.throwIfAborted();
     }
     hasLiveness = answer.header(answerNames.liveness) === "true";
     // A node that is cut off from the others accepts a watch, but has no changes to send.
-    if (!hasLiveness && (!watching.isInDoubt || (await caller.isReady(endpoint.url)))) {
-      recordWorking(watching);
+    if (!hasLiveness && (!state.isSuspect || (await caller.isReady(endpoint.url)))) {
+      recordWorking(state);
     }
     yield* parseEvents(timed(answer.chunks()));
   } catch (error) {
@@ -332,17 +339,17 @@ async function* receive(watching: Watching, { endpoint, leave }: Place) {
 }
 
 /** Asks a node for the events after the last one. `connection` ends the stream. */
-async function open(watching: Watching, endpoint: Endpoint, connection: AbortSignal) {
-  const { caller, options, signal, position } = watching;
+async function open(state: WatchState, endpoint: Endpoint, connection: AbortSignal) {
+  const { caller, options, signal, position } = state;
   signal.throwIfAborted();
   const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
   const headers = { ...resumed, [headerNames.liveness]: "true" };
   return caller.open(endpoint, watchPath(options, position === undefined), headers, connection);
 }
 
-function recordWorking(watching: Watching): void {
-  watching.isInDoubt = false;
-  watching.reporter.connected();
+function recordWorking(state: WatchState): void {
+  state.isSuspect = false;
+  state.reporter.connected();
 }
 
 /**
@@ -368,7 +375,7 @@ function eventOf(
       const bytes = keyOf(document);
       return {
         type: name,
-        key: textOf(bytes),
+        key: decodeUtf8(bytes),
         ...("key64" in document && { keyBytes: bytes }),
         revision,
         position,

@@ -1,7 +1,7 @@
 import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { unanswered, type Miss } from "../../connection/failed-attempt.ts";
 import { Rounds } from "../../connection/backoff.ts";
-import { AttemptTimeout } from "../../connection/combining/flight.ts";
+import { AttemptTimeout } from "../../connection/combining/combined-request.ts";
 import { pause } from "../../base/cancellation.ts";
 import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import { moreInformative, NotDoneError, type FailureDetails } from "../../base/errors.ts";
@@ -28,16 +28,16 @@ export class TransferAttempt {
     this.endpoint = endpoint;
     this.#silenceMs = silenceMs;
     this.#listeners = signals.map((signal) => onAbort(signal, () => this.end()));
-    this.expect();
+    this.startSilenceTimer();
   }
 
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
 
-  /** Starts to measure the node's silence, from now. */
-  expect(): void {
-    this.pause();
+  /** Starts the time limit for the next sign of life from the node. */
+  startSilenceTimer(): void {
+    this.stopSilenceTimer();
     if (!this.signal.aborted) {
       this.#timer = after(this.#silenceMs, () => {
         this.#wasSilent = true;
@@ -46,14 +46,14 @@ export class TransferAttempt {
     }
   }
 
-  /** Stops measuring, because the transfer waits for the program and not for the node. */
-  pause(): void {
+  /** Suspends that limit while the transfer waits for the program and not for the node. */
+  stopSilenceTimer(): void {
     this.#timer?.cancel();
   }
 
   /** Closes the connection, unless the answer is complete. */
   end(): void {
-    this.pause();
+    this.stopSilenceTimer();
     this.#listeners.forEach((remove) => remove());
     this.#controller.abort();
   }
@@ -142,26 +142,26 @@ export function signalsOf(caller: Caller, { signal }: CallOptions): readonly Abo
 }
 
 /** Number of transfers from and to memory that one client runs at a time. */
-const turnsMax = 8;
-const turnsByCaller = new WeakMap<Caller, { running: number; waiting: (() => void)[] }>();
+const transfersMax = 8;
+const slotsByCaller = new WeakMap<Caller, { running: number; waiting: (() => void)[] }>();
 
 /**
- * Runs a transfer from or to memory when it is its turn, so that a burst of calls stays below the
- * limits of the nodes. Streams take no turns, because one may wait for another.
+ * Runs a transfer from or to memory as soon as a slot is free, so that a burst of calls stays below
+ * the limits of the nodes. Streams need no slot, because one may wait for another.
  */
-export async function inTurn<T>(
+export async function withTransferSlot<T>(
   caller: Caller,
   options: CallOptions,
   transfer: () => Promise<T>,
 ): Promise<T> {
-  const turns = turnsByCaller.get(caller) ?? { running: 0, waiting: [] };
-  turnsByCaller.set(caller, turns);
+  const turns = slotsByCaller.get(caller) ?? { running: 0, waiting: [] };
+  slotsByCaller.set(caller, turns);
   const leave = (): void => {
     const next = turns.waiting.shift();
     turns.running -= next === undefined ? 1 : 0;
     next?.();
   };
-  if (turns.running < turnsMax) {
+  if (turns.running < transfersMax) {
     turns.running++;
   } else {
     const turn = new Promise<void>((resolve) => turns.waiting.push(resolve));

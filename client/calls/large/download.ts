@@ -5,7 +5,7 @@ import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "..
 import { interruptible } from "../../base/cancellation.ts";
 import { NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
-import { Entry, goneError, keyBytes, textOf, type Key } from "../../base/values.ts";
+import { Entry, goneError, keyBytes, decodeUtf8, type Key } from "../../base/values.ts";
 import { currentNamesOnly, entryOfAnswer, keyPath } from "../../connection/http/wire.ts";
 import { TransferAttempts, type TransferAttempt } from "./attempts.ts";
 import {
@@ -46,7 +46,7 @@ export interface Download
 }
 
 /** An answer whose body has not been read yet. */
-interface Opened {
+interface OpenAnswer {
   readonly attempt: TransferAttempt;
   readonly entry: Entry;
   readonly sha256: string | null;
@@ -69,7 +69,7 @@ export async function download(
   options: DownloadOptions,
 ): Promise<Download | null> {
   const { start, end } = checkRange(options.range);
-  const reader = new Reader(caller, what instanceof Entry ? what.keyBytes : what, options);
+  const reader = new DownloadReader(caller, what instanceof Entry ? what.keyBytes : what, options);
   const headers = options.range === undefined ? {} : rangeHeaders(start, end);
   const first = await (what instanceof Entry
     ? reader.openVersion({ revision: what.revision, sha256: what.large?.sha256 ?? null }, headers)
@@ -126,7 +126,7 @@ function streamOf(chunks: AsyncIterator<Uint8Array>, cancel: () => void) {
 }
 
 /** The requests of one download. After a failure, another node continues at the same byte. */
-class Reader {
+class DownloadReader {
   readonly #caller: Caller;
   readonly #key: Key;
   readonly #options: DownloadOptions;
@@ -150,7 +150,7 @@ class Reader {
   }
 
   /** Resolves to the first successful answer, or to null if there is no such key. */
-  async open(range: Readonly<Record<string, string>>): Promise<Opened | null> {
+  async open(range: Readonly<Record<string, string>>): Promise<OpenAnswer | null> {
     for (let headers = range; ;) {
       this.#throwIfEnded();
       // A silent node must leave time for another one.
@@ -158,7 +158,7 @@ class Reader {
       const attempt = (this.#attempt = this.#attempts.begin(this.#attempts.timeoutMs / 2, isLocal));
       const outcome = await this.#send(attempt, headers).catch((error) => attempt.missOf(error));
       if ("chunks" in outcome) {
-        attempt.pause();
+        attempt.stopSilenceTimer();
         return outcome;
       }
       attempt.end();
@@ -172,7 +172,10 @@ class Reader {
   }
 
   /** Like `open`, but rejects unless the key still has this value. */
-  async openVersion(version: Version, range: Readonly<Record<string, string>>): Promise<Opened> {
+  async openVersion(
+    version: Version,
+    range: Readonly<Record<string, string>>,
+  ): Promise<OpenAnswer> {
     const opened = await this.open(range);
     const isSame =
       version.sha256 === null
@@ -183,7 +186,7 @@ class Reader {
     }
     opened?.attempt.end();
     if ((this.#consistency ?? "linearizable") === "linearizable") {
-      throw goneError(textOf(keyBytes(this.#key)), version.revision);
+      throw goneError(decodeUtf8(keyBytes(this.#key)), version.revision);
     }
     // This node may only be behind.
     this.#consistency = "linearizable";
@@ -191,7 +194,7 @@ class Reader {
   }
 
   /** Yields the bytes of a range. The last piece of a whole value comes only after its check. */
-  async *read(first: Opened, { start, end }: Download["range"]): AsyncGenerator<Uint8Array> {
+  async *read(first: OpenAnswer, { start, end }: Download["range"]): AsyncGenerator<Uint8Array> {
     const { sha256, sizeBytes, entry } = first;
     const isWhole = sha256 !== null && end - start === sizeBytes;
     const hash = isWhole ? this.#caller.transport.sha256() : null;
@@ -219,7 +222,7 @@ class Reader {
     }
   }
 
-  async #resume({ entry, sha256 }: Opened, start: number, end: number): Promise<Opened> {
+  async #resume({ entry, sha256 }: OpenAnswer, start: number, end: number): Promise<OpenAnswer> {
     const version = { revision: entry.revision, sha256 };
     const opened = await this.openVersion(version, rangeHeaders(start, end, entry.revision));
     if (opened.start === start || opened.entry.revision === entry.revision) {
@@ -231,26 +234,26 @@ class Reader {
   }
 
   /** Yields the bytes of one answer. Ends early if another request may deliver the rest. */
-  async *#receive(opened: Opened, from: number, end: number): AsyncGenerator<Uint8Array> {
+  async *#receive(opened: OpenAnswer, from: number, end: number): AsyncGenerator<Uint8Array> {
     const { attempt } = opened;
     let at = opened.start;
     let error: unknown = new Error("the answer does not have all bytes that were asked for");
     try {
-      attempt.expect();
+      attempt.startSilenceTimer();
       for await (const chunk of at > from ? [] : opened.chunks) {
         attempt.signal.throwIfAborted();
         // A node or a proxy may ignore the range.
         const piece = chunk.subarray(Math.max(0, from - at), Math.max(0, end - at));
         at += chunk.length;
         if (piece.length > 0) {
-          attempt.pause();
+          attempt.stopSilenceTimer();
           yield piece;
           this.#attempts.advanced();
         }
         if (at >= end && end < opened.sizeBytes) {
           break;
         }
-        attempt.expect();
+        attempt.startSilenceTimer();
       }
     } catch (thrown) {
       error = thrown;
@@ -264,7 +267,7 @@ class Reader {
   async #send(
     attempt: TransferAttempt,
     range: Readonly<Record<string, string>>,
-  ): Promise<Opened | Miss> {
+  ): Promise<OpenAnswer | Miss> {
     const caller = this.#caller;
     const path = keyPath(this.#key, {
       ...consistencyQuery(this.#options),

@@ -6,7 +6,7 @@ import { pause } from "../../base/cancellation.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../../base/errors.ts";
 import type { Duration } from "../../base/time.ts";
 import { Entry, settleValue, type Key } from "../../base/values.ts";
-import { inTurn } from "./attempts.ts";
+import { withTransferSlot } from "./attempts.ts";
 import { download } from "./download.ts";
 
 /** Number of times that a read follows a key that is replaced while its value is loaded. */
@@ -74,7 +74,7 @@ export async function loadAll(
  * Loads the value of an event. Like a watch, it keeps trying while the cluster is away. It resolves
  * early if `signal` is aborted or the client is closed.
  */
-export async function loadPatiently(
+export async function loadWithRetries(
   caller: Caller,
   entry: Entry,
   options: Pick<ReadOptions, "signal" | "largeBytesMax">,
@@ -110,7 +110,7 @@ export async function load(caller: Caller, entry: Entry, options: ReadOptions): 
   if (large === undefined || valueError === undefined || large.sizeBytes > bytesMax) {
     return;
   }
-  await inTurn(caller, options, async () => {
+  await withTransferSlot(caller, options, async () => {
     const value = allocate(entry.key, large.sizeBytes);
     let at = 0;
     const pieces = await download(caller, entry, { timeout, signal, consistency });

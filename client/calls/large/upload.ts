@@ -19,7 +19,7 @@ export interface UploadRequest {
 }
 
 /** The bytes that an attempt has read from its source. */
-interface Beginning {
+interface ReadPrefix {
   readonly length: number;
   readonly sha256: string;
 }
@@ -41,10 +41,10 @@ export async function upload(
   const headers = { ...currentNamesOnly, ...request.headers, [headerNames.idempotencyKey]: name };
   const attempts = new TransferAttempts(caller, request.key, options);
   let isUnknown = false;
-  let longest: Beginning | null = null;
+  let longest: ReadPrefix | null = null;
   for (let sendings = 0; ;) {
     const attempt = attempts.begin(attempts.timeoutMs);
-    const body: Body = new Body(caller, source, attempt, options, longest);
+    const body: AttemptBody = new AttemptBody(caller, source, attempt, options, longest);
     const outcome = await send(caller, { ...request, headers }, attempt, body);
     if ("body" in outcome) {
       const stored = largeOf(parseDocument(outcome.body))?.sha256 ?? digestOf(outcome.header);
@@ -58,7 +58,7 @@ export async function upload(
     if (body.thrown !== null && !isUnknown) {
       throw body.thrown.error;
     }
-    longest = body.longestBeginning();
+    longest = body.longestPrefix();
     // A node stores nothing before it has the last byte.
     isUnknown ||= outcome.applied === "unknown" && body.mayBeComplete;
     if (body.hasBegun && outcome.failure.code !== "rate_limited" && ++sendings < sendingsMax) {
@@ -83,7 +83,7 @@ async function send(
   caller: Caller,
   { path, key, headers: own }: UploadRequest,
   attempt: TransferAttempt,
-  body: Body,
+  body: AttemptBody,
 ): Promise<ApiAnswer | Miss> {
   const { endpoint, signal } = attempt;
   const { url } = endpoint;
@@ -91,7 +91,7 @@ async function send(
     const identity = await caller.identity([signal]);
     const headers = { ...own, ...identity };
     const answer = await caller.transport.upload({ url: `${url}${path}`, headers }, body, signal);
-    attempt.expect();
+    attempt.startSilenceTimer();
     const bytes = await answer.bytes();
     caller.note(endpoint, { key, kind: "write" }, answer);
     return answer.status < 300
@@ -105,7 +105,7 @@ async function send(
 }
 
 /** The body of one attempt. It records how far the transport has come. */
-class Body implements UploadBody {
+class AttemptBody implements UploadBody {
   readonly sizeBytes: number | null;
   /** The SHA-256 of the source, after it was read to its end. */
   sha256: string | null = null;
@@ -118,7 +118,7 @@ class Body implements UploadBody {
   readonly #source: UploadSource;
   readonly #attempt: TransferAttempt;
   readonly #options: TransferOptions;
-  readonly #earlier: Beginning | null;
+  readonly #earlier: ReadPrefix | null;
   readonly #hash: ReturnType<Transport["sha256"]>;
   #length = 0;
 
@@ -127,7 +127,7 @@ class Body implements UploadBody {
     source: UploadSource,
     attempt: TransferAttempt,
     options: TransferOptions,
-    earlier: Beginning | null,
+    earlier: ReadPrefix | null,
   ) {
     this.#earlier = earlier;
     this.#hash = caller.transport.sha256();
@@ -150,7 +150,7 @@ class Body implements UploadBody {
     let last: Uint8Array | null = null;
     this.hasBegun = true;
     try {
-      this.#attempt.pause();
+      this.#attempt.stopSilenceTimer();
       for await (const piece of this.#pieces()) {
         if (this.#attempt.signal.aborted) {
           break;
@@ -158,12 +158,12 @@ class Body implements UploadBody {
         this.#hash.update(piece);
         const length = (this.#length += piece.length);
         if (sizeBytes === null || length < sizeBytes) {
-          this.#attempt.expect();
+          this.#attempt.startSilenceTimer();
           yield piece;
           if (this.#attempt.signal.aborted) {
             break;
           }
-          this.#attempt.pause();
+          this.#attempt.stopSilenceTimer();
         } else if (length === sizeBytes) {
           last = Uint8Array.from(piece);
         } else {
@@ -179,12 +179,14 @@ class Body implements UploadBody {
     this.#attempt.signal.throwIfAborted();
     this.sha256 = this.#hash.digest("hex");
     this.mayBeComplete = true;
-    this.#attempt.expect();
+    this.#attempt.startSilenceTimer();
     yield* last === null ? [] : [last];
   }
 
-  /** Returns the longest beginning that any attempt has read. Call it once, after the attempt. */
-  longestBeginning(): Beginning | null {
+  /**
+   * Returns the longest prefix of the value that any attempt has read. Call it once, at the end.
+   */
+  longestPrefix(): ReadPrefix | null {
     return this.#length > (this.#earlier?.length ?? 0)
       ? { length: this.#length, sha256: this.sha256 ?? this.#hash.digest("hex") }
       : this.#earlier;
@@ -211,7 +213,7 @@ class Body implements UploadBody {
   }
 
   onSent(doneBytes: number): void {
-    this.#attempt.expect();
+    this.#attempt.startSilenceTimer();
     try {
       this.#options.onProgress?.({ doneBytes, totalBytes: this.sizeBytes });
     } catch (error) {

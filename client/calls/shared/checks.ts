@@ -4,13 +4,20 @@
  */
 import type { CallOptions, FlotillaOptions } from "../../connection/caller.ts";
 import type { Comparison, Fence, Operation, Transaction } from "../../base/operations.ts";
-import { bytesOf, encodeValue, fixedKey, textOf, type Key, type Value } from "../../base/values.ts";
+import {
+  bytesOf,
+  encodeValue,
+  fixedKey,
+  decodeUtf8,
+  type Key,
+  type Value,
+} from "../../base/values.ts";
 import { headerText } from "../../connection/http/header-text.ts";
 import type * as options from "./options.ts";
 import { warnOnce } from "../../base/warnings.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
-type Kind =
+type MemberKind =
   | "any"
   | "boolean"
   | "string"
@@ -21,9 +28,11 @@ type Kind =
   | "prefixes"
   | "size"
   | "digest";
-type Members<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: Kind };
+type MemberKinds<Of = Record<string, unknown>> = { readonly [Name in keyof Of]-?: MemberKind };
 
-const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown) => boolean]>> = {
+const kinds: Readonly<
+  Record<MemberKind, readonly [text: string, test: (value: unknown) => boolean]>
+> = {
   any: ["", () => true],
   boolean: ["true or false", (value) => typeof value === "boolean"],
   string: ["a string", (value) => typeof value === "string"],
@@ -39,19 +48,19 @@ const kinds: Readonly<Record<Kind, readonly [text: string, test: (value: unknown
 /** Members for which null means "not given", as in the `idempotencyKey` of an error. */
 const nullable = ["idempotencyKey", "by", "onChange", "is"];
 
-const call: Members<CallOptions> = { timeout: "any", signal: "any" };
-const loaded: Members<options.LoadOptions> = { largeBytesMax: "size" };
+const call: MemberKinds<CallOptions> = { timeout: "any", signal: "any" };
+const loaded: MemberKinds<options.LoadOptions> = { largeBytesMax: "size" };
 /** Writes accept `consistency` too: they are always linearizable, which meets every level. */
-const read: Members<options.ReadOptions> = {
+const read: MemberKinds<options.ReadOptions> = {
   ...call,
   ...loaded,
   consistency: "string",
   maxStaleness: "any",
 };
 const range = { ...read, prefix: "string", start: "string", end: "string" } as const;
-const write: Members<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
+const write: MemberKinds<options.KeyOptions> = { ...read, idempotencyKey: "string", fence: "any" };
 const stored = { ttl: "any", delay: "any", at: "any", contentType: "any" } as const;
-const put: Members<options.PutOptions> = {
+const put: MemberKinds<options.PutOptions> = {
   ...write,
   ...stored,
   previous: "boolean",
@@ -62,9 +71,9 @@ const put: Members<options.PutOptions> = {
 };
 const { previous: _previous, ...enqueue } = put;
 const waiting = { signal: "any", onConnection: "function" } as const;
-const claim: Members<options.ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
-const lock: Members<options.LockOptions> = { ...claim, owner: "string", value: "any" };
-const take: Members = {
+const claim: MemberKinds<options.ClaimOptions> = { ...waiting, ttl: "any", wait: "any" };
+const lock: MemberKinds<options.LockOptions> = { ...claim, owner: "string", value: "any" };
+const take: MemberKinds = {
   ...claim,
   ...loaded,
   attempts: "count",
@@ -72,7 +81,7 @@ const take: Members = {
   failed: "string",
 };
 const followed = { ...waiting, ...loaded, prefix: "prefixes", key: "any" } as const;
-const client: Members<FlotillaOptions> = {
+const client: MemberKinds<FlotillaOptions> = {
   endpoints: "any",
   token: "any",
   timeout: "any",
@@ -99,12 +108,16 @@ const optionsByMethod = {
   touch: write,
   list: { ...range, keysOnly: "boolean", reverse: "boolean", limit: "count" },
   count: range,
-  watch: { ...followed, initial: "boolean", after: "any" } satisfies Members<options.WatchOptions>,
+  watch: {
+    ...followed,
+    initial: "boolean",
+    after: "any",
+  } satisfies MemberKinds<options.WatchOptions>,
   mirror: {
     ...followed,
     onChange: "function",
     onError: "function",
-  } satisfies Members<options.MirrorOptions>,
+  } satisfies MemberKinds<options.MirrorOptions>,
   txn: write,
   transaction: { ...read, fence: "any" },
   batch: write,
@@ -129,7 +142,7 @@ const optionsByMethod = {
     ...call,
     nodes: "list",
     onProgress: "function",
-  } satisfies Members<options.CompactOptions>,
+  } satisfies MemberKinds<options.CompactOptions>,
   addShards: { ...call, dryRun: "boolean", idempotencyKey: "string" },
   removeShard: { ...call, dryRun: "boolean" },
   setReplicationFactor: { ...call, dryRun: "boolean" },
@@ -149,10 +162,10 @@ const optionsByMethod = {
   "terraform.restore": { ...call, idempotencyKey: "string", lockId: "string" },
   planRecovery: call,
   applyRecovery: { ...call, empty: "any", halfLoaded: "any", minRevision: "string" },
-} satisfies Record<string, Members>;
+} satisfies Record<string, MemberKinds>;
 
 const keyed = { op: "string", key: "any" } as const;
-const membersByOperation: Readonly<Record<Operation["op"], Members>> = {
+const membersByOperation: Readonly<Record<Operation["op"], MemberKinds>> = {
   get: keyed,
   put: { ...keyed, value: "any", ...stored, ifRevision: "any", previous: "boolean" },
   delete: { ...keyed, ifRevision: "any", previous: "boolean" },
@@ -160,7 +173,7 @@ const membersByOperation: Readonly<Record<Operation["op"], Members>> = {
   append: { ...keyed, value: "any", ttl: "any" },
 };
 
-const targets: Members = {
+const targets: MemberKinds = {
   value: "any",
   number: "integer",
   revision: "any",
@@ -225,7 +238,7 @@ const copiers: Readonly<Record<string, (value: never) => unknown>> = {
     Array.isArray(key) ? key.map(fixedKey) : fixedKey(key as Key),
   value: (value: Value) => {
     const { bytes } = encodeValue(value);
-    return bytesOf(value) === null ? textOf(bytes) : bytes;
+    return bytesOf(value) === null ? decodeUtf8(bytes) : bytes;
   },
 };
 
@@ -278,7 +291,7 @@ function mayIgnore(method: Method, name: string, value: unknown): boolean {
 }
 
 /** Checks the options of a watch or a mirror, like `checkOptions`. */
-export function checkFollowed<Given extends Pick<options.WatchOptions, "prefix" | "key">>(
+export function checkWatchOptions<Given extends Pick<options.WatchOptions, "prefix" | "key">>(
   method: "watch" | "mirror",
   given: Given,
 ): Given {
@@ -394,7 +407,7 @@ function checkComparison(where: string, comparison: Comparison): void {
 function checkMembers(
   where: string,
   given: unknown,
-  members: Members,
+  members: MemberKinds,
   isIgnored: (name: string, value: unknown) => boolean = () => false,
 ): void {
   // An AbortSignal, a Map or a Promise has no members that could be refused below.

@@ -19,7 +19,7 @@ export async function peekEntry(
   const send = (mayCombine: boolean) =>
     orNull(caller.call({ method: "GET", kind: "repeatable", mayCombine, ...request }, options));
   const answer = await send(waitMs === 0).catch((error: unknown) => {
-    // The answer to a combined request has no room for a large value.
+    // The answer to a combined request cannot carry a large value.
     if (hasCode(error, "value_too_large")) {
       return send(false);
     }

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, readlinkSync, realpathSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import { clientVariables } from "../../../cluster/daemon/unknown-names.ts";
 
-/** The limit of Linux. */
+/** The most symbolic links that Linux follows in one path. */
 const linksMax = 40;
 /** O_CLOEXEC of Linux. */
 const closeOnExec = 0o2000000;

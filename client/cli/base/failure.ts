@@ -37,8 +37,8 @@ export function isUnchanged(error: unknown): boolean {
   return error instanceof Exit && error.isUnchanged;
 }
 
-/** A failure of this machine that may pass, such as a lack of processes. A worker waits it out. */
-export class PassingExit extends Exit {}
+/** A transient failure of this machine, such as a lack of processes. A worker retries after it. */
+export class TransientExit extends Exit {}
 
 const codesByError: Readonly<Record<string, number>> = {
   not_found: exitCodes.notFound,

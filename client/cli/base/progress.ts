@@ -2,7 +2,7 @@ import { now } from "../../base/time.ts";
 import { timeText } from "./output.ts";
 
 /** Shows the progress of a long command. */
-export interface Progress {
+export interface ProgressBar {
   /** Adds to the count. Pass `position` if the total has another unit, such as bytes. */
   advance(count: number, position?: number): void;
   /** Sets the count. */
@@ -25,7 +25,7 @@ export function startProgress(
   title: string,
   total: number | null,
   countText: (count: number) => string = String,
-): Progress {
+): ProgressBar {
   const startedMs = now();
   let nextMs = showAfterMs;
   let done = 0;

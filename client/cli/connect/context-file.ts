@@ -51,10 +51,10 @@ export function readContexts(): ContextFile {
     );
     return [
       name,
-      Object.fromEntries(members.map(([each, value]) => [each, textOf(value)])),
+      Object.fromEntries(members.map(([each, value]) => [each, stringOf(value)])),
     ] as const;
   });
-  return { current: textOf(file.get("current")) ?? null, contexts: new Map(saved) };
+  return { current: stringOf(file.get("current")) ?? null, contexts: new Map(saved) };
 }
 
 function membersOf(
@@ -72,7 +72,7 @@ function membersOf(
   return node?.value ?? new Map();
 }
 
-function textOf(node: JsonNode | undefined): string | undefined {
+function stringOf(node: JsonNode | undefined): string | undefined {
   if (node === undefined || node.value === null) {
     return undefined;
   }

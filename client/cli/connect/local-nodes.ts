@@ -17,7 +17,7 @@ const probeMs = 300;
 /** The ports of the nodes that `flotilla dev` and docker-compose.yml start. */
 export const devPorts: readonly number[] = [8081, 8082, 8083];
 
-type Target = Pick<HttpRequest, "url" | "headers">;
+type RequestHead = Pick<HttpRequest, "url" | "headers">;
 
 /** A transport that repeats the search for a local node after each refused connection. */
 export class LocalTransport extends NodeTransport {
@@ -46,7 +46,7 @@ export class LocalTransport extends NodeTransport {
     return this.#searchIfRefused(super.send(request, signal));
   }
 
-  override upload(target: Target, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
+  override upload(target: RequestHead, body: UploadBody, signal: AbortSignal): Promise<HttpAnswer> {
     return this.#searchIfRefused(super.upload(target, body, signal));
   }
 

@@ -1,8 +1,8 @@
 import { lineFeedsIn } from "../base/text-file.ts";
-import { itemCharactersMax, FilePlace, quoted, type Item, type Reading } from "./items.ts";
+import { itemCharactersMax, FileLine, quoted, type ImportItem, type ReadContext } from "./items.ts";
 
 /** The row that names the columns. */
-export interface Header {
+export interface CsvHeader {
   readonly line: number;
   /** Position of the row in the text. */
   readonly start: number;
@@ -22,7 +22,7 @@ const causes: Readonly<Record<string, string>> = {
 };
 
 /** Finds the row with the columns `key` and `value` at the beginning of a file. */
-export function findHeader(head: string): Header | null {
+export function findHeader(head: string): CsvHeader | null {
   let start = 0;
   for (const [at, row] of head.split(/(?<=\n|\r(?!\n))/, titleLinesMax).entries()) {
     for (const delimiter of [",", ";", "\t", "|"]) {
@@ -48,12 +48,12 @@ function columnName(cell: string): string {
 /** Reads a table whose columns have the names of the fields of `export`. */
 export async function* readCsv(
   pieces: AsyncIterable<string>,
-  reading: Reading,
+  reading: ReadContext,
   head: string,
-): AsyncGenerator<Item> {
+): AsyncGenerator<ImportItem> {
   const header = findHeader(head);
   if (header === null) {
-    throw new FilePlace(reading, 1).error("expected a header with the columns key and value");
+    throw new FileLine(reading, 1).error("expected a header with the columns key and value");
   }
   if (/[^\s,;|"]/.test(head.slice(0, header.start))) {
     reading.warn(`the header is on line ${header.line}; the text above it is not stored`);
@@ -75,7 +75,7 @@ export async function* readCsv(
   }
 }
 
-function itemOf(cells: readonly string[], names: readonly string[], place: FilePlace): Item {
+function itemOf(cells: readonly string[], names: readonly string[], place: FileLine): ImportItem {
   const isUnnamed = cells.some((cell, at) => cell !== "" && (names[at] ?? "") === "");
   if (isUnnamed || cells.length <= names.indexOf("value")) {
     const columns = names.filter((name) => name !== "").length;
@@ -95,11 +95,11 @@ function itemOf(cells: readonly string[], names: readonly string[], place: FileP
 /** Yields the rows from the header on. Throws at a mistake, after the rows before it. */
 async function* rowsOf(
   pieces: AsyncIterable<string>,
-  header: Header,
-  reading: Reading,
-): AsyncGenerator<[readonly string[], FilePlace]> {
+  header: CsvHeader,
+  reading: ReadContext,
+): AsyncGenerator<[readonly string[], FileLine]> {
   const { parse } = await import("csv-parse");
-  const rows: [readonly string[], FilePlace][] = [];
+  const rows: [readonly string[], FileLine][] = [];
   let { line, start } = header;
   const parser = parse({
     delimiter: header.delimiter,
@@ -108,20 +108,20 @@ async function* rowsOf(
     relax_column_count: true,
     max_record_size: itemCharactersMax,
     on_record: (cells) => {
-      rows.push([cells, new FilePlace(reading, line)]);
+      rows.push([cells, new FileLine(reading, line)]);
       line += cells.reduce((sum, cell) => sum + lineFeedsIn(cell), 1);
       return null;
     },
   });
   // Errors arrive in the callbacks of `write` and `end`.
   parser.on("error", () => {});
-  async function* parsed(piece: string | null): AsyncGenerator<[readonly string[], FilePlace]> {
+  async function* parsed(piece: string | null): AsyncGenerator<[readonly string[], FileLine]> {
     const error = await new Promise<NodeJS.ErrnoException | null | undefined | void>((resolve) =>
       piece === null ? parser.end(resolve) : parser.write(piece, resolve),
     );
     yield* rows.splice(0);
     if (error instanceof Error) {
-      throw new FilePlace(reading, line).error(
+      throw new FileLine(reading, line).error(
         causes[error.code ?? ""] ?? "the row is not valid CSV",
       );
     }

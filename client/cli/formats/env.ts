@@ -1,5 +1,5 @@
 import { parseEnv } from "node:util";
-import { itemCharactersMax, FilePlace, type Item, type Reading } from "./items.ts";
+import { itemCharactersMax, FileLine, type ImportItem, type ReadContext } from "./items.ts";
 
 /** Matches the beginning of an assignment, and captures the name. */
 export const assignment = /^\s*(?:export\s+)?([\p{L}\p{N}_./-]+)\s*=/u;
@@ -12,8 +12,8 @@ export const comment = /^\s*(#|$)/;
  */
 export async function* readEnv(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<Item> {
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
   const lines = linesOf(pieces, reading);
   for await (const [line, place] of lines) {
     if (comment.test(line)) {
@@ -38,8 +38,8 @@ export async function* readEnv(
 /** Returns a value with its quotes. Takes more lines until the closing quote. */
 async function quotedText(
   first: string,
-  lines: AsyncIterator<[string, FilePlace]>,
-  place: FilePlace,
+  lines: AsyncIterator<[string, FileLine]>,
+  place: FileLine,
 ): Promise<string> {
   const quote = first.charAt(0);
   let text = first;
@@ -59,15 +59,15 @@ async function quotedText(
 
 async function* linesOf(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<[string, FilePlace]> {
+  reading: ReadContext,
+): AsyncGenerator<[string, FileLine]> {
   let rest = "";
   let number = 1;
-  const split = (text: string): [string, FilePlace][] =>
+  const split = (text: string): [string, FileLine][] =>
     text
       .replace(/\r$/, "")
       .split("\r")
-      .map((line) => [line, new FilePlace(reading, number++)]);
+      .map((line) => [line, new FileLine(reading, number++)]);
   for await (const piece of pieces) {
     const [first = "", ...others] = piece.split("\n");
     rest += first;
@@ -76,7 +76,7 @@ async function* linesOf(
       rest = next;
     }
     if (rest.length > itemCharactersMax) {
-      throw new FilePlace(reading, number).error("the line is too long");
+      throw new FileLine(reading, number).error("the line is too long");
     }
   }
   yield* split(rest);

@@ -4,8 +4,8 @@ import { UsageError } from "../base/input.ts";
 import { decodeStream, FileError, lineFeedsIn } from "../base/text-file.ts";
 import { findHeader, readCsv } from "./csv.ts";
 import { assignment, comment, readEnv } from "./env.ts";
-import { expanded } from "./gzip.ts";
-import { FilePlace, quoted, type Item, type Reading } from "./items.ts";
+import { decompressed } from "./gzip.ts";
+import { FileLine, quoted, type ImportItem, type ReadContext } from "./items.ts";
 import { readConsul, readEtcd, readExport, readObject } from "./json-formats.ts";
 import { JsonReader } from "./json-reader.ts";
 
@@ -38,9 +38,9 @@ export function fileFormatOf(text: string | undefined): FileFormat | undefined {
 export async function* readItems(
   chunks: AsyncIterable<Uint8Array>,
   format: FileFormat | undefined,
-  reading: Reading,
-): AsyncGenerator<Item> {
-  const rest = decodeStream(expanded(chunks, reading.name), reading.name);
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
+  const rest = decodeStream(decompressed(chunks, reading.name), reading.name);
   try {
     let head = "";
     let hasEnded = false;
@@ -65,9 +65,9 @@ async function* joined(head: string, rest: AsyncIterable<string>): AsyncGenerato
   yield* rest;
 }
 
-async function recognise(head: string, reading: Reading): Promise<FileFormat> {
+async function recognise(head: string, reading: ReadContext): Promise<FileFormat> {
   const text = head.trimStart();
-  const place = new FilePlace(reading, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
+  const place = new FileLine(reading, 1 + lineFeedsIn(head.slice(0, head.length - text.length)));
   if (/^(\{|\[\s*[{\]]|$)/.test(text)) {
     return recogniseJson(text, place);
   }
@@ -91,7 +91,7 @@ async function recognise(head: string, reading: Reading): Promise<FileFormat> {
   );
 }
 
-async function recogniseJson(text: string, place: FilePlace): Promise<FileFormat> {
+async function recogniseJson(text: string, place: FileLine): Promise<FileFormat> {
   const isArray = text.startsWith("[");
   const starts = await firstMembers(isArray ? text.slice(1) : text);
   const has = (...names: readonly string[]): boolean => names.some((name) => starts.has(name));

@@ -11,11 +11,11 @@ const sliceBytes = 16 * 1024;
  * Yields the content of a file, expanded if it is compressed with gzip. Throws at the place where
  * such a file is truncated or damaged.
  */
-export async function* expanded(
+export async function* decompressed(
   chunks: AsyncIterable<Uint8Array>,
   name: string,
 ): AsyncGenerator<Uint8Array> {
-  let expansion: Expansion | null = null;
+  let gunzip: Gunzip | null = null;
   let isFirst = true;
   try {
     for await (const chunk of withWholeHead(chunks)) {
@@ -23,14 +23,14 @@ export async function* expanded(
         if (fileKindOf(chunk)?.id !== "gzip") {
           refuseBinary(chunk, name);
         }
-        expansion = new Expansion(name);
+        gunzip = new Gunzip(name);
       }
       isFirst = false;
-      yield* expansion?.add(chunk) ?? [chunk];
+      yield* gunzip?.add(chunk) ?? [chunk];
     }
-    yield* expansion?.end() ?? [];
+    yield* gunzip?.end() ?? [];
   } finally {
-    expansion?.close();
+    gunzip?.close();
   }
 }
 
@@ -48,7 +48,7 @@ async function* withWholeHead(chunks: AsyncIterable<Uint8Array>): AsyncGenerator
 }
 
 /** Expands one file. Unlike a pipeline, it never reads ahead, so a silent pipe cannot hold it. */
-class Expansion {
+class Gunzip {
   readonly #name: string;
   readonly #gunzip = createGunzip();
   readonly #output: Buffer[] = [];

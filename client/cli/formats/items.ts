@@ -11,7 +11,7 @@ import { Exit, exitCodes } from "../base/failure.ts";
 import { FileError } from "../base/text-file.ts";
 
 /** One key of a file. */
-export interface Item {
+export interface ImportItem {
   readonly key: Buffer;
   /** Empty if `large` is set. */
   readonly value: Buffer;
@@ -28,8 +28,8 @@ export interface Item {
   readonly line: number;
 }
 
-/** A file that is being read. */
-export interface Reading {
+/** The name and the options of the file that is being read. */
+export interface ReadContext {
   readonly name: string;
   /** Whether to accept an export whose end is missing. */
   readonly mayBePartial: boolean;
@@ -40,7 +40,7 @@ export interface Reading {
 }
 
 /** The fields of one key, by name. */
-export type Fields = Readonly<Record<string, unknown>>;
+export type ItemFields = Readonly<Record<string, unknown>>;
 
 /** Maximum length of the text of one key, in characters. It limits the memory of an import. */
 export const itemCharactersMax = 128 * 1024 * 1024;
@@ -66,23 +66,23 @@ const knownNames = new Set([
 /** Unknown fields with such names are probably meant to change what is stored. */
 const meaningfulName = /^(op|keys?|values?)$|ttl|tll|expir|lease|enco?d|64|content|^type|match/i;
 
-/** A place in a file. Its methods convert fields, and name this place if a field is wrong. */
-export class FilePlace {
-  readonly #reading: Reading;
+/** A line of a file. Its methods convert fields, and their errors name this line. */
+export class FileLine {
+  readonly #reading: ReadContext;
   readonly line: number;
 
-  constructor(reading: Reading, line: number) {
+  constructor(reading: ReadContext, line: number) {
     this.#reading = reading;
     this.line = line;
   }
 
-  /** Returns the error for a mistake at this place. */
+  /** Returns the error for a mistake in this line. */
   error(cause: string): FileError {
     return new FileError(this.#reading.name, this.line, cause);
   }
 
   /** Converts the fields of a line of `export`, or of a row with the same names. */
-  item(fields: Fields): Item {
+  item(fields: ItemFields): ImportItem {
     const { key, key64, value, encoding } = fields;
     if ((key ?? key64 ?? null) === null || typeof value !== "string") {
       const cause = `expected the fields "key" and "value", both with text in quotes; for a flat JSON object, use --format json`;
@@ -131,7 +131,7 @@ export class FilePlace {
     return bytes;
   }
 
-  #checkNames(fields: Fields): void {
+  #checkNames(fields: ItemFields): void {
     for (const name of Object.keys(fields).filter((each) => !knownNames.has(each))) {
       if (name === "job_state" && (fields[name] === null || jobFieldsOf(fields[name]) !== null)) {
         continue;
@@ -151,7 +151,7 @@ export class FilePlace {
     return field;
   }
 
-  #group(fields: Fields, ttlMs: number | null): Pick<Item, "group"> {
+  #group(fields: ItemFields, ttlMs: number | null): Pick<ImportItem, "group"> {
     const { ttl_group: text = null, ttl_group64: encoded = null } = fields;
     if (text === null && encoded === null) {
       return {};
@@ -167,7 +167,7 @@ export class FilePlace {
     return { group };
   }
 
-  #job({ job_state: field }: Fields): Pick<Item, "job"> {
+  #job({ job_state: field }: ItemFields): Pick<ImportItem, "job"> {
     const given = jobFieldsOf(field);
     if (given === null) {
       return {};
@@ -183,7 +183,7 @@ export class FilePlace {
     return { job: jobJson(job) };
   }
 
-  #ttlMs({ ttl = null, expires_in_ms: left, ttl_ms: whole }: Fields): number | null {
+  #ttlMs({ ttl = null, expires_in_ms: left, ttl_ms: whole }: ItemFields): number | null {
     const name = left === undefined ? "ttl_ms" : "expires_in_ms";
     const given = (left === undefined ? whole : left) ?? null;
     if (given === null) {
@@ -215,7 +215,7 @@ export class FilePlace {
  * Returns the members of a `job_state`. Converters write it as JSON in a text, its numbers as text,
  * and null for what it lacks. Returns null for the data of another program under this name.
  */
-function jobFieldsOf(field: unknown): Fields | null {
+function jobFieldsOf(field: unknown): ItemFields | null {
   let members: [string, unknown][];
   try {
     members = Object.entries((typeof field === "string" ? JSON.parse(field) : field) ?? {});
@@ -239,6 +239,6 @@ export function quoted(field: unknown): string {
 }
 
 /** Returns the size of a key's value. */
-export function sizeOf({ large, value }: Item): number {
+export function sizeOf({ large, value }: ImportItem): number {
   return large?.sizeBytes ?? value.length;
 }

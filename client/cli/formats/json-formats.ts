@@ -1,9 +1,16 @@
 /** The formats that are JSON: those of `export`, etcd and Consul, and a flat object. */
 import { counted } from "../../../cluster/plural.ts";
 import { spellingOf } from "../../base/json-spelling.ts";
-import { bytesType, FilePlace, quoted, type Fields, type Item, type Reading } from "./items.ts";
+import {
+  bytesType,
+  FileLine,
+  quoted,
+  type ItemFields,
+  type ImportItem,
+  type ReadContext,
+} from "./items.ts";
 import { JsonReader } from "./json-reader.ts";
-import { Parts } from "./parts.ts";
+import { LargeValueParts } from "./large-value-parts.ts";
 
 /**
  * Reads the output of `export`. Its first line has `export_start`, and its last line has
@@ -11,14 +18,14 @@ import { Parts } from "./parts.ts";
  */
 export async function* readExport(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<Item> {
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
   let unended = 0;
   let count = 0;
   let exported: number | null = null;
-  let last = new FilePlace(reading, 1);
+  let last = new FileLine(reading, 1);
   /** The large value whose parts are arriving. */
-  let parts: Parts | null = null;
+  let parts: LargeValueParts | null = null;
   try {
     for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
       if (parts !== null && fields["part"] !== undefined) {
@@ -30,7 +37,7 @@ export async function* readExport(
       } else {
         await dropIncomplete(parts, reading);
         const isLarge = fields["large"] !== undefined && fields["value"] === undefined;
-        parts = isLarge ? new Parts(fields, place, reading.keepsLarge === true) : null;
+        parts = isLarge ? new LargeValueParts(fields, place, reading.keepsLarge === true) : null;
         // An incomplete export without keys has only its first mark.
         if (!isLarge && (fields["export_start"] !== true || Object.keys(fields).length > 1)) {
           yield place.item(fields);
@@ -66,14 +73,14 @@ export async function* readExport(
 }
 
 /** Refuses a large value whose last parts are missing, or leaves it out with `--partial`. */
-async function dropIncomplete(parts: Parts | null, reading: Reading): Promise<void> {
+async function dropIncomplete(parts: LargeValueParts | null, reading: ReadContext): Promise<void> {
   if (parts === null) {
     return;
   }
   await parts.close();
   const cause = `the large value of ${quoted(String(parts.item.key))} is incomplete`;
   if (!reading.mayBePartial) {
-    throw new FilePlace(reading, parts.item.line).error(`${cause}; --partial leaves it out`);
+    throw new FileLine(reading, parts.item.line).error(`${cause}; --partial leaves it out`);
   }
   reading.warn(`${cause}, and is left out`);
 }
@@ -81,8 +88,8 @@ async function dropIncomplete(parts: Parts | null, reading: Reading): Promise<vo
 /** Reads the output of `consul kv export`. */
 export async function* readConsul(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<Item> {
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
   for await (const [fields, place] of objectsOf(new JsonReader(pieces, reading.name), reading)) {
     // Consul's HTTP API has the same names with capitals.
     const { key = fields["Key"], value = fields["Value"], flags = fields["Flags"] } = fields;
@@ -96,11 +103,11 @@ export async function* readConsul(
 /** Reads the output of `etcdctl get -w json`, or only the objects of its list `kvs`. */
 export async function* readEtcd(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<Item> {
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
   const reader = new JsonReader(pieces, reading.name);
   for await (const _ of documentsOf(reader)) {
-    const place = new FilePlace(reading, reader.line);
+    const place = new FileLine(reading, reader.line);
     const fields: Record<string, unknown> = {};
     let hasList = false;
     for await (const name of reader.names()) {
@@ -125,7 +132,11 @@ export async function* readEtcd(
   }
 }
 
-function etcdItem({ key, value, lease }: Fields, place: FilePlace, reading: Reading): Item {
+function etcdItem(
+  { key, value, lease }: ItemFields,
+  place: FileLine,
+  reading: ReadContext,
+): ImportItem {
   if (Number(lease ?? 0) !== 0) {
     reading.warn("some keys have a lease, whose time is not in the file; they will not expire");
   }
@@ -135,7 +146,7 @@ function etcdItem({ key, value, lease }: Fields, place: FilePlace, reading: Read
   return bytesItem(place.base64(key, "key"), value ?? "", place);
 }
 
-function bytesItem(key: Buffer, value: unknown, place: FilePlace): Item {
+function bytesItem(key: Buffer, value: unknown, place: FileLine): ImportItem {
   const bytes = place.base64(value === null ? "" : value, "value");
   return { key, value: bytes, contentType: bytesType, ttlMs: null, line: place.line };
 }
@@ -143,12 +154,12 @@ function bytesItem(key: Buffer, value: unknown, place: FilePlace): Item {
 /** Reads one object whose names are the keys. Numbers and booleans keep their spelling. */
 export async function* readObject(
   pieces: AsyncIterable<string>,
-  reading: Reading,
-): AsyncGenerator<Item> {
+  reading: ReadContext,
+): AsyncGenerator<ImportItem> {
   const reader = new JsonReader(pieces, reading.name);
   for await (const key of reader.names()) {
     const { value, text, line } = await reader.value();
-    const place = new FilePlace(reading, line);
+    const place = new FileLine(reading, line);
     if (typeof value === "object") {
       const cause = `the value of ${quoted(key)} must be text, a number or a boolean`;
       throw place.error(`${cause}, not ${quoted(value)}`);
@@ -157,7 +168,7 @@ export async function* readObject(
   }
   if ((await reader.peek()) !== null) {
     const cause = `more text follows the JSON object; lines need the fields "key" and "value"`;
-    throw new FilePlace(reading, reader.line).error(cause);
+    throw new FileLine(reading, reader.line).error(cause);
   }
 }
 
@@ -174,16 +185,16 @@ async function* documentsOf(reader: JsonReader): AsyncGenerator<void> {
 
 async function* objectsOf(
   reader: JsonReader,
-  reading: Reading,
-): AsyncGenerator<[Fields, FilePlace]> {
+  reading: ReadContext,
+): AsyncGenerator<[ItemFields, FileLine]> {
   for await (const _ of documentsOf(reader)) {
     yield await objectOf(reader, reading);
   }
 }
 
-async function objectOf(reader: JsonReader, reading: Reading): Promise<[Fields, FilePlace]> {
+async function objectOf(reader: JsonReader, reading: ReadContext): Promise<[ItemFields, FileLine]> {
   const { value, text, line } = await reader.value();
-  const place = new FilePlace(reading, line);
+  const place = new FileLine(reading, line);
   if (typeof value !== "object" || value === null || Array.isArray(value)) {
     throw place.error(`expected a JSON object, but found ${quoted(value)}`);
   }
@@ -198,5 +209,5 @@ async function objectOf(reader: JsonReader, reading: Reading): Promise<[Fields, 
       throw place.error(`${quoted(lost[0])} is given twice`);
     }
   }
-  return [value as Fields, place];
+  return [value as ItemFields, place];
 }

@@ -1,7 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { arch, cpus, platform, release, totalmem } from "node:os";
 import type { Caller } from "../../connection/caller.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { examinationText, examine, sentencesOf } from "./examine.ts";
 import { checkedPath } from "../base/descriptors.ts";
@@ -58,7 +58,9 @@ export async function doctor(input: Input, { caller }: Connection): Promise<void
  */
 async function answersTo(caller: Caller, path: string): Promise<Record<string, unknown>> {
   const answers = await caller.askAll(path, answerMs);
-  return Object.fromEntries(answers.map(({ url, body }) => [url, documentOrText(textOf(body))]));
+  return Object.fromEntries(
+    answers.map(({ url, body }) => [url, documentOrText(decodeUtf8(body))]),
+  );
 }
 
 function documentOrText(text: string): unknown {

@@ -8,7 +8,7 @@ import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { ClusterAdmin } from "../../calls/admin/cluster-admin.ts";
 import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
 import type { ClusterHealth } from "../../calls/admin/health.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { readBackups } from "../backup/history.ts";
 
@@ -33,7 +33,7 @@ export async function readEvidence(
   ]);
   const facts = views.flatMap(({ nodeId, url }) => {
     const found = metrics.find((each) => each.url === url && each.status === 200);
-    return found === undefined ? [] : [[nodeId, factsOf(textOf(found.body))] as const];
+    return found === undefined ? [] : [[nodeId, factsOf(decodeUtf8(found.body))] as const];
   });
   return {
     state,

@@ -5,7 +5,7 @@ import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { type ClusterHealth, healthOf, healthPath } from "../../calls/admin/health.ts";
 import { mark } from "../base/output.ts";
 import { readEvidence } from "./earlier-releases.ts";
-import { readCluster } from "./state.ts";
+import { readCluster } from "./read-cluster.ts";
 
 /** The state of a cluster, and the verdict about it. */
 export interface Examination extends Verdict {

@@ -14,7 +14,7 @@ import { keyOf, paths, locatePath, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
-import { readCluster } from "./state.ts";
+import { readCluster } from "./read-cluster.ts";
 import { type Input, UsageError } from "../base/input.ts";
 import {
   bold,

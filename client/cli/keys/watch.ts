@@ -40,7 +40,7 @@ export async function watch(input: Input, { client, caller }: Connection): Promi
         const after = { transaction_id: line.transactionId };
         await writeEntryJson(caller, line.entry, { before: { kind: line.type }, after });
       } else {
-        await write(`${isJson ? jsonOf(line) : textOf(line)}\n`);
+        await write(`${isJson ? lineJson(line) : lineText(line)}\n`);
       }
       if ("key" in line && ++count >= max) {
         return;
@@ -49,7 +49,7 @@ export async function watch(input: Input, { client, caller }: Connection): Promi
   }
 }
 
-function jsonOf(line: Line): string {
+function lineJson(line: Line): string {
   const key = "key" in line ? keyJson(line.key) : {};
   return JSON.stringify({
     kind: line.type,
@@ -58,7 +58,7 @@ function jsonOf(line: Line): string {
   });
 }
 
-function textOf(line: Line): string {
+function lineText(line: Line): string {
   const value = "entry" in line ? ` ${valueText(line.entry)}` : "";
   const key = "entry" in line ? line.entry.keyBytes : "key" in line ? line.key : null;
   return key === null ? line.type : `${line.type} ${keyText(key)}${value}`;

@@ -5,7 +5,7 @@ import type { Persistence } from "../../recipes/locks/claim.ts";
 import { hasCode } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { acquire, type Lock } from "../../recipes/locks/lock.ts";
-import { Setbacks } from "../../connection/transient-errors.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { keyOf, listOf, parseDocument, pathWith, paths, text } from "../../connection/http/wire.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
@@ -46,7 +46,7 @@ export async function elect(input: Input, connection: Connection): Promise<void>
   await holdAndRun(
     input,
     connection,
-    { setbacks: new Setbacks("the candidate") },
+    { errorReporter: new ErrorReporter("the candidate") },
     (token) => note(`elected, token ${token}`),
     () => note("the leadership was lost; waiting for the next election"),
   );

@@ -17,7 +17,7 @@ import {
 import type { Connection } from "../connect/settings.ts";
 import { storeArgument } from "../formats/large-values.ts";
 
-/** A table needs all its rows in memory. */
+/** The default limit of a table, which must hold all its rows in memory. */
 const rowsMax = 1000;
 
 /** Adds a job to a queue and prints its key. */

@@ -1,4 +1,4 @@
-/** The file in which the command of a job names its next attempt. Exit codes all mean failure. */
+/** The file in which the command of a job can choose its next attempt, which exit codes cannot. */
 import { randomUUID } from "node:crypto";
 import { existsSync, readFileSync, rmSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { milliseconds, type Duration } from "../../base/time.ts";
 import { note } from "../base/output.ts";
 import { decodeText } from "../base/text-file.ts";
 
-/** A time needs far less. */
+/** Maximum size of the file. A duration or a time is much shorter. */
 const bytesMax = 100;
 
 /** Returns a path at which there is no file yet. */

@@ -2,9 +2,9 @@ import { counted } from "../../../cluster/plural.ts";
 import { acceptPrefix, lacksSeparator } from "../../base/warnings.ts";
 import type { Job } from "../../recipes/queues/job.ts";
 import { claimJob, hasRetries, type TakeOptions } from "../../recipes/queues/take.ts";
-import { untilEmpty } from "../../recipes/queues/worker-steps.ts";
+import { untilEmpty } from "../../recipes/queues/worker-shared.ts";
 import { concurrencyMax } from "../../recipes/queues/worker.ts";
-import { Setbacks } from "../../connection/transient-errors.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import { RunnerPool } from "../watchdog/runner-pool.ts";
 import { hasTerminal } from "../watchdog/runner.ts";
@@ -12,7 +12,7 @@ import { SignalProbe } from "../watchdog/signal-probe.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { note, noteConnection, confirmOrExit } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import { attempt, isGentle, type CommandContext } from "./work-attempt.ts";
+import { attempt, isGraceful, type CommandContext } from "./run-job.ts";
 
 /**
  * Runs a command for each job of a queue, until it is interrupted. After the first SIGINT or
@@ -29,7 +29,7 @@ export async function work(input: Input, connection: Connection): Promise<void> 
   }
   await checkPrefix(input, hasRetries(policy) || input.isTyped("concurrency"));
   acceptPrefix(connection.caller, input.argument(0));
-  await new Worker(input, connection, policy).run();
+  await new CommandWorker(input, connection, policy).run();
 }
 
 /** `work mail` would also run and delete `mailbox/ada`. */
@@ -49,14 +49,14 @@ async function checkPrefix(input: Input, isStrict: boolean): Promise<void> {
 }
 
 /** Takes and runs jobs in up to `--concurrency` loops. */
-class Worker {
+class CommandWorker {
   readonly #input: Input;
   readonly #options: TakeOptions;
   readonly #context: CommandContext;
   readonly #concurrency: number;
   readonly #interrupts = new Interrupts();
   /** Aborted with the first error of a loop, which ends the others after their jobs. */
-  readonly #broken = new AbortController();
+  readonly #failed = new AbortController();
   /** Aborted when there is nothing left to do. */
   readonly #done = new AbortController();
   readonly #loops: Promise<void>[] = [];
@@ -87,7 +87,7 @@ class Worker {
       interrupts: this.#interrupts,
       runners: new RunnerPool(input),
       signalProbe: new SignalProbe(!hasTerminal()),
-      setbacks: new Setbacks("the worker"),
+      errorReporter: new ErrorReporter("the worker"),
       hasRetries: hasRetries(policy),
     };
   }
@@ -110,24 +110,24 @@ class Worker {
     this.#context.runners.close();
     const { done, failed } = this.#counts;
     note(`${counted(done, "job")} done${failed > 0 ? `, ${failed} failed` : ""}`);
-    this.#broken.signal.throwIfAborted();
+    this.#failed.signal.throwIfAborted();
     const { last } = this.#interrupts;
     // With --until-empty, the exit code 0 says that no job is left.
-    if (last !== null && (!isGentle(last) || watching !== null)) {
+    if (last !== null && (!isGraceful(last) || watching !== null)) {
       this.#interrupts.endBySignal();
     }
   }
 
   /** Returns a new signal that is aborted when the worker takes no more jobs. */
   #stopSignal(): AbortSignal {
-    return AbortSignal.any([this.#interrupts.signal, this.#broken.signal, this.#done.signal]);
+    return AbortSignal.any([this.#interrupts.signal, this.#failed.signal, this.#done.signal]);
   }
 
   async #endWhenEmpty(): Promise<void> {
     const isIdle = (): boolean => this.#busy === 0;
     await untilEmpty(this.#context, this.#input.argument(0), isIdle, this.#stopSignal()).then(
       () => this.#done.abort(),
-      (error: unknown) => this.#broken.abort(error),
+      (error: unknown) => this.#failed.abort(error),
     );
   }
 
@@ -135,12 +135,12 @@ class Worker {
     // Waiting loops lose their connection together, so one reports it.
     const onConnection = this.#loops.length === 0 ? { onConnection: noteConnection } : {};
     const loop = this.#loop({ ...this.#options, ...onConnection }, this.#stopSignal());
-    this.#loops.push(loop.catch((error: unknown) => this.#broken.abort(error)));
+    this.#loops.push(loop.catch((error: unknown) => this.#failed.abort(error)));
   }
 
   async #loop(given: TakeOptions, stop: AbortSignal): Promise<void> {
-    const { caller, setbacks } = this.#context;
-    const options = { ...given, setbacks, signal: stop };
+    const { caller, errorReporter } = this.#context;
+    const options = { ...given, errorReporter, signal: stop };
     const ignore = (error: unknown): null => {
       if (!stop.aborted) {
         throw error;
@@ -160,13 +160,13 @@ class Worker {
     if (++this.#busy === this.#loops.length && this.#busy < this.#concurrency) {
       this.#addLoop();
     }
-    const fate = await attempt(this.#context, job).catch((error: unknown) => {
+    const outcome = await attempt(this.#context, job).catch((error: unknown) => {
       // Stop the other loops first, or one would take the job when it is given back.
-      this.#broken.abort(error);
+      this.#failed.abort(error);
       return "open" as const;
     });
     this.#busy -= 1;
-    this.#counts[fate] += 1;
-    this.#remaining += Number(fate === "open");
+    this.#counts[outcome] += 1;
+    this.#remaining += Number(outcome === "open");
   }
 }

@@ -71,7 +71,7 @@ export async function dump(input: Input, connection: Connection): Promise<void> 
     if (error instanceof Exit) {
       throw error;
     }
-    // A terminal needs no mark.
+    // Only a file needs the mark by which `import` notices that it is incomplete.
     if (process.stdout.isTTY) {
       await file.flush();
     } else {

@@ -3,8 +3,8 @@ import { FlotillaError, NotDoneError } from "../../base/errors.ts";
 import type { Ttl } from "../../base/operations.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { Connection } from "../connect/settings.ts";
-import { quoted, type Item } from "../formats/items.ts";
-import { orError, type ImportResult } from "./sender.ts";
+import { quoted, type ImportItem } from "../formats/items.ts";
+import { orError, type ImportResult } from "./batch-sender.ts";
 
 /** The errors after which a key is stored without its group, each with its explanation. */
 const causes: Readonly<Record<string, string>> = {
@@ -26,9 +26,9 @@ export class ImportedGroups {
   readonly #created = new Map<string, Promise<FlotillaError | null>>();
   #hasForgotten = false;
   /** The keys that do not join their group, each with the cause. */
-  readonly #alone = new WeakMap<Item, string>();
+  readonly #ungrouped = new WeakMap<ImportItem, string>();
   /** The kinds of warnings that the user has got. Each is given once, with one example. */
-  readonly #told = new Set<string>();
+  readonly #warned = new Set<string>();
 
   constructor(connection: Connection, warn: (text: string) => void) {
     this.#connection = connection;
@@ -36,13 +36,13 @@ export class ImportedGroups {
   }
 
   /** Returns the time to live with which a key is written. */
-  ttlOf(item: Item): Ttl | null {
+  ttlOf(item: ImportItem): Ttl | null {
     const name = this.#nameOf(item);
     return name === null ? item.ttlMs : `group:${name}`;
   }
 
   /** Returns whether a key has a group in the file, but does not join it. */
-  isAlone(item: Item): boolean {
+  isUngrouped(item: ImportItem): boolean {
     return item.group !== undefined && this.#nameOf(item) === null;
   }
 
@@ -50,7 +50,7 @@ export class ImportedGroups {
    * Creates the group of a key, once. Call it only if the cluster has said that there is no such
    * group: the request would change the time of an existing group, and of all its keys.
    */
-  create(item: Item): Promise<FlotillaError | null> {
+  create(item: ImportItem): Promise<FlotillaError | null> {
     const name = String(item.group);
     const creation = this.#created.get(name) ?? this.#put(name, item.ttlMs ?? 1);
     this.#created.set(name, creation);
@@ -63,35 +63,37 @@ export class ImportedGroups {
   }
 
   /** Takes a key out of its group if the result says that it cannot join. Returns true then. */
-  release(item: Item, result: ImportResult): boolean {
+  release(item: ImportItem, result: ImportResult): boolean {
     const cause = result instanceof FlotillaError ? causes[result.code] : undefined;
     if (cause === undefined || this.#nameOf(item) === null) {
       return false;
     }
-    this.#alone.set(item, cause);
+    this.#ungrouped.set(item, cause);
     return true;
   }
 
   /** Warns if a key that was stored, or would be, does not expire with a group of this import. */
-  report(item: Item, isWritten: boolean): void {
+  report(item: ImportItem, isWritten: boolean): void {
     if (item.group === undefined) {
       return;
     }
     const [key, group] = [item.key, item.group].map((name) => quoted(String(name)));
-    if (this.isAlone(item)) {
-      const cause = this.#alone.get(item) ?? "the name of the group is not UTF-8";
+    if (this.isUngrouped(item)) {
+      const cause = this.#ungrouped.get(item) ?? "the name of the group is not UTF-8";
       const text = "some keys cannot join their TTL group, and keep its remaining time";
-      this.#tell(cause, `${text}, such as ${key} of ${group}: ${cause}`);
+      this.#warnOnce(cause, `${text}, such as ${key} of ${group}: ${cause}`);
     } else if (isWritten && !this.#hasForgotten && !this.#created.has(String(item.group))) {
       const text = `some TTL groups exist already, such as ${group}`;
-      this.#tell("exists", `${text}; they keep their time, and the keys expire with them`);
+      this.#warnOnce("exists", `${text}; they keep their time, and the keys expire with them`);
     }
   }
 
   /** Returns the name of the group that a key joins. A write can name a group only as text. */
-  #nameOf(item: Item): string | null {
+  #nameOf(item: ImportItem): string | null {
     const { group } = item;
-    return group !== undefined && isUtf8(group) && !this.#alone.has(item) ? String(group) : null;
+    return group !== undefined && isUtf8(group) && !this.#ungrouped.has(item)
+      ? String(group)
+      : null;
   }
 
   async #put(name: string, ttlMs: number): Promise<FlotillaError | null> {
@@ -103,9 +105,9 @@ export class ImportedGroups {
     return answer instanceof FlotillaError ? new NotDoneError(answer) : null;
   }
 
-  #tell(kind: string, text: string): void {
-    if (!this.#told.has(kind)) {
-      this.#told.add(kind);
+  #warnOnce(kind: string, text: string): void {
+    if (!this.#warned.has(kind)) {
+      this.#warned.add(kind);
       this.#warn(text);
     }
   }

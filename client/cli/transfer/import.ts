@@ -4,14 +4,14 @@ import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, printJson } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import type { Connection } from "../connect/settings.ts";
-import { Gateway } from "./etcd/gateway.ts";
+import { EtcdGateway } from "./etcd/gateway.ts";
 import { NamespaceImport } from "./etcd/namespace.ts";
 import { EtcdSource } from "./etcd/native.ts";
 import { fileFormatOf, readItems, type FileFormat } from "../formats/formats.ts";
-import { FilePlace, sizeOf, type Item, type Reading } from "../formats/items.ts";
-import { Pass, refusal, type OnConflict, type PassOptions } from "./pass.ts";
-import { Source } from "../formats/source.ts";
-import { Target, type Outcome } from "./target.ts";
+import { FileLine, sizeOf, type ImportItem, type ReadContext } from "../formats/items.ts";
+import { ImportPass, refusal, type OnConflict, type ImportPassOptions } from "./pass.ts";
+import { FileSource } from "../formats/file-source.ts";
+import { ImportTarget, type KeyOutcome } from "./target.ts";
 
 const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 const defaultTimeoutMs = 10_000;
@@ -24,7 +24,7 @@ export async function load(input: Input, connection: Connection): Promise<void> 
   checkOptions(input);
   const isDry = input.has("dryRun");
   const stop = new AbortController();
-  const etcd = input.text("fromEtcd") === undefined ? null : new Gateway(input, stop.signal);
+  const etcd = input.text("fromEtcd") === undefined ? null : new EtcdGateway(input, stop.signal);
   const namespace = input.text("namespace");
   const importer =
     etcd !== null && namespace !== undefined
@@ -76,25 +76,25 @@ function checkOptions(input: Input): void {
 /** One import: a pass that checks the file, if it can be read twice, and a pass that writes. */
 class Import {
   readonly warnings = new Set<string>();
-  readonly #source: Source | EtcdSource;
+  readonly #source: FileSource | EtcdSource;
   readonly #isJson: boolean;
-  readonly #target: Target;
+  readonly #target: ImportTarget;
   readonly #onConflict: OnConflict;
   readonly #skip: number;
   readonly #prefix: Buffer;
   readonly #format: FileFormat | undefined;
-  readonly #reading: Reading;
+  readonly #reading: ReadContext;
   readonly #signal: AbortSignal;
-  #writing: Pass | null = null;
-  #last: Pass | null = null;
+  #writing: ImportPass | null = null;
+  #last: ImportPass | null = null;
 
-  constructor(input: Input, connection: Connection, etcd: Gateway | null, signal: AbortSignal) {
+  constructor(input: Input, connection: Connection, etcd: EtcdGateway | null, signal: AbortSignal) {
     this.#isJson = formatOf(input) === "json";
     this.#format = fileFormatOf(input.text("format"));
     this.#onConflict = onConflictOf(input.text("onConflict"));
     this.#skip = input.count("skip", 0);
     this.#prefix = Buffer.from(input.text("prefix") ?? "");
-    this.#source = etcd === null ? new Source(input.args[0]) : new EtcdSource(etcd);
+    this.#source = etcd === null ? new FileSource(input.args[0]) : new EtcdSource(etcd);
     this.#signal = signal;
     const { name } = this.#source;
     const warn = (text: string): void => {
@@ -103,7 +103,7 @@ class Import {
       }
     };
     this.#reading = { name, mayBePartial: input.has("partial"), warn };
-    this.#target = new Target(
+    this.#target = new ImportTarget(
       connection,
       input.duration("timeout") ?? defaultTimeoutMs,
       warn,
@@ -130,7 +130,7 @@ class Import {
   }
 
   /** Returns the last pass. */
-  async #passes(isDry: boolean): Promise<Pass> {
+  async #passes(isDry: boolean): Promise<ImportPass> {
     if (isDry) {
       return this.#check(true, (items) => this.#predict(items));
     }
@@ -162,7 +162,7 @@ class Import {
   }
 
   /** Finds out what a write of these keys would do. */
-  async #predict(items: readonly Item[]): Promise<readonly Outcome[]> {
+  async #predict(items: readonly ImportItem[]): Promise<readonly KeyOutcome[]> {
     const outcomes = await this.#target.preview(items);
     const mayReplace = this.#onConflict === "overwrite";
     await this.#target.previewGroups(
@@ -177,8 +177,8 @@ class Import {
    * Reads the whole file without a write. `preview` predicts the outcomes. `reads` says whether it
    * reads the keys for that.
    */
-  async #check(reads: boolean, preview: PassOptions["handle"]): Promise<Pass> {
-    const largest: { key?: Item; value?: Item; job?: Item } = {};
+  async #check(reads: boolean, preview: ImportPassOptions["handle"]): Promise<ImportPass> {
+    const largest: { key?: ImportItem; value?: ImportItem; job?: ImportItem } = {};
     const pass = await this.#pass(false, async (items) => {
       for (const item of items) {
         if (item.key.length > (largest.key?.key.length ?? 0)) {
@@ -207,16 +207,16 @@ class Import {
     return pass;
   }
 
-  async #pass(isWriting: boolean, handle: PassOptions["handle"]): Promise<Pass> {
+  async #pass(isWriting: boolean, handle: ImportPassOptions["handle"]): Promise<ImportPass> {
     const source = this.#source;
     const progress = startProgress(isWriting ? "Importing" : "Checking", source.bytes);
-    const pass = new Pass({
+    const pass = new ImportPass({
       name: source.name,
       onConflict: this.#onConflict,
       skip: this.#skip,
       handle,
       readsValues: !isWriting || this.#onConflict !== "overwrite",
-      isAlone: (item) => this.#target.groups.isAlone(item),
+      isUngrouped: (item) => this.#target.groups.isUngrouped(item),
       onBatch: (count) => progress.advance(count, source.readBytes),
     });
     this.#writing = isWriting ? pass : null;
@@ -229,7 +229,7 @@ class Import {
     return pass;
   }
 
-  async *#items(isWriting: boolean): AsyncGenerator<Item> {
+  async *#items(isWriting: boolean): AsyncGenerator<ImportItem> {
     const [source, reading] = [this.#source, { ...this.#reading, keepsLarge: isWriting }];
     const items =
       source instanceof EtcdSource
@@ -238,7 +238,7 @@ class Import {
     for await (const item of items) {
       this.#signal.throwIfAborted();
       if (item.key.length === 0) {
-        throw new FilePlace(this.#reading, item.line).error("the key is empty");
+        throw new FileLine(this.#reading, item.line).error("the key is empty");
       }
       // The prefix also keeps a copy out of the group of its original.
       const group = item.group && { group: Buffer.concat([this.#prefix, item.group]) };
@@ -254,7 +254,7 @@ function onConflictOf(text = "overwrite"): OnConflict {
   return text;
 }
 
-function summary(counts: Pass["counts"], isDry: boolean): string {
+function summary(counts: ImportPass["counts"], isDry: boolean): string {
   const { stored, replaced, ungrouped, skipped, expired, repeated } = counts;
   const parts = [
     [replaced, "of them over an existing key"],

@@ -1,32 +1,32 @@
 import { FlotillaError, NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
-import { quoted, sizeOf, type Item } from "../formats/items.ts";
-import { bytesPerBatch } from "./sender.ts";
-import type { Outcome } from "./target.ts";
+import { quoted, sizeOf, type ImportItem } from "../formats/items.ts";
+import { bytesPerBatch } from "./batch-sender.ts";
+import type { KeyOutcome } from "./target.ts";
 
 /** The action for a key that exists. */
 export type OnConflict = "overwrite" | "skip" | "fail";
 
 /** Options of a pass. */
-export interface PassOptions {
+export interface ImportPassOptions {
   readonly name: string;
   readonly onConflict: OnConflict;
   /** Number of keys at the beginning of the file to leave out. */
   readonly skip: number;
   /** Writes a batch, or only finds out what a write would do. */
-  readonly handle: (items: readonly Item[]) => Promise<readonly Outcome[]>;
+  readonly handle: (items: readonly ImportItem[]) => Promise<readonly KeyOutcome[]>;
   /** Whether `handle` may read the stored values, whose size the file does not show. */
   readonly readsValues: boolean;
   /** Returns whether a key that was handled is left without the TTL group that the file names. */
-  readonly isAlone: (item: Item) => boolean;
+  readonly isUngrouped: (item: ImportItem) => boolean;
   /** Called with the number of keys after each batch. */
   readonly onBatch: (count: number) => void;
 }
 
 /** A key that waits for its outcome. */
 interface Pending {
-  readonly item: Item;
+  readonly item: ImportItem;
   /** The key's bytes as a string. */
   readonly id: string;
   /** Number of keys before this one in the file. */
@@ -49,7 +49,7 @@ const seenBytesMax = 8 * 1024 * 1024;
 const seenBytesPerKey = 64;
 
 /** Sends the keys of a file in batches, and counts the outcomes. It runs once. */
-export class Pass {
+export class ImportPass {
   /**
    * Numbers of keys by outcome. `replaced` and `ungrouped` are parts of `stored`. Only a dry run
    * knows `replaced`.
@@ -63,7 +63,7 @@ export class Pass {
     repeated: 0,
     unknown: 0,
   };
-  readonly #options: PassOptions;
+  readonly #options: ImportPassOptions;
   readonly #sending = new Set<Promise<void>>();
   readonly #pendingIds = new Set<string>();
   readonly #seen = new Set<string>();
@@ -77,7 +77,7 @@ export class Pass {
   /** The failure that is nearest to the beginning of the file. */
   #failure: { readonly position: number; readonly error: unknown } | null = null;
 
-  constructor(options: PassOptions) {
+  constructor(options: ImportPassOptions) {
     this.#options = options;
   }
 
@@ -87,7 +87,7 @@ export class Pass {
   }
 
   /** Resolves or rejects only when no batch is in flight, so that the counts are final. */
-  async run(items: AsyncIterable<Item>): Promise<void> {
+  async run(items: AsyncIterable<ImportItem>): Promise<void> {
     try {
       for await (const item of items) {
         await this.#add(item);
@@ -107,7 +107,7 @@ export class Pass {
     }
   }
 
-  async #add(item: Item): Promise<void> {
+  async #add(item: ImportItem): Promise<void> {
     const position = this.#read++;
     if (position < this.#options.skip) {
       return;
@@ -180,7 +180,7 @@ export class Pass {
     this.#sendingBytes += bytes;
   }
 
-  #count({ item, id, position, isRepeated }: Pending, outcome: Outcome): void {
+  #count({ item, id, position, isRepeated }: Pending, outcome: KeyOutcome): void {
     const { name, onConflict } = this.#options;
     this.#pendingIds.delete(id);
     if (outcome instanceof FlotillaError) {
@@ -188,7 +188,7 @@ export class Pass {
       this.#fail(position, refusal(name, item, outcome));
     } else if (onConflict === "fail" && (isRepeated || outcome === "exists")) {
       const cause = isRepeated ? "is in the file twice" : "exists";
-      const text = `${placeOf(name, item)}: the key ${quoted(item.key.toString())} ${cause}`;
+      const text = `${locationOf(name, item)}: the key ${quoted(item.key.toString())} ${cause}`;
       this.#fail(position, new Exit(exitCodes.preconditionFailed, text));
     } else if (isRepeated) {
       this.counts.repeated++;
@@ -197,7 +197,7 @@ export class Pass {
     } else {
       this.counts.stored++;
       this.counts.replaced += outcome === "exists" ? 1 : 0;
-      this.counts.ungrouped += this.#options.isAlone(item) ? 1 : 0;
+      this.counts.ungrouped += this.#options.isUngrouped(item) ? 1 : 0;
     }
   }
 
@@ -208,13 +208,13 @@ export class Pass {
   }
 }
 
-function placeOf(name: string, { line }: Item): string {
+function locationOf(name: string, { line }: ImportItem): string {
   return line === 0 ? name : `${name}, line ${line}`;
 }
 
 /** Returns the error that ends the command when the cluster has not taken a key. */
-export function refusal(name: string, item: Item, error: FlotillaError): Exit {
+export function refusal(name: string, item: ImportItem, error: FlotillaError): Exit {
   // The summary says how many outcomes are unknown, so the advice for a single key is left out.
   const { code, text } = describeFailure(new NotDoneError(error));
-  return new Exit(code, `${placeOf(name, item)}, key ${quoted(item.key.toString())}: ${text}`);
+  return new Exit(code, `${locationOf(name, item)}, key ${quoted(item.key.toString())}: ${text}`);
 }

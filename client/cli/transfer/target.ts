@@ -3,22 +3,22 @@ import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "../..
 import { Entry } from "../../base/values.ts";
 import type { Connection } from "../connect/settings.ts";
 import { ImportedGroups } from "./groups.ts";
-import type { Item } from "../formats/items.ts";
-import { Sender, type ImportOperation, type ImportResult } from "./sender.ts";
+import type { ImportItem } from "../formats/items.ts";
+import { BatchSender, type ImportOperation, type ImportResult } from "./batch-sender.ts";
 
 /** The outcome for a key. `exists` means that the key was there before, and is unchanged. */
-export type Outcome = "stored" | "exists" | FlotillaError;
+export type KeyOutcome = "stored" | "exists" | FlotillaError;
 
 /** A revision that no key has. A put with this condition changes nothing. */
 const noRevision = String(Number.MAX_SAFE_INTEGER);
 const nothing = new Uint8Array();
 
 /** The cluster that receives an import. Finds out what has happened to each key. */
-export class Target {
+export class ImportTarget {
   readonly groups: ImportedGroups;
-  readonly #sender: Sender;
+  readonly #sender: BatchSender;
   /** The keys that an attempt without an answer may have stored. */
-  readonly #doubtful = new WeakSet<Item>();
+  readonly #maybeStored = new WeakSet<ImportItem>();
 
   constructor(
     connection: Connection,
@@ -26,17 +26,17 @@ export class Target {
     warn: (text: string) => void,
     signal: AbortSignal,
   ) {
-    this.#sender = new Sender(connection, timeoutMs, signal);
+    this.#sender = new BatchSender(connection, timeoutMs, signal);
     this.groups = new ImportedGroups(connection, warn);
   }
 
   /** Stores keys, whether or not they exist. */
-  put(items: readonly Item[]): Promise<readonly Outcome[]> {
+  put(items: readonly ImportItem[]): Promise<readonly KeyOutcome[]> {
     return this.#store(items, {});
   }
 
   /** Returns the outcomes that `create` would have, and changes nothing. */
-  async preview(items: readonly Item[]): Promise<readonly Outcome[]> {
+  async preview(items: readonly ImportItem[]): Promise<readonly KeyOutcome[]> {
     const results = await this.#sender.run(items.map(({ key }) => ({ op: "get", key })));
     return results.map((result) =>
       result instanceof Entry ? "exists" : result === null ? "stored" : new NotDoneError(result),
@@ -44,7 +44,7 @@ export class Target {
   }
 
   /** Finds the keys whose group is on another shard, or is not allowed. Changes nothing. */
-  async previewGroups(items: readonly Item[]): Promise<void> {
+  async previewGroups(items: readonly ImportItem[]): Promise<void> {
     const members = items.filter(({ group }) => group !== undefined);
     const results = await this.#sender.run(
       members.map((item) => ({
@@ -64,7 +64,7 @@ export class Target {
    * Stores the keys that do not exist. It reads them first: after a lost answer, the condition of a
    * put alone cannot tell an old key from one that the first attempt has created.
    */
-  async create(items: readonly Item[]): Promise<readonly Outcome[]> {
+  async create(items: readonly ImportItem[]): Promise<readonly KeyOutcome[]> {
     const before = await this.preview(items);
     const missing = items.filter((_, at) => before[at] === "stored");
     const outcomes = await this.#store(missing, { ifRevision: null });
@@ -74,7 +74,7 @@ export class Target {
   }
 
   /** Returns the error that a put would get, for example for its size. Changes nothing. */
-  async probe({ key, value, large, job }: Item): Promise<FlotillaError | null> {
+  async probe({ key, value, large, job }: ImportItem): Promise<FlotillaError | null> {
     // A node judges a large value by its announced size, before it asks for the bytes.
     const accepted = new Error("the node has asked for the value");
     const read = (): never => {
@@ -88,10 +88,13 @@ export class Target {
   }
 
   /** Writes keys. Those that miss their group are written again: in a new group, or without one. */
-  async #store(items: readonly Item[], condition: { ifRevision?: null }): Promise<Outcome[]> {
-    const results = new Map<Item, ImportResult>();
-    const resultOf = (item: Item): ImportResult => results.get(item) ?? null;
-    const write = async (some: readonly Item[]): Promise<void> => {
+  async #store(
+    items: readonly ImportItem[],
+    condition: { ifRevision?: null },
+  ): Promise<KeyOutcome[]> {
+    const results = new Map<ImportItem, ImportResult>();
+    const resultOf = (item: ImportItem): ImportResult => results.get(item) ?? null;
+    const write = async (some: readonly ImportItem[]): Promise<void> => {
       const puts = some.map((item) => ({ ...this.#putOf(item), ...condition }));
       const answers = await this.#sender.run(puts);
       some.forEach((item, at) => results.set(item, answers[at] ?? null));
@@ -112,10 +115,10 @@ export class Target {
     );
   }
 
-  #putOf(item: Item): Extract<ImportOperation, { op: "put" }> {
+  #putOf(item: ImportItem): Extract<ImportOperation, { op: "put" }> {
     const { key, value, large, contentType, job } = item;
     const ttl = this.groups.ttlOf(item);
-    const onDoubt = (): void => void this.#doubtful.add(item);
+    const onUnknownOutcome = (): void => void this.#maybeStored.add(item);
     return {
       op: "put",
       key,
@@ -124,16 +127,16 @@ export class Target {
       contentType,
       job,
       ...(ttl === null ? {} : { ttl }),
-      onDoubt,
+      onUnknownOutcome,
     };
   }
 
-  async #outcomeOf(item: Item, result: ImportResult): Promise<Outcome> {
+  async #outcomeOf(item: ImportItem, result: ImportResult): Promise<KeyOutcome> {
     if (!(result instanceof FlotillaError)) {
       return "stored";
     }
     const exists = result.code === "precondition_failed";
-    if (!this.#doubtful.has(item)) {
+    if (!this.#maybeStored.has(item)) {
       return exists ? "exists" : result;
     }
     if (!exists) {
@@ -151,8 +154,8 @@ export class Target {
   }
 }
 
-function hasValueOf(entry: Entry, item: Item): boolean {
-  const digestOf = (of: Entry | Item): string =>
+function hasValueOf(entry: Entry, item: ImportItem): boolean {
+  const digestOf = (of: Entry | ImportItem): string =>
     of.large?.sha256 ?? createHash("sha256").update(of.value).digest("hex");
   return digestOf(entry) === digestOf(item);
 }

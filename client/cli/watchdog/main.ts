@@ -2,7 +2,7 @@
  * The watchdog: a process that ends the program of `lock`, `elect` or `work`, also when `flotilla`
  * itself is killed or stopped. It has its own session, so signals of the terminal do not reach it.
  */
-import { Supervisor, type Order, type Report } from "./supervisor.ts";
+import { Supervisor, type WatchdogOrder, type WatchdogReport } from "./supervisor.ts";
 
 // A command that kills processes by name must not kill the watchdog together with `flotilla`.
 // The name is that of earlier releases, because scripts may look for it.
@@ -12,13 +12,13 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT"]) {
   process.on(signal, () => {});
 }
 
-function report(message: Report): void {
+function report(message: WatchdogReport): void {
   // An error means that `flotilla` has ended, which the event `disconnect` handles.
   process.send?.(message, () => {});
 }
 
 let supervisor: Supervisor | null = null;
-process.on("message", (order: Order) => {
+process.on("message", (order: WatchdogOrder) => {
   if (order.type === "begin") {
     supervisor = new Supervisor(order.marks, order.graceMs, report);
   } else {

@@ -1,11 +1,11 @@
 import { spawnSync } from "node:child_process";
 import { environmentOf, listProcesses, openPathOf, type ProcessRow } from "./process-table.ts";
 
-/** The descriptor of `Marks.path`. Shell scripts use lower numbers for their own files. */
+/** The descriptor of `ProcessMarks.path`. Shell scripts use lower numbers for their own files. */
 export const markDescriptor = 19;
 
 /** The marks that the processes of one program inherit, and no other process has. */
-export interface Marks {
+export interface ProcessMarks {
   /** A text in the environment. */
   readonly id: string;
   /** The file that is open as `markDescriptor`. Null on systems without `/proc`. */
@@ -22,14 +22,14 @@ export interface Marks {
  * at an earlier search, if it is in the program's session, or if it has one of the marks.
  */
 export class ProcessTree {
-  readonly #marks: Marks;
+  readonly #marks: ProcessMarks;
   /** Start time of each process that the last search has found, by its id. */
   #known = new Map<number, number>();
   #root: number | null = null;
   /** Null after the session has ended, because another process can then get its id. */
   #session: number | null = null;
 
-  constructor(marks: Marks) {
+  constructor(marks: ProcessMarks) {
     this.#marks = marks;
   }
 

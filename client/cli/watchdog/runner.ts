@@ -5,25 +5,25 @@ import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { messageOf } from "../../../cluster/errors.ts";
 import type { Lock } from "../../recipes/locks/lock.ts";
-import { Exit, exitCodes, PassingExit } from "../base/failure.ts";
+import { Exit, exitCodes, TransientExit } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
 import { Watchdog } from "./watchdog.ts";
 import { isIgnoring } from "./process-table.ts";
-import { markDescriptor, type Marks } from "./process-tree.ts";
+import { markDescriptor, type ProcessMarks } from "./process-tree.ts";
 import { systemMs } from "./supervisor.ts";
 
 /** Without a renewal, a program gets SIGTERM when this share of the time to live remains. */
-const termShare = 0.25;
+const sigtermShare = 0.25;
 /** Without a renewal, a program gets SIGKILL when this share of the time to live remains. */
-const killShare = 0.125;
+const sigkillShare = 0.125;
 /** Leaves room for the exit code in the 1,000 bytes that a node keeps of an error. */
 const errorBytesMax = 900;
 /** Time to wait for the end of the standard error, which a process outside the tree may hold. */
 const drainMs = 1000;
 /** A start can fail for lack of resources, or while the program is being replaced. */
-const passingCodes = ["EAGAIN", "EMFILE", "ENFILE", "ENOMEM", "ETXTBSY"];
+const transientCodes = ["EAGAIN", "EMFILE", "ENFILE", "ENOMEM", "ETXTBSY"];
 
-/** The inputs of a run besides the claim. */
+/** The inputs of a run besides the lock. */
 export interface RunOptions {
   /** Variables that the program gets in addition to `FLOTILLA_LOCK_TOKEN`. */
   readonly env: Readonly<Record<string, string>>;
@@ -39,7 +39,7 @@ export interface RunOptions {
 export interface ProgramEnd {
   /** The exit code. It is 1 if a signal has ended the program. */
   readonly code: number;
-  /** Whether the program was stopped because its claim was lost or could not be renewed. */
+  /** Whether the program was stopped because its lock was lost or could not be renewed. */
   readonly wasCut: boolean;
   /** The signal that has ended the program. */
   readonly signal?: NodeJS.Signals | undefined;
@@ -47,7 +47,7 @@ export interface ProgramEnd {
   readonly errors?: string | undefined;
 }
 
-/** Runs the program of a command line, and makes sure that it runs only while a claim is held. */
+/** Runs the program of a command line, and makes sure that it runs only while a lock is held. */
 export class Runner {
   readonly #watchdog: Watchdog;
   readonly #words: readonly string[];
@@ -74,8 +74,8 @@ export class Runner {
   }
 
   /** Runs the program, and resolves when it and all processes that it has started have ended. */
-  async run(claim: Lock, options: RunOptions): Promise<ProgramEnd> {
-    if (claim.remainingMs <= termShare * claim.ttlMs) {
+  async run(lock: Lock, options: RunOptions): Promise<ProgramEnd> {
+    if (lock.remainingMs <= sigtermShare * lock.ttlMs) {
       return { code: exitCodes.error, wasCut: true };
     }
     this.#inputFailure = null;
@@ -85,31 +85,33 @@ export class Runner {
     const marks = { id: randomUUID(), path: canOpen(path) ? path : null, hasSession };
     const ended = watchdog.begin(marks, this.#graceMs);
     const extend = (): void => {
-      const endMs = systemMs() + claim.remainingMs;
-      const termAtMs = endMs - termShare * claim.ttlMs;
-      watchdog.order({ type: "deadline", termAtMs, killAtMs: endMs - killShare * claim.ttlMs });
+      const endMs = systemMs() + lock.remainingMs;
+      const termAtMs = endMs - sigtermShare * lock.ttlMs;
+      watchdog.order({ type: "deadline", termAtMs, killAtMs: endMs - sigkillShare * lock.ttlMs });
     };
     const lose = (): void => watchdog.order({ type: "lost" });
     extend();
-    claim.onRenewed = extend;
-    claim.signal.addEventListener("abort", lose);
+    lock.onRenewed = extend;
+    lock.signal.addEventListener("abort", lose);
     let tail: (() => Promise<string>) | undefined;
     const exit = await this.#exitOf(() => {
-      const child = this.#spawn(claim, marks, options);
+      const child = this.#spawn(lock, marks, options);
       tail = child.stderr === null ? undefined : relay(child.stderr);
       return child;
     });
     options.onExit?.();
     watchdog.order({ type: "exited" });
     const wasCut = await ended;
-    claim.onRenewed = null;
-    claim.signal.removeEventListener("abort", lose);
+    lock.onRenewed = null;
+    lock.signal.removeEventListener("abort", lose);
     const errors = await tail?.();
     if ("error" in exit) {
-      const isPassing = passingCodes.includes(String((exit.error as NodeJS.ErrnoException).code));
+      const isTransient = transientCodes.includes(
+        String((exit.error as NodeJS.ErrnoException).code),
+      );
       const text = `${this.#words[0]} cannot be started`;
-      throw isPassing
-        ? new PassingExit(exitCodes.usage, `${text}: ${messageOf(exit.error)}`)
+      throw isTransient
+        ? new TransientExit(exitCodes.usage, `${text}: ${messageOf(exit.error)}`)
         : new Exit(exitCodes.usage, text);
     }
     this.#checkInput();
@@ -167,7 +169,7 @@ export class Runner {
     }).catch((error: unknown) => ({ error }));
   }
 
-  #spawn(claim: Lock, marks: Marks, { env, stdin, keepsErrors }: RunOptions): ChildProcess {
+  #spawn(lock: Lock, marks: ProcessMarks, { env, stdin, keepsErrors }: RunOptions): ChildProcess {
     const [program = "", ...args] = this.#words;
     const mark = marks.path === null ? [] : [openSync(marks.path, "r")];
     const unused = Array<"ignore">(mark.length * (markDescriptor - 3)).fill("ignore");
@@ -182,7 +184,7 @@ export class Runner {
           ...unused,
           ...mark,
         ],
-        env: { ...process.env, ...env, FLOTILLA_LOCK_TOKEN: claim.token, FLOTILLA_LOCK_RUNS: runs },
+        env: { ...process.env, ...env, FLOTILLA_LOCK_TOKEN: lock.token, FLOTILLA_LOCK_RUNS: runs },
         detached: marks.hasSession,
       });
       // Ignore the error that occurs if the program ends without reading its input.

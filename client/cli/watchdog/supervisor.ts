@@ -1,10 +1,10 @@
 import { after, type Timer } from "../../base/time.ts";
-import { ProcessTree, signalAll, type Marks } from "./process-tree.ts";
+import { ProcessTree, signalAll, type ProcessMarks } from "./process-tree.ts";
 
 /** A message from `flotilla` to the watchdog. Times are those of `systemMs`. */
-export type Order =
+export type WatchdogOrder =
   /** A program is about to start. `graceMs` is the time between a request to end and SIGKILL. */
-  | { readonly type: "begin"; readonly marks: Marks; readonly graceMs: number }
+  | { readonly type: "begin"; readonly marks: ProcessMarks; readonly graceMs: number }
   | { readonly type: "started"; readonly pid: number }
   /** Unless a later deadline arrives, the program gets SIGTERM and SIGKILL at these times. */
   | { readonly type: "deadline"; readonly termAtMs: number; readonly killAtMs: number }
@@ -12,16 +12,16 @@ export type Order =
   | { readonly type: "pass"; readonly signal: NodeJS.Signals }
   /** Ends all processes, first with this signal. */
   | { readonly type: "stop"; readonly signal: NodeJS.Signals }
-  /** The claim is lost, or nobody renews it. */
+  /** The lock is lost, or nobody renews it. */
   | { readonly type: "lost" }
   /** The program itself has ended. Its children may still run. */
   | { readonly type: "exited" };
 
 /** A message from the watchdog to `flotilla`. */
-export type Report =
+export type WatchdogReport =
   | { readonly type: "ready" }
   | { readonly type: "note"; readonly text: string }
-  /** All processes have ended. `wasCut`: the program was stopped because its claim was ending. */
+  /** All processes have ended. `wasCut`: the program was stopped because its lock was ending. */
   | { readonly type: "ended"; readonly wasCut: boolean };
 
 /** Interval of the search for new processes while the program runs. */
@@ -30,9 +30,9 @@ const followMs = 500;
 const endingMs = 25;
 /** Time in which children can end by themselves after the program, for example `tee`. */
 const lingerMs = 1000;
-/** Time between SIGTERM and SIGKILL when the claim is lost. */
+/** Time between SIGTERM and SIGKILL when the lock is lost. */
 const lostGraceMs = 500;
-/** Time after SIGKILL after which the user hears of processes that still run. */
+/** Time after SIGKILL at which a note names the processes that still run. */
 const survivalMs = 3000;
 
 /** Returns the time on a monotonic clock that all processes of this machine share. */
@@ -40,29 +40,29 @@ export function systemMs(): number {
   return Number(process.hrtime.bigint() / 1000n) / 1000;
 }
 
-/** Ends the processes of one program when it is told to, or when the program's claim runs out. */
+/** Ends the processes of one program when it is told to, or when the program's lock runs out. */
 export class Supervisor {
   readonly #tree: ProcessTree;
   readonly #graceMs: number;
-  readonly #report: (report: Report) => void;
+  readonly #report: (report: WatchdogReport) => void;
   #deadline = { termAtMs: Infinity, killAtMs: Infinity };
   #killAtMs = Infinity;
   #lingerUntilMs = Infinity;
   #hasExited = false;
-  #isLate = false;
+  #isLockLost = false;
   #wasCut = false;
   #hasWarned = false;
   #hasEnded = false;
   #timer: Timer | null = null;
 
-  constructor(marks: Marks, graceMs: number, report: (report: Report) => void) {
+  constructor(marks: ProcessMarks, graceMs: number, report: (report: WatchdogReport) => void) {
     this.#tree = new ProcessTree(marks);
     this.#graceMs = graceMs;
     this.#report = report;
   }
 
   /** Carries out an order. Orders after the report `ended` have no effect. */
-  handle(order: Exclude<Order, { type: "begin" }>): void {
+  handle(order: Exclude<WatchdogOrder, { type: "begin" }>): void {
     if (this.#hasEnded) {
       return;
     }
@@ -80,7 +80,7 @@ export class Supervisor {
         this.#stop(order.signal, this.#graceMs);
         break;
       case "lost":
-        this.#cut(Math.min(lostGraceMs, this.#graceMs));
+        this.#stopForLostLock(Math.min(lostGraceMs, this.#graceMs));
         break;
       case "exited":
         this.#hasExited = true;
@@ -97,16 +97,16 @@ export class Supervisor {
     return pids.length;
   }
 
-  #cut(graceMs: number): void {
-    this.#isLate = true;
+  #stopForLostLock(graceMs: number): void {
+    this.#isLockLost = true;
     const count = this.#stop("SIGTERM", graceMs);
     this.#wasCut ||= count > 0 && !this.#hasExited;
   }
 
   #check(): void {
     this.#timer?.cancel();
-    if (!this.#isLate && systemMs() >= this.#deadline.termAtMs) {
-      this.#cut(this.#graceMs);
+    if (!this.#isLockLost && systemMs() >= this.#deadline.termAtMs) {
+      this.#stopForLostLock(this.#graceMs);
     }
     const killAtMs = Math.min(this.#killAtMs, this.#deadline.killAtMs);
     const isEnding = this.#hasExited || this.#killAtMs < Infinity;
@@ -126,7 +126,7 @@ export class Supervisor {
       this.#stop("SIGTERM", this.#graceMs);
     }
     const pauseMs = pids.length > 0 ? endingMs : followMs;
-    const dueMs = this.#isLate ? Infinity : this.#deadline.termAtMs - systemMs();
+    const dueMs = this.#isLockLost ? Infinity : this.#deadline.termAtMs - systemMs();
     this.#timer = after(Math.min(pauseMs, dueMs), () => this.#check());
   }
 

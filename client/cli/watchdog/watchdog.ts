@@ -1,19 +1,19 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { exitCodes, PassingExit } from "../base/failure.ts";
+import { exitCodes, TransientExit } from "../base/failure.ts";
 import { note } from "../base/output.ts";
-import type { Marks } from "./process-tree.ts";
-import { Supervisor, type Order, type Report } from "./supervisor.ts";
+import type { ProcessMarks } from "./process-tree.ts";
+import { Supervisor, type WatchdogOrder, type WatchdogReport } from "./supervisor.ts";
 
 /** In a clone of the repository, the watchdog runs from its source. */
 const mainUrl = new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "main.js", import.meta.url);
 
 /** The program that the watchdog supervises at present. */
 interface Supervised {
-  readonly marks: Marks;
+  readonly marks: ProcessMarks;
   readonly graceMs: number;
   /** The latest order of each type. */
-  readonly orders: Map<string, Exclude<Order, { type: "begin" }>>;
+  readonly orders: Map<string, Exclude<WatchdogOrder, { type: "begin" }>>;
   readonly onEnded: (wasCut: boolean) => void;
 }
 
@@ -29,7 +29,7 @@ export class Watchdog {
 
   private constructor(child: ChildProcess) {
     this.#process = child;
-    child.on("message", (report: Report) => this.#receive(report));
+    child.on("message", (report: WatchdogReport) => this.#receive(report));
     child.on("exit", () => this.#takeOver());
   }
 
@@ -44,7 +44,7 @@ export class Watchdog {
     });
     await new Promise((resolve, reject) => {
       const fail = (): void =>
-        reject(new PassingExit(exitCodes.error, "the watchdog process cannot start"));
+        reject(new TransientExit(exitCodes.error, "the watchdog process cannot start"));
       child.once("message", resolve).on("error", fail).once("exit", fail);
     });
     return new Watchdog(child);
@@ -63,7 +63,7 @@ export class Watchdog {
   /** Throws if the watchdog process has ended. */
   check(): void {
     if (this.#isGone) {
-      throw new PassingExit(
+      throw new TransientExit(
         exitCodes.error,
         "the watchdog process was killed, so the command cannot run",
       );
@@ -72,9 +72,9 @@ export class Watchdog {
 
   /**
    * Announces a program. Resolves after the order `exited`, when all its processes have ended. The
-   * result says whether the program was stopped because its claim was ending.
+   * result says whether the program was stopped because its lock was ending.
    */
-  begin(marks: Marks, graceMs: number): Promise<boolean> {
+  begin(marks: ProcessMarks, graceMs: number): Promise<boolean> {
     this.check();
     return new Promise((onEnded) => {
       this.#supervised = { marks, graceMs, orders: new Map(), onEnded };
@@ -83,7 +83,7 @@ export class Watchdog {
   }
 
   /** Sends an order about the present program. */
-  order(order: Exclude<Order, { type: "begin" }>): void {
+  order(order: Exclude<WatchdogOrder, { type: "begin" }>): void {
     this.#supervised?.orders.set(order.type, order);
     this.#substitute?.handle(order);
     this.#send(order);
@@ -97,12 +97,12 @@ export class Watchdog {
     this.#process.unref();
   }
 
-  #send(order: Order): void {
+  #send(order: WatchdogOrder): void {
     // An error means that the watchdog has ended, which `#takeOver` handles.
     this.#process.send(order, () => {});
   }
 
-  #receive(report: Report): void {
+  #receive(report: WatchdogReport): void {
     if (report.type === "note") {
       note(report.text);
     } else if (report.type === "ended") {

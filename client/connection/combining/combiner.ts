@@ -2,7 +2,13 @@ import { largeOfAnswer } from "../http/large-headers.ts";
 import { limit, now, soon } from "../../base/time.ts";
 import { ConnectError, type Transport } from "../transport/transport.ts";
 import { currentNamesOnly, headerNames } from "../http/wire.ts";
-import { AttemptTimeout, Flight, Passenger, type CallBounds, type Verdict } from "./flight.ts";
+import {
+  AttemptTimeout,
+  CombinedRequest,
+  Part,
+  type CallBounds,
+  type CombiningFault,
+} from "./combined-request.ts";
 import { frameOf, type PlainRequest, type WholeAnswer } from "./frames.ts";
 import type { CombiningGate } from "./gate.ts";
 
@@ -10,8 +16,8 @@ import type { CombiningGate } from "./gate.ts";
 const partsMax = 128;
 /** Maximum size of a combined request. A node takes 512 KiB. */
 const requestBytesMax = 256 * 1024;
-/** Time for which calls to an address go alone after a combined request has gone badly. */
-const aloneMs: Readonly<Record<Verdict, number>> = { refused: 60_000, troubled: 5000 };
+/** Time for which calls to an address are sent singly after each kind of fault. */
+const aloneMs: Readonly<Record<CombiningFault, number>> = { refused: 60_000, troubled: 5000 };
 
 /** The headers that prove who the client is. */
 type Identity = Readonly<Record<string, string>>;
@@ -28,21 +34,21 @@ export interface CallAttempt extends CallBounds {
   readonly isInBurst?: boolean | undefined;
 }
 
-/** Attempts that leave together. They have the same node and the same token. */
+/** Attempts that are sent together. They have the same node and the same token. */
 interface Group {
   readonly identity: Identity;
   readonly gate: CombiningGate;
-  readonly passengers: Passenger[];
+  readonly parts: Part[];
   bytes: number;
 }
 
 /** The calls for single keys that go to one address. */
-interface Lane {
+interface NodeState {
   readonly url: string;
   /** Number of requests in progress. */
   requests: number;
-  readonly aloneUntilMs: Record<Verdict, number>;
-  /** The attempts that leave next, by token. */
+  readonly aloneUntilMs: Record<CombiningFault, number>;
+  /** The attempts that are sent next, by token. */
   readonly groups: Map<string | undefined, Group>;
 }
 
@@ -56,15 +62,15 @@ interface Lane {
 export class Combiner {
   readonly #transport: Transport;
   readonly #closing: AbortSignal;
-  readonly #lanes = new Map<string, Lane>();
-  readonly #flights = new Set<Flight>();
+  readonly #nodes = new Map<string, NodeState>();
+  readonly #requests = new Set<CombinedRequest>();
 
   /** `closing` ends all attempts of `send`. */
   constructor(transport: Transport, closing: AbortSignal) {
     this.#transport = transport;
     this.#closing = closing;
     closing.addEventListener("abort", () => {
-      this.#flights.forEach((flight) => flight.abort(closing.reason));
+      this.#requests.forEach((request) => request.abort(closing.reason));
     });
   }
 
@@ -74,19 +80,19 @@ export class Combiner {
    */
   async send(request: PlainRequest, attempt: CallAttempt): Promise<WholeAnswer | null> {
     const { gate } = attempt;
-    const lane = this.#laneTo(attempt.url);
-    const isLone = !attempt.isInBurst && lane.requests === 0 && lane.groups.size === 0;
-    const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(lane, gate);
+    const node = this.#stateOf(attempt.url);
+    const isLone = !attempt.isInBurst && node.requests === 0 && node.groups.size === 0;
+    const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(node, gate);
     const frame = mayWait ? frameOf(request) : null;
-    const answer = frame && (await this.#join(lane, attempt, new Passenger(frame, attempt)));
+    const answer = frame && (await this.#addToGroup(node, attempt, new Part(frame, attempt)));
     if (answer !== null || !gate.openRequest(false)) {
       return answer;
     }
-    lane.requests += 1;
+    node.requests += 1;
     try {
       return await this.sendAlone(request, attempt, this.#closing);
     } finally {
-      lane.requests -= 1;
+      node.requests -= 1;
       gate.closeRequest();
     }
   }
@@ -123,67 +129,68 @@ export class Combiner {
     }
   }
 
-  #laneTo(url: string): Lane {
-    let lane = this.#lanes.get(url);
-    if (lane === undefined) {
-      lane = { url, requests: 0, aloneUntilMs: { refused: 0, troubled: 0 }, groups: new Map() };
-      this.#lanes.set(url, lane);
+  #stateOf(url: string): NodeState {
+    let node = this.#nodes.get(url);
+    if (node === undefined) {
+      node = { url, requests: 0, aloneUntilMs: { refused: 0, troubled: 0 }, groups: new Map() };
+      this.#nodes.set(url, node);
     }
-    return lane;
+    return node;
   }
 
-  #join(
-    lane: Lane,
+  #addToGroup(
+    node: NodeState,
     { identity, gate }: CallAttempt,
-    passenger: Passenger,
+    part: Part,
   ): Promise<WholeAnswer | null> {
     const token = identity[headerNames.authorization];
-    const { bytes } = passenger.frame;
-    if (lane.groups.size === 0) {
+    const { bytes } = part.frame;
+    if (node.groups.size === 0) {
       soon(() => {
-        lane.groups.forEach((each) => this.#depart(lane, each));
-        lane.groups.clear();
+        node.groups.forEach((each) => this.#sendGroup(node, each));
+        node.groups.clear();
       });
     }
-    let group = lane.groups.get(token);
-    if (group?.passengers.length === partsMax || (group && group.bytes + bytes > requestBytesMax)) {
-      this.#depart(lane, group);
+    let group = node.groups.get(token);
+    if (group?.parts.length === partsMax || (group && group.bytes + bytes > requestBytesMax)) {
+      this.#sendGroup(node, group);
       group = undefined;
     }
     if (group === undefined) {
-      group = { identity, gate, passengers: [], bytes: 0 };
-      lane.groups.set(token, group);
+      group = { identity, gate, parts: [], bytes: 0 };
+      node.groups.set(token, group);
     }
-    group.passengers.push(passenger);
+    group.parts.push(part);
     group.bytes += bytes;
-    return passenger.answer;
+    return part.answer;
   }
 
-  #depart(lane: Lane, group: Group): void {
-    const passengers = group.passengers.filter(({ isSettled }) => !isSettled);
+  #sendGroup(node: NodeState, group: Group): void {
+    const parts = group.parts.filter(({ isSettled }) => !isSettled);
     const { gate } = group;
-    const isWanted = passengers.length > 1 && !this.#closing.aborted && mayCombine(lane, gate);
+    const isWanted = parts.length > 1 && !this.#closing.aborted && mayCombine(node, gate);
     if (!isWanted || !gate.openRequest(true)) {
-      passengers.forEach((each) => each.settle(null));
+      parts.forEach((each) => each.settle(null));
       return;
     }
-    const flight = new Flight(passengers, (verdict) => {
-      lane.aloneUntilMs[verdict] = now() + aloneMs[verdict];
+    const request = new CombinedRequest(parts, (fault) => {
+      node.aloneUntilMs[fault] = now() + aloneMs[fault];
     });
-    lane.requests += 1;
-    this.#flights.add(flight);
-    void flight.run(this.#transport, lane.url, group.identity).then(() => {
-      lane.requests -= 1;
+    node.requests += 1;
+    this.#requests.add(request);
+    void request.run(this.#transport, node.url, group.identity).then(() => {
+      node.requests -= 1;
       gate.closeRequest();
-      this.#flights.delete(flight);
+      this.#requests.delete(request);
     });
   }
 }
 
 /**
- * Returns whether calls may share requests now. A crowd does so even after trouble, because single
- * requests would slow down a node that is already slow. Calls that fail then are repeated alone.
+ * Returns whether calls may share requests now. Under heavy load they do so even after a fault,
+ * because single requests would slow down a node that is already slow. Calls that fail then are
+ * repeated alone.
  */
-function mayCombine({ aloneUntilMs }: Lane, gate: CombiningGate): boolean {
+function mayCombine({ aloneUntilMs }: NodeState, gate: CombiningGate): boolean {
   return now() >= aloneUntilMs.refused && (now() >= aloneUntilMs.troubled || gate.isCrowded);
 }

@@ -2,7 +2,7 @@
  * The format of combined requests and their answers. Each part is a line of JSON, its head. If the
  * head has `body_bytes`, that many bytes and a line feed follow.
  */
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import { documentOf, headerNames, type Document } from "../http/wire.ts";
 
 /** The route of combined requests. */
@@ -149,7 +149,7 @@ export class AnswerReader {
     if (end < 0) {
       return chunk.length;
     }
-    const answer = new PartAnswer(textOf(line));
+    const answer = new PartAnswer(decodeUtf8(line));
     if (answer.body.length === 0) {
       this.#onAnswer(answer);
     } else {

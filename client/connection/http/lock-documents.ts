@@ -1,5 +1,5 @@
 /** The JSON documents of locks. */
-import { textOf, type Value } from "../../base/values.ts";
+import { decodeUtf8, type Value } from "../../base/values.ts";
 import { documentOf, text, ttlText, valueJson, valueOf, type Document } from "./wire.ts";
 
 /** Returns the document of a request that acquires or renews a lock. */
@@ -27,6 +27,6 @@ export function holderOf(document: Document) {
   return {
     owner: text(holder["owner"]),
     token: text(holder["token"]),
-    value: textOf(valueOf(holder)),
+    value: decodeUtf8(valueOf(holder)),
   };
 }

@@ -24,7 +24,7 @@ import {
   jsonType,
   keyBytes,
   settleValue,
-  textOf,
+  decodeUtf8,
   type Key,
   type Value,
 } from "../../base/values.ts";
@@ -487,7 +487,7 @@ function keyJson(key: Key): object {
 export function valueJson(value: Value): object {
   const bytes = bytesOf(value);
   return bytes === null
-    ? { value: textOf(encodeValue(value).bytes) }
+    ? { value: decodeUtf8(encodeValue(value).bytes) }
     : { value: toBase64(bytes, "base64"), encoding: "base64" };
 }
 
@@ -514,7 +514,7 @@ export function ringOf(document: Document): ConstructorParameters<typeof Ring>[0
 
 /** Parses a JSON document. Throws if the bytes are not a JSON object. */
 export function parseDocument(bytes: Uint8Array): Document {
-  return documentOf(JSON.parse(textOf(bytes)));
+  return documentOf(JSON.parse(decodeUtf8(bytes)));
 }
 
 /** Returns a received value as a document. Throws if it is not an object. */

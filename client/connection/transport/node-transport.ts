@@ -22,14 +22,15 @@ import {
 } from "./transport.ts";
 import { answerNames } from "../http/wire.ts";
 
-/** Time after which the previous result stands in for a lookup that has not ended. */
+/** Time after which a connection uses the previous addresses if a DNS lookup has not ended. */
 const lookupWaitMs = 50;
 const prepareMsMax = 6000;
 /** Time after which an upload begins without `100 Continue`, which some proxies do not send. */
 const continueMs = 2000;
 /**
- * Time for which an idle connection is kept. A NAT may forget it without notice, and only a timeout
- * shows that. So uploads and patient requests have a pool of connections that have just worked.
+ * Time for which an idle connection is kept. A NAT may drop it without notice, and only a timeout
+ * shows that. So uploads and requests with long timeouts have their own pool of recently used
+ * connections.
  */
 const idleMs = { usual: 4000, patient: 1000 } as const;
 

@@ -4,7 +4,7 @@ import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { pause } from "../../base/cancellation.ts";
-import { limitedPauseMs } from "../../connection/backoff.ts";
+import { rateLimitPauseMs } from "../../connection/backoff.ts";
 import {
   afterChange,
   FlotillaError,
@@ -14,7 +14,11 @@ import {
 } from "../../base/errors.ts";
 import { signalsOf } from "../../calls/large/attempts.ts";
 import type { Fence } from "../../base/operations.ts";
-import { mayHeal, setbackPauseMs, type Setbacks } from "../../connection/transient-errors.ts";
+import {
+  isTransient,
+  retryPauseMs,
+  type ErrorReporter,
+} from "../../connection/transient-errors.ts";
 import {
   after,
   inBackground,
@@ -23,7 +27,7 @@ import {
   unlessAborted,
   type Timer,
 } from "../../base/time.ts";
-import { keyBytes, textOf } from "../../base/values.ts";
+import { keyBytes, decodeUtf8 } from "../../base/values.ts";
 import {
   jsonBody,
   keyOf,
@@ -44,7 +48,7 @@ export interface Claim extends Fence {
 /** How a worker or a candidate waits for a claim. */
 export interface Persistence {
   /** Gets every error that a wait may heal. Without it, the wait outlasts only brief ones. */
-  readonly setbacks?: Setbacks;
+  readonly errorReporter?: ErrorReporter;
 }
 
 /** One request for a claim. */
@@ -171,7 +175,7 @@ async function askUntilGranted<Result extends ClaimGrant>(
   options: ClaimOptions & Persistence,
   ask: (how: Ask) => Promise<Result>,
 ): Promise<Result & { readonly validUntilMs: number }> {
-  const { signal = caller.closing, setbacks } = options;
+  const { signal = caller.closing, errorReporter } = options;
   const ttlMs = ttlOf(options);
   const endMs = now() + (options.wait === undefined ? Infinity : milliseconds(options.wait));
   /** The most informative failure since a node has last served the request. */
@@ -204,8 +208,8 @@ async function askUntilGranted<Result extends ClaimGrant>(
       const isTemporary =
         !signal.aborted &&
         !isBusy &&
-        mayHeal(caller, error) &&
-        (setbacks !== undefined || passesSoon(error));
+        isTransient(caller, error) &&
+        (errorReporter !== undefined || passesSoon(error));
       best = isTemporary ? moreInformative(best, error) : null;
       failures = isTemporary ? failures + 1 : 0;
       if (isLast || !(isTemporary || isBusy)) {
@@ -215,7 +219,7 @@ async function askUntilGranted<Result extends ClaimGrant>(
           : best;
       }
       if (isTemporary) {
-        setbacks?.report(error);
+        errorReporter?.report(error);
       }
       // A node at its limit of waiting requests answers at once.
       const isEarly = hasCode(error, "queue_empty") && now() - sentMs < waitMs / 2;
@@ -241,8 +245,8 @@ function passesSoon({ code, status = 503, problem }: FlotillaError): boolean {
 /** A call that has failed slowly has already paused between its own attempts. */
 function pauseAfter({ code, problem }: FlotillaError, earlier: number, tookMs: number): number {
   return code === "rate_limited"
-    ? limitedPauseMs(problem["retry_after_ms"], Infinity)
-    : Math.max(pauseMsMin, setbackPauseMs(earlier) - tookMs);
+    ? rateLimitPauseMs(problem["retry_after_ms"], Infinity)
+    : Math.max(pauseMsMin, retryPauseMs(earlier) - tookMs);
 }
 
 /** Renews a claim. Returns the time until which nobody else can have it. */
@@ -287,12 +291,12 @@ export async function leave(
  */
 export async function leaveLater(caller: Caller, claim: Claim, untilMs: number): Promise<void> {
   for (let failures = 0; now() < untilMs; failures++) {
-    await inBackground(setbackPauseMs(failures));
+    await inBackground(retryPauseMs(failures));
     try {
       await caller.call(leaveRequest(claim, leaveMsMin), { timeout: leaveMsMin });
       return;
     } catch (error) {
-      if (hasCode(error, "lock_lost") || !mayHeal(caller, error)) {
+      if (hasCode(error, "lock_lost") || !isTransient(caller, error)) {
         return;
       }
     }
@@ -337,7 +341,7 @@ export async function leaveAll(
       listOf(page?.["items"]).flatMap((item) => {
         const owner = holderOf(item)?.owner ?? "";
         const name = keyOf(item);
-        const claim = { name: textOf(name), nameBytes: name, owner };
+        const claim = { name: decodeUtf8(name), nameBytes: name, owner };
         return owners.has(owner) ? [leave(caller, claim, leaveMsMin)] : [];
       }),
     );

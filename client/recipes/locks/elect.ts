@@ -2,7 +2,7 @@ import type { Caller } from "../../connection/caller.ts";
 import { callSafely } from "../../connection/connection-state.ts";
 import { hasCode } from "../../base/errors.ts";
 import { acquire, holder, type Lock } from "./lock.ts";
-import { Setbacks, warn } from "../../connection/transient-errors.ts";
+import { ErrorReporter, warn } from "../../connection/transient-errors.ts";
 import type { LockOptions } from "../../calls/shared/options.ts";
 
 /** Options of `elect`. */
@@ -26,10 +26,10 @@ export async function elect(
   lead: (leadership: Lock) => Promise<void>,
 ): Promise<void> {
   const { signal = caller.closing, onError } = options;
-  const setbacks = new Setbacks(`the candidate for ${name}`, onError);
+  const errorReporter = new ErrorReporter(`the candidate for ${name}`, onError);
   try {
     for (;;) {
-      await using leadership = await acquire(caller, name, { ...options, setbacks });
+      await using leadership = await acquire(caller, name, { ...options, errorReporter });
       leadership.stopWith(signal);
       const loss = await lossDuring(caller, name, leadership, lead);
       if (loss === null || signal.aborted) {

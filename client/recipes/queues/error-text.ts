@@ -1,6 +1,6 @@
 /** Turns whatever a job has thrown into the text that is stored with the job. */
 import { isError } from "../../../cluster/diagnosis/connection.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 
 /** A node keeps this much of an error. */
 const bytesMax = 1000;
@@ -82,7 +82,7 @@ function fitted(lines: readonly string[]): string[] {
     while (((bytes[end] ?? 0) & 0xc0) === 0x80) {
       end -= 1;
     }
-    return textOf(bytes.subarray(0, end));
+    return decodeUtf8(bytes.subarray(0, end));
   });
 }
 

@@ -2,13 +2,13 @@ import type { Caller } from "../../connection/caller.ts";
 import { checkOperations, checkOptions } from "../../calls/shared/checks.ts";
 import { lockKey } from "../../base/binary-keys.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
-import { pastLimit } from "../../connection/backoff.ts";
+import { retryWhileRateLimited } from "../../connection/backoff.ts";
 import { runTransaction } from "../../calls/keys/txn.ts";
 import { shareClass } from "../../base/package-copies.ts";
 import { afterChange, hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
 import { Lock } from "../locks/lock.ts";
 import type { Operation } from "../../base/operations.ts";
-import { Scope } from "../../base/scope.ts";
+import { PrefixScope } from "../../base/prefix-scope.ts";
 import { warn } from "../../connection/transient-errors.ts";
 import { milliseconds, sleep, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry } from "../../base/values.ts";
@@ -36,7 +36,7 @@ export interface FailResult {
   readonly delayMs: number | undefined;
 }
 
-/** Keeps a job that has asked in vain to return later, or never, from running in a tight loop. */
+/** Pause after the cluster has refused the `FailOptions` of a job, so that it does not spin. */
 export const refusedPauseMs = 500;
 
 /** The state in which a program has left its job. */
@@ -181,10 +181,10 @@ export class Job extends Lock {
     }
     const key = keyBytes(lockKey(this));
     if (writes.length > 0) {
-      const whole = new Scope(this.viewPrefix).operations(writes);
+      const whole = new PrefixScope(this.viewPrefix).operations(writes);
       const json = transactionJson({ success: [{ op: "delete", key }, ...whole] });
       const send = () => runTransaction(this.#caller, json, { fence: this }, true);
-      await Job.awaitFinish(this, pastLimit([super.signal], send));
+      await Job.awaitFinish(this, retryWhileRateLimited([super.signal], send));
       Job.markFinished(this);
     } else if (!this.#isCommitted) {
       await this.#delete("write");

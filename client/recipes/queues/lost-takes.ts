@@ -3,7 +3,7 @@ import { leaveAll } from "../locks/claim.ts";
 import { inBackground, now } from "../../base/time.ts";
 
 /** A request for jobs whose answer has not arrived. */
-export interface Loss {
+export interface LostTake {
   /** The owner of this request, and of no other. */
   readonly owner: string;
   readonly ttlMs: number;
@@ -12,10 +12,10 @@ export interface Loss {
 }
 
 const pauseMsMax = 1000;
-/** Time after which the client leaves the claims of a loss to their expiry. */
+/** Time after which the client stops searching, and lets the claims expire. */
 const giveUpMs = 600_000;
-/** In a long outage, later requests have probably reached no node. */
-const lossesMax = 1000;
+/** Limits the remembered takes. In a long outage, later requests have probably reached no node. */
+const takesMax = 1000;
 
 /**
  * Gives back the jobs of one queue that were granted to requests whose answers were lost. Their
@@ -25,11 +25,11 @@ export class LostTakes {
   readonly #caller: Caller;
   readonly #prefix: string;
   readonly #onEmpty: () => void;
-  readonly #losses = new Set<Loss>();
+  readonly #takes = new Set<LostTake>();
   #isConfirmed = true;
   #isRepeating = false;
 
-  /** Calls `onEmpty` when no loss is left. */
+  /** Calls `onEmpty` when no lost take is left. */
   constructor(caller: Caller, prefix: string, onEmpty: () => void) {
     this.#caller = caller;
     this.#prefix = prefix;
@@ -42,40 +42,40 @@ export class LostTakes {
   }
 
   /** Searches once, and then in the background until no claim can remain. Never rejects. */
-  async add(loss: Loss): Promise<void> {
-    if (this.#losses.size < lossesMax) {
-      this.#losses.add(loss);
+  async add(take: LostTake): Promise<void> {
+    if (this.#takes.size < takesMax) {
+      this.#takes.add(take);
     }
     if (!this.#isRepeating) {
       void this.#repeat();
     }
-    await this.#giveBack([loss]);
+    await this.#giveBack([take]);
   }
 
   async #repeat(): Promise<void> {
     this.#isRepeating = true;
-    while (this.#losses.size > 0) {
-      await inBackground(Math.min(pauseMsMax, ...[...this.#losses].map(({ ttlMs }) => ttlMs / 3)));
+    while (this.#takes.size > 0) {
+      await inBackground(Math.min(pauseMsMax, ...[...this.#takes].map(({ ttlMs }) => ttlMs / 3)));
       if (this.#caller.closing.aborted) {
-        this.#losses.clear();
-      } else if (this.#losses.size > 0) {
-        await this.#giveBack([...this.#losses]);
+        this.#takes.clear();
+      } else if (this.#takes.size > 0) {
+        await this.#giveBack([...this.#takes]);
       }
     }
     this.#isRepeating = false;
     this.#onEmpty();
   }
 
-  async #giveBack(losses: readonly Loss[]): Promise<void> {
+  async #giveBack(takes: readonly LostTake[]): Promise<void> {
     const startMs = now();
-    const owners = new Set(losses.map(({ owner }) => owner));
+    const owners = new Set(takes.map(({ owner }) => owner));
     const isConfirmed = await this.#caller.beforeClose(
       leaveAll(this.#caller, this.#prefix, owners),
     );
     this.#isConfirmed = isConfirmed;
-    for (const loss of losses) {
-      if (startMs >= loss.openUntilMs + (isConfirmed ? 0 : giveUpMs)) {
-        this.#losses.delete(loss);
+    for (const take of takes) {
+      if (startMs >= take.openUntilMs + (isConfirmed ? 0 : giveUpMs)) {
+        this.#takes.delete(take);
       }
     }
   }

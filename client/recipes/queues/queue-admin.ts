@@ -1,7 +1,7 @@
 import type { Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
 import { afterChange } from "../../base/errors.ts";
 import { randomName } from "../../base/encoding.ts";
-import { textOf } from "../../base/values.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** The numbers of the jobs in a queue. */
@@ -75,7 +75,7 @@ export async function* listJobs(
     for (const item of wire.listOf(page["items"])) {
       const keyBytes = wire.keyOf(item);
       yield {
-        key: textOf(keyBytes),
+        key: decodeUtf8(keyBytes),
         keyBytes,
         state: item["state"] as JobInfo["state"],
         attempts: Number(item["attempts"]),

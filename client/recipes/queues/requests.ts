@@ -7,7 +7,7 @@ import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../loc
 import { randomName } from "../../base/encoding.ts";
 import { hasCode } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
-import { keyBytes, textOf, type Entry } from "../../base/values.ts";
+import { keyBytes, decodeUtf8, type Entry } from "../../base/values.ts";
 import {
   answerNames,
   documentOf,
@@ -19,8 +19,8 @@ import {
   text,
   type Document,
 } from "../../connection/http/wire.ts";
-import { LostTakes, type Loss } from "./lost-takes.ts";
-import { TakeLine } from "./take-line.ts";
+import { LostTakes, type LostTake } from "./lost-takes.ts";
+import { TakeBatcher } from "./take-batcher.ts";
 
 /** The claim of a job, with the job's earlier failures. */
 export interface JobClaim extends Claim {
@@ -29,7 +29,7 @@ export interface JobClaim extends Claim {
 }
 
 /** The queue and the options of a take. */
-export interface Take {
+export interface TakeParameters {
   readonly prefix: string;
   readonly ttlMs: number;
   readonly policy: {
@@ -40,7 +40,7 @@ export interface Take {
 }
 
 /** A job that a node has granted. */
-export interface Taken extends ClaimGrant {
+export interface GrantedJob extends ClaimGrant {
   readonly entry: Entry;
   readonly claim: JobClaim;
   /** Whether this is the stored answer to an earlier take with the same idempotency key. */
@@ -65,7 +65,7 @@ export class QueueRequests {
   static readonly #ofCallers = new WeakMap<Caller, QueueRequests>();
   readonly #caller: Caller;
   /** By prefix and options. */
-  readonly #lines = new Map<string, TakeLine<Taken>>();
+  readonly #batchers = new Map<string, TakeBatcher<GrantedJob>>();
   /** By prefix. */
   readonly #lost = new Map<string, LostTakes>();
   #aloneUntilMs = 0;
@@ -84,14 +84,19 @@ export class QueueRequests {
   }
 
   /** Asks for a job. Rejects with the code `queue_empty` if there is none within `waitMs`. */
-  take(take: Take, ask: Ask): Promise<Taken> {
+  take(take: TakeParameters, ask: Ask): Promise<GrantedJob> {
     const name = JSON.stringify([take, ask.call.timeout]);
-    const line = this.#lines.get(name) ?? this.#newLine(name, take);
-    return line.take(ask);
+    const batcher = this.#batchers.get(name) ?? this.#newBatcher(name, take);
+    return batcher.take(ask);
   }
 
   /** Like `take`, with an idempotency key. A repetition must have the same owner. */
-  async takeOnce(take: Take, owner: string, name: string, { waitMs, call }: Ask): Promise<Taken> {
+  async takeOnce(
+    take: TakeParameters,
+    owner: string,
+    name: string,
+    { waitMs, call }: Ask,
+  ): Promise<GrantedJob> {
     const headers = { [headerNames.idempotencyKey]: name };
     const answer = await this.#caller.call({ ...requestOf(take, owner, 1, waitMs), headers }, call);
     const isReplayed = answer.header(answerNames.replayed) !== null;
@@ -113,25 +118,25 @@ export class QueueRequests {
     answerWith(await this.#caller.call({ method: "DELETE", path, key, ...how }), "key");
   }
 
-  #newLine(name: string, take: Take): TakeLine<Taken> {
-    const line = new TakeLine({
+  #newBatcher(name: string, take: TakeParameters): TakeBatcher<GrantedJob> {
+    const batcher = new TakeBatcher({
       send: (count, ask) => this.#send(take, count, ask),
       giveBack: ({ claim }) => leave(this.#caller, claim, leaveMsMin),
       countMax: () => (this.#caller.combines && now() >= this.#aloneUntilMs ? countMax : 1),
       waitMsMax: waitMsFor(take.ttlMs),
       onRequest: (work) => this.#caller.beforeClose(work),
-      onEmpty: () => this.#lines.delete(name),
+      onEmpty: () => this.#batchers.delete(name),
     });
-    this.#lines.set(name, line);
-    return line;
+    this.#batchers.set(name, batcher);
+    return batcher;
   }
 
   /** Each attempt has an owner of its own, so the claims of a lost answer can be told apart. */
   async #send(
-    take: Take,
+    take: TakeParameters,
     count: number,
     { waitMs, call }: Pick<Ask, "waitMs" | "call">,
-  ): Promise<readonly Taken[]> {
+  ): Promise<readonly GrantedJob[]> {
     const { prefix, ttlMs } = take;
     const waitEndMs = now() + waitMs;
     let owner = "";
@@ -167,12 +172,12 @@ export class QueueRequests {
     }
   }
 
-  #giveBack(prefix: string, loss: Loss): Promise<void> {
+  #giveBack(prefix: string, lostTake: LostTake): Promise<void> {
     const lost =
       this.#lost.get(prefix) ??
       new LostTakes(this.#caller, prefix, () => this.#lost.delete(prefix));
     this.#lost.set(prefix, lost);
-    return lost.add(loss);
+    return lost.add(lostTake);
   }
 }
 
@@ -184,7 +189,7 @@ function waitMsFor(ttlMs: number): number {
   return Math.max(6000, Math.min(10_000, ttlMs - 4000));
 }
 
-function requestOf(take: Take, owner: string, count: number, waitMs: number): ApiRequest {
+function requestOf(take: TakeParameters, owner: string, count: number, waitMs: number): ApiRequest {
   const { prefix, ttlMs, policy } = take;
   const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner, ...policy };
   const path = queuePath(prefix, count > 1 ? { ...query, count } : query);
@@ -201,12 +206,12 @@ function jobsIn(answer: ApiAnswer, count: number): readonly Document[] {
   return jobs;
 }
 
-function takenOf(document: Document, owner: string): Pick<Taken, "entry" | "claim"> {
+function takenOf(document: Document, owner: string): Pick<GrantedJob, "entry" | "claim"> {
   const name = keyOf(document);
   return {
     entry: entryOf(documentOf(document["record"]), name),
     claim: {
-      name: textOf(name),
+      name: decodeUtf8(name),
       nameBytes: isText(name) ? undefined : name,
       owner,
       token: text(document["token"]),

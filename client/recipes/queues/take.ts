@@ -1,6 +1,6 @@
 import type { Caller } from "../../connection/caller.ts";
 import type { LoadOptions, ClaimOptions } from "../../calls/shared/options.ts";
-import { pastLimit } from "../../connection/backoff.ts";
+import { retryWhileRateLimited } from "../../connection/backoff.ts";
 import { checkSeparator } from "../../base/warnings.ts";
 import {
   answerMsMax,
@@ -17,7 +17,7 @@ import { load } from "../../calls/large/load.ts";
 import type { Duration } from "../../base/time.ts";
 import { ttlText } from "../../connection/http/wire.ts";
 import { Job } from "./job.ts";
-import { QueueRequests, type Take, type Taken } from "./requests.ts";
+import { QueueRequests, type TakeParameters, type GrantedJob } from "./requests.ts";
 
 /** Options of `take` and `work`. */
 export interface TakeOptions extends ClaimOptions, LoadOptions {
@@ -90,7 +90,7 @@ export async function loadValue(
   options: Pick<TakeOptions, "largeBytesMax" | "signal">,
 ): Promise<void> {
   const signals = [Job.stateOf(job).signal, options.signal ?? caller.closing];
-  await pastLimit(signals, () => load(caller, job.entry, options));
+  await retryWhileRateLimited(signals, () => load(caller, job.entry, options));
 }
 
 async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions): Promise<Job> {
@@ -111,7 +111,7 @@ async function takeOrLeave(caller: Caller, prefix: string, options: TakeOptions)
 }
 
 /** Waits for a job. If it fails, it gives back what a node may have granted. */
-function waitForJob(caller: Caller, wanted: Take, options: TakeOptions) {
+function waitForJob(caller: Caller, wanted: TakeParameters, options: TakeOptions) {
   const requests = QueueRequests.of(caller);
   const once = options.idempotencyKey;
   if (once) {
@@ -124,7 +124,7 @@ function waitForJob(caller: Caller, wanted: Take, options: TakeOptions) {
     );
   }
   /** A job that was granted, and has not reached the program, for example for a failed renewal. */
-  let held: Taken | null = null;
+  let held: GrantedJob | null = null;
   const giveBack = async (): Promise<boolean> => {
     const claim = held?.claim;
     held = null;

@@ -1,12 +1,12 @@
 import type { Caller } from "../../connection/caller.ts";
 import { lacksSeparator } from "../../base/warnings.ts";
 import { hasCode } from "../../base/errors.ts";
-import { Setbacks } from "../../connection/transient-errors.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { milliseconds, onAbort, type Duration } from "../../base/time.ts";
-import { attempt, fail, type AttemptContext } from "./attempt.ts";
+import { attempt, fail, type AttemptContext } from "./run-job.ts";
 import { Job } from "./job.ts";
 import { claimJob, hasRetries, loadValue, type TakeOptions } from "./take.ts";
-import { isFaultOfValue, untilEmpty } from "./worker-steps.ts";
+import { isFaultOfValue, untilEmpty } from "./worker-shared.ts";
 
 /** Options of `work`. */
 export interface WorkOptions extends Omit<TakeOptions, "idempotencyKey"> {
@@ -29,7 +29,7 @@ export interface WorkOptions extends Omit<TakeOptions, "idempotencyKey"> {
 /** Each job that may run needs a waiting request, if the takes cannot be combined. */
 export const concurrencyMax = 1000;
 
-/** Takes and runs jobs until it is told to end, or until an error that no wait can heal. */
+/** Takes and runs jobs until `signal` is aborted, or until a permanent error. */
 export async function work(
   caller: Caller,
   prefix: string,
@@ -46,13 +46,13 @@ export async function work(
   if (concurrency !== undefined && lacksSeparator(prefix)) {
     throw new TypeError(`end the prefix of the queue with a separator, as in "${prefix}/"`);
   }
-  const worker = new Worker(caller, prefix, options, run);
+  const worker = new FunctionWorker(caller, prefix, options, run);
   const forget = onAbort(signal, () => worker.stop(signal.reason));
   await worker.run().finally(forget);
 }
 
 /** Runs `concurrency` loops, each of which takes one job at a time. */
-class Worker {
+class FunctionWorker {
   readonly #prefix: string;
   readonly #options: WorkOptions;
   readonly #context: AttemptContext;
@@ -61,7 +61,7 @@ class Worker {
   /** Asks the running jobs to end. */
   readonly #jobs = new AbortController();
   /** Each of these wakes a loop whose `wait` is over. */
-  readonly #resting: (() => void)[] = [];
+  readonly #idleLoops: (() => void)[] = [];
   readonly #errors: unknown[] = [];
   #running = 0;
 
@@ -79,7 +79,7 @@ class Worker {
       timeoutMs,
       onError,
       hasRetries: hasRetries(options),
-      setbacks: new Setbacks(`the worker of ${prefix}`, onError),
+      errorReporter: new ErrorReporter(`the worker of ${prefix}`, onError),
       stop: this.#jobs.signal,
     };
   }
@@ -106,7 +106,7 @@ class Worker {
 
   #stopTaking(reason?: unknown): void {
     this.#waits.splice(0).forEach((wait) => wait.abort(reason));
-    this.#resting.splice(0).forEach((wake) => wake());
+    this.#idleLoops.splice(0).forEach((wake) => wake());
   }
 
   #endWith(error: unknown): void {
@@ -123,8 +123,8 @@ class Worker {
   }
 
   async #loop(stop: AbortSignal): Promise<void> {
-    const { caller, setbacks } = this.#context;
-    const options = { ...this.#options, idempotencyKey: undefined, signal: stop, setbacks };
+    const { caller, errorReporter } = this.#context;
+    const options = { ...this.#options, idempotencyKey: undefined, signal: stop, errorReporter };
     while (!stop.aborted) {
       await using job = await claimJob(caller, this.#prefix, options).catch((error: unknown) =>
         this.#withoutJob(error, stop),
@@ -132,7 +132,7 @@ class Worker {
       if (job === null) {
         continue;
       }
-      this.#resting.pop()?.();
+      this.#idleLoops.pop()?.();
       this.#running += 1;
       job.stopWith(this.#jobs.signal);
       // Stop the other loops before the job is given back, or one of them would take it.
@@ -141,14 +141,14 @@ class Worker {
     }
   }
 
-  /** A loop whose `wait` is over rests while others work. The last one ends the worker. */
+  /** A loop whose `wait` is over sleeps while others work. The last one ends the worker. */
   async #withoutJob(error: unknown, stop: AbortSignal): Promise<null> {
     if (!stop.aborted) {
-      const isLast = this.#resting.length + 1 === (this.#options.concurrency ?? 1);
+      const isLast = this.#idleLoops.length + 1 === (this.#options.concurrency ?? 1);
       if (isLast || !hasCode(error, "queue_empty")) {
         throw error;
       }
-      await new Promise<void>((wake) => this.#resting.push(wake));
+      await new Promise<void>((wake) => this.#idleLoops.push(wake));
     }
     return null;
   }
@@ -163,7 +163,7 @@ class Worker {
         await fail(context, job, error);
       } else if (!context.stop.aborted && !hasCode(error, "value_gone")) {
         await job.release();
-        await context.setbacks.waitOut(context.caller, error, Infinity, stop);
+        await context.errorReporter.waitOut(context.caller, error, Infinity, stop);
       }
       return;
     }

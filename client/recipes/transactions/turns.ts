@@ -114,11 +114,11 @@ export class CallTurn {
 
   /**
    * Waits for the turn, and keeps it until `end`. If no other call is ahead, pauses for `pauseMs`
-   * instead, because the rival is elsewhere. Resolves to false if the time of the call is over.
+   * instead, because another client has conflicted. Resolves to false after the deadline.
    *
-   * @param patienceMs ends the wait early. The call keeps its place, and may read.
+   * @param waitMsMax ends the wait early. The call keeps its place, and may read.
    */
-  async wait(names: readonly string[], pauseMs: number, patienceMs = Infinity): Promise<boolean> {
+  async wait(names: readonly string[], pauseMs: number, waitMsMax = Infinity): Promise<boolean> {
     this.#hasWaited = true;
     const ticket = this.#ticket ?? this.#join(names);
     if (ticket.isGranted) {
@@ -127,10 +127,10 @@ export class CallTurn {
     }
     const granted = new Promise<void>((resolve) => (ticket.grant = resolve));
     const leftMs = this.#lastStartMs - now();
-    const time = limit(Math.min(leftMs, patienceMs), this.#signals);
+    const time = limit(Math.min(leftMs, waitMsMax), this.#signals);
     await unlessAborted(granted, [time.signal]).catch(() => {});
     time.end();
-    return ticket.isGranted || patienceMs < leftMs;
+    return ticket.isGranted || waitMsMax < leftMs;
   }
 
   /** Runs the program's function. If that is slow, the turn passes to the next call. */

@@ -6,8 +6,8 @@ import type { PutResult } from "../../base/operations.ts";
 import { milliseconds, now, unlessAborted } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
 import { AnswerTimes } from "./answer-times.ts";
-import { nameOf } from "./attempt.ts";
-import { pauseLimitMs } from "./transact.ts";
+import { nameOf } from "./open-transaction.ts";
+import { pauseLimitMs } from "./transaction-call.ts";
 import { CallTurn, turnQueuesOf } from "./turns.ts";
 
 /** The steps of one attempt of `Flotilla.update`. */
@@ -31,12 +31,12 @@ export async function untilSwapped(
   const answers = new AnswerTimes();
   const names = [nameOf(key)];
   try {
-    for (let conflicts = 0, mayGoOn = true; mayGoOn;) {
+    for (let conflicts = 0, hasTimeLeft = true; hasTimeLeft;) {
       const startedMs = now();
       const entry = await answers.ofRead(read());
       if (!turn.mayWrite(names)) {
         // A call may have no time limit. Its reads make it fail if the cluster is gone.
-        mayGoOn = await turn.wait(names, 0, caller.timeoutMs);
+        hasTimeLeft = await turn.wait(names, 0, caller.timeoutMs);
         continue;
       }
       const value = await turn.during(() => unlessAborted(Promise.resolve(change(entry)), signals));
@@ -54,7 +54,7 @@ export async function untilSwapped(
         leftMs,
         overloadMs: answers.overloadMs,
       });
-      mayGoOn = await turn.wait(names, Math.random() * limitMs, caller.timeoutMs);
+      hasTimeLeft = await turn.wait(names, Math.random() * limitMs, caller.timeoutMs);
     }
   } finally {
     turn.end();

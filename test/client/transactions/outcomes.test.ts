@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { describeFailure } from "../../../client/cli/base/failure.ts";
 import { Flotilla, type OpenTransaction } from "../../../client/index.ts";
-import { pauseLimitMs } from "../../../client/recipes/transactions/transact.ts";
+import { pauseLimitMs } from "../../../client/recipes/transactions/transaction-call.ts";
 import { answers, breaksOff, refuses, startScriptedNode, type Step } from "../scripted-node.ts";
 
 const absent = refuses(404, "not_found");

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../../client/index.ts";
-import { pauseLimitMs } from "../../../client/recipes/transactions/transact.ts";
+import { pauseLimitMs } from "../../../client/recipes/transactions/transaction-call.ts";
 import { startServer } from "../../server/support.ts";
 import { answers, refuses, startScriptedNode } from "../scripted-node.ts";
 

@@ -44,7 +44,7 @@ const advice: readonly (readonly [RegExp, string])[] = [
 ];
 
 /** Calls a running etcd through its JSON gateway. Its errors name etcd, and say what to do. */
-export class Gateway {
+export class EtcdGateway {
   /** Names this etcd in messages. */
   readonly name: string;
   readonly #origin: string;

@@ -14,8 +14,8 @@ import type { Input } from "../../base/input.ts";
 import { formatOf, note, printJson, sizeText } from "../../base/output.ts";
 import { startProgress } from "../../base/progress.ts";
 import { NamespaceSender } from "../../restore/namespace-sender.ts";
-import type { Gateway } from "./gateway.ts";
-import { type EtcdKey, Snapshot } from "./snapshot.ts";
+import type { EtcdGateway } from "./gateway.ts";
+import { type EtcdKey, EtcdSnapshot } from "./snapshot.ts";
 
 /**
  * Copies a running etcd into a namespace, with its revisions and leases. It runs once. A first pass
@@ -25,7 +25,7 @@ export class NamespaceImport {
   readonly warnings = new Set<string>();
   readonly #input: Input;
   readonly #caller: Caller;
-  readonly #gateway: Gateway;
+  readonly #gateway: EtcdGateway;
   readonly #name: string;
   readonly #counts = { stored: 0, expired: 0, leases: 0 };
   /** The time to live of each lease that was looked up. Null if it had ended. */
@@ -34,7 +34,7 @@ export class NamespaceImport {
   #sender: NamespaceSender | null = null;
   #revision = 0;
 
-  constructor(input: Input, caller: Caller, gateway: Gateway, name: string) {
+  constructor(input: Input, caller: Caller, gateway: EtcdGateway, name: string) {
     this.#input = input;
     this.#caller = caller;
     this.#gateway = gateway;
@@ -42,7 +42,7 @@ export class NamespaceImport {
   }
 
   async run(isDry: boolean): Promise<void> {
-    const snapshot = await Snapshot.take(this.#gateway);
+    const snapshot = await EtcdSnapshot.take(this.#gateway);
     const { revision, keyCount: keys } = snapshot;
     this.#revision = revision;
     const sender = new NamespaceSender(this.#caller, {
@@ -87,15 +87,15 @@ export class NamespaceImport {
   }
 
   /** Reads all keys and leases, and throws unless the namespace can hold them. */
-  async #check(snapshot: Snapshot): Promise<void> {
+  async #check(snapshot: EtcdSnapshot): Promise<void> {
     // If the level cannot be read, the namespace itself refuses a lease with too many keys.
     const cluster = await askCluster(this.#caller).catch(() => null);
-    const needs = new Needs(
+    const usage = new NamespaceUsage(
       hasFeature(cluster?.feature_level ?? newestFeatureLevel, "long_deletions"),
     );
     // A client may hold a lease that has no key yet.
     const ids = await snapshot.leaseIds();
-    needs.checkLeases(ids.length);
+    usage.checkLeases(ids.length);
     await this.#lookUp(snapshot, ids);
     for await (const keys of pagesOf(snapshot, "Checking")) {
       // The list may come from a member of etcd that lags behind.
@@ -104,23 +104,23 @@ export class NamespaceImport {
         keys.map(({ lease }) => lease),
       );
       const alive = keys.filter((key) => this.#isAlive(key));
-      alive.forEach((key) => needs.add(key));
+      alive.forEach((key) => usage.add(key));
       this.#counts.stored += alive.length;
       this.#counts.expired += keys.length - alive.length;
     }
     const all = await new NamespaceAdmin(this.#caller).list();
     const { quotaBytes } = all.find(({ name }) => name === this.#name) ?? namespaceDefaults;
-    needs.checkQuota(this.#name, quotaBytes);
+    usage.checkQuota(this.#name, quotaBytes);
   }
 
-  async #lookUp(snapshot: Snapshot, ids: readonly bigint[]): Promise<void> {
+  async #lookUp(snapshot: EtcdSnapshot, ids: readonly bigint[]): Promise<void> {
     const unknown = ids.filter((id) => !this.#leases.has(id));
     const alive = await snapshot.leases(unknown);
     unknown.forEach((id) => this.#leases.set(id, alive.get(id)?.grantedSeconds ?? null));
     this.#counts.leases += alive.size;
   }
 
-  async #copy(snapshot: Snapshot, sender: NamespaceSender): Promise<void> {
+  async #copy(snapshot: EtcdSnapshot, sender: NamespaceSender): Promise<void> {
     await sender.begin();
     for (const [id, ttlSeconds] of this.#leases) {
       if (ttlSeconds !== null) {
@@ -140,7 +140,7 @@ export class NamespaceImport {
 }
 
 /** Yields all keys, and shows the progress under `title`. */
-async function* pagesOf(snapshot: Snapshot, title: string): AsyncGenerator<readonly EtcdKey[]> {
+async function* pagesOf(snapshot: EtcdSnapshot, title: string): AsyncGenerator<readonly EtcdKey[]> {
   const progress = startProgress(title, snapshot.keyCount);
   try {
     for await (const keys of snapshot.pages()) {
@@ -155,7 +155,7 @@ async function* pagesOf(snapshot: Snapshot, title: string): AsyncGenerator<reado
 const mebibyte = 1024 * 1024;
 
 /** Adds up the keys of an etcd, and throws if a namespace could not hold them. */
-export class Needs {
+export class NamespaceUsage {
   #bytes = 0;
   readonly #keysOfLease = new Map<bigint, number>();
   readonly #keysOfLeaseMax: number;

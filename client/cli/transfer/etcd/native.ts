@@ -1,6 +1,6 @@
-import { bytesType, type Item, ttlMsMax } from "../../formats/items.ts";
-import type { Gateway } from "./gateway.ts";
-import { Snapshot } from "./snapshot.ts";
+import { bytesType, type ImportItem, ttlMsMax } from "../../formats/items.ts";
+import type { EtcdGateway } from "./gateway.ts";
+import { EtcdSnapshot } from "./snapshot.ts";
 
 /** A running etcd as the source of native keys. Each pass reads the same revision. */
 export class EtcdSource {
@@ -8,10 +8,10 @@ export class EtcdSource {
   /** The size is not known, so the progress has no end. */
   readonly bytes = null;
   readonly readBytes = 0;
-  readonly #gateway: Gateway;
-  #snapshot: Snapshot | null = null;
+  readonly #gateway: EtcdGateway;
+  #snapshot: EtcdSnapshot | null = null;
 
-  constructor(gateway: Gateway) {
+  constructor(gateway: EtcdGateway) {
     this.name = gateway.name;
     this.#gateway = gateway;
   }
@@ -21,8 +21,8 @@ export class EtcdSource {
    *
    * @param warn is called at the end if etcd has changed meanwhile
    */
-  async *items(warn: ((text: string) => void) | null): AsyncGenerator<Item> {
-    const snapshot = (this.#snapshot ??= await Snapshot.take(this.#gateway));
+  async *items(warn: ((text: string) => void) | null): AsyncGenerator<ImportItem> {
+    const snapshot = (this.#snapshot ??= await EtcdSnapshot.take(this.#gateway));
     for await (const keys of snapshot.pages()) {
       const leases = await snapshot.leases(keys.map(({ lease }) => lease));
       for (const { key, value, lease } of keys) {

@@ -1,6 +1,6 @@
 import type { NamespaceItem } from "../../../../storage/backup/records/namespace-records.ts";
 import { type Document, listOf } from "../../../connection/http/wire.ts";
-import { AnswerTooLarge, type Gateway } from "./gateway.ts";
+import { AnswerTooLarge, type EtcdGateway } from "./gateway.ts";
 
 /** A key of etcd, with its revisions. */
 export type EtcdKey = Extract<NamespaceItem, { type: "namespace_key" }>;
@@ -22,20 +22,23 @@ const zero = Buffer.of(0);
 const allKeys = { key: zero.toString("base64"), range_end: zero.toString("base64") };
 
 /** The keys of a running etcd at one revision. Leases have no history, and are read live. */
-export class Snapshot {
+export class EtcdSnapshot {
   readonly revision: number;
   readonly keyCount: number;
-  readonly #gateway: Gateway;
+  readonly #gateway: EtcdGateway;
 
-  private constructor(gateway: Gateway, counted: Document) {
+  private constructor(gateway: EtcdGateway, counted: Document) {
     this.#gateway = gateway;
     this.revision = Number((counted["header"] as Document)["revision"]);
     this.keyCount = Number(counted["count"] ?? 0);
   }
 
   /** Fixes the present revision. */
-  static async take(gateway: Gateway): Promise<Snapshot> {
-    return new Snapshot(gateway, await gateway.call("kv/range", { ...allKeys, count_only: true }));
+  static async take(gateway: EtcdGateway): Promise<EtcdSnapshot> {
+    return new EtcdSnapshot(
+      gateway,
+      await gateway.call("kv/range", { ...allKeys, count_only: true }),
+    );
   }
 
   /** Yields all keys in their order. Throws unless their number is `keyCount`. */
@@ -91,7 +94,7 @@ export class Snapshot {
 
   /** Returns a warning if etcd has changed since the snapshot, otherwise null. */
   async warning(): Promise<string | null> {
-    const { revision } = await Snapshot.take(this.#gateway);
+    const { revision } = await EtcdSnapshot.take(this.#gateway);
     return revision === this.revision
       ? null
       : `it has gone on to revision ${revision}, and the copy lacks the changes after revision ${this.revision}`;

@@ -10,7 +10,7 @@ import { warn } from "../../connection/transient-errors.ts";
 import { after, sleep, type Timer } from "../../base/time.ts";
 import { errorSummary } from "./error-text.ts";
 import { Job } from "./job.ts";
-import { fateText, finishJob, type WorkerContext } from "./worker-steps.ts";
+import { failResultText, finishJob, type WorkerContext } from "./worker-shared.ts";
 
 /** The parts of a worker that an attempt uses. */
 export interface AttemptContext extends WorkerContext {
@@ -23,7 +23,7 @@ export interface AttemptContext extends WorkerContext {
 }
 
 /** How the function has ended. */
-type Outcome =
+type FunctionOutcome =
   | { readonly kind: "returned"; readonly value: unknown }
   | { readonly kind: "threw" | "hung"; readonly error: unknown };
 
@@ -44,13 +44,13 @@ export async function attempt(worker: AttemptContext, job: Job): Promise<void> {
     return failure === null ? afterReturn(worker, job, outcome.value) : undefined;
   }
   const { error } = outcome;
-  const isCut = outcome.kind === "threw" && signal.aborted;
-  if (failure === null && isCut) {
-    reportCut(worker, job, error);
+  const isAborted = outcome.kind === "threw" && signal.aborted;
+  if (failure === null && isAborted) {
+    reportAborted(worker, job, error);
   } else if (failure === null && (worker.hasRetries || outcome.kind === "hung")) {
     await fail(worker, job, error);
   }
-  if (isCut || worker.hasRetries) {
+  if (isAborted || worker.hasRetries) {
     return;
   }
   if (!hasCode(error, "lock_lost")) {
@@ -62,14 +62,14 @@ export async function attempt(worker: AttemptContext, job: Job): Promise<void> {
 }
 
 /** Nothing can end a function that hangs. It gets its signal, and the worker goes on without it. */
-async function outcomeOf({ run, timeoutMs }: AttemptContext, job: Job): Promise<Outcome> {
+async function outcomeOf({ run, timeoutMs }: AttemptContext, job: Job): Promise<FunctionOutcome> {
   let timer: Timer | undefined;
-  const call = async (): Promise<Outcome> => {
+  const call = async (): Promise<FunctionOutcome> => {
     const value: unknown = await run(job);
     await Job.stateOf(job).finishing;
     return { kind: "returned", value };
   };
-  return new Promise<Outcome>((resolve) => {
+  return new Promise<FunctionOutcome>((resolve) => {
     if (timeoutMs !== undefined) {
       timer = after(timeoutMs, () => {
         const message = `the job has not ended within ${secondsText(timeoutMs)}`;
@@ -97,7 +97,7 @@ async function afterReturn(worker: AttemptContext, job: Job, value: unknown): Pr
   }
   // A function that knows of its signal may have returned because of it.
   if (signal.aborted && wasSignalRead) {
-    return reportCut(worker, job, signal.reason);
+    return reportAborted(worker, job, signal.reason);
   }
   try {
     if (!(await finishJob(worker, job, worker.stop))) {
@@ -116,7 +116,7 @@ export async function fail(worker: AttemptContext, job: Job, error: unknown): Pr
   const { isSettled, failure } = Job.stateOf(job);
   const result = failure?.result ?? (isSettled ? null : job.fail(error));
   const fate = await result?.then(
-    (known) => `, so it ${fateText(known, secondsText)}`,
+    (known) => `, so it ${failResultText(known, secondsText)}`,
     // A claim that expires counts as an attempt, too.
     (cause: unknown) => `, which may not be recorded (${errorSummary(cause)})`,
   );
@@ -125,7 +125,7 @@ export async function fail(worker: AttemptContext, job: Job, error: unknown): Pr
 }
 
 /** Reports a job whose function has ended after its signal. That costs no attempt. */
-function reportCut(worker: AttemptContext, job: Job, cause: unknown): void {
+function reportAborted(worker: AttemptContext, job: Job, cause: unknown): void {
   if (Job.stateOf(job).isSettled) {
     return;
   }

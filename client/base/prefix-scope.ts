@@ -1,6 +1,6 @@
 import { isText, lockKey } from "./binary-keys.ts";
 import type { Fence, Operation, Ttl } from "./operations.ts";
-import { Entry, keyBytes, prefixedKey, textOf, type Key } from "./values.ts";
+import { Entry, keyBytes, prefixedKey, decodeUtf8, type Key } from "./values.ts";
 
 /** A hidden member of a view's entry: the entry with the whole key. All copies can read it. */
 const wholeMember = Symbol.for("flotilla.wholeEntry");
@@ -12,8 +12,8 @@ export function wholeEntry(entry: Entry): Entry {
   return (Reflect.get(entry, wholeMember) as Entry | undefined) ?? entry;
 }
 
-/** The names of a view. Adds its prefix to those that go in, and removes it from the results. */
-export class Scope {
+/** Translates the names of a view: adds its prefix to arguments, and removes it from results. */
+export class PrefixScope {
   readonly prefix: string;
   readonly #bytes: Uint8Array;
 
@@ -65,7 +65,7 @@ export class Scope {
   shortKey(key: Key): Uint8Array {
     const bytes = keyBytes(key);
     if (!this.#has(bytes)) {
-      throw new TypeError(`the key ${textOf(bytes)} is outside the view of ${this.prefix}`);
+      throw new TypeError(`the key ${decodeUtf8(bytes)} is outside the view of ${this.prefix}`);
     }
     return bytes.slice(this.#bytes.length);
   }
@@ -75,10 +75,10 @@ export class Scope {
     const { ttlGroup: _, ...members } = Object.getOwnPropertyDescriptors(whole);
     const entry = Object.create(Entry.prototype, members as PropertyDescriptorMap) as Entry;
     const short = this.shortKey(whole.keyBytes);
-    Object.assign(entry, { key: textOf(short), keyBytes: short });
+    Object.assign(entry, { key: decodeUtf8(short), keyBytes: short });
     if (whole.ttlGroup !== undefined && this.#has(keyBytes(whole.ttlGroup))) {
       const group = this.shortKey(whole.ttlGroup);
-      Object.assign(entry, { ttlGroup: isText(group) ? textOf(group) : group });
+      Object.assign(entry, { ttlGroup: isText(group) ? decodeUtf8(group) : group });
     }
     Object.defineProperty(entry, wholeMember, { value: whole });
     return entry;
@@ -97,7 +97,7 @@ export class Scope {
   claim<Claim extends Fence & { readonly entry?: Entry }>(claim: Claim): Claim {
     const name = this.shortKey(lockKey(claim));
     return Object.assign(claim, {
-      name: textOf(name),
+      name: decodeUtf8(name),
       nameBytes: isText(name) ? undefined : name,
       viewPrefix: this.prefix,
       ...(claim.entry && { entry: this.entry(claim.entry) }),

@@ -12,15 +12,15 @@ import { now, sleep } from "../../base/time.ts";
 import { Entry } from "../../base/values.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { Connection } from "../connect/settings.ts";
-import type { Item } from "../formats/items.ts";
+import type { ImportItem } from "../formats/items.ts";
 
 /** A get or a put of an import. */
 export type ImportOperation = (GetOperation | (PutOperation & { readonly value: Uint8Array })) & {
   /** Stands in for the value of a put. */
-  readonly large?: Item["large"];
-  readonly job?: Item["job"];
+  readonly large?: ImportItem["large"];
+  readonly job?: ImportItem["job"];
   /** Called when an attempt may have been applied, whatever the last answer says. */
-  readonly onDoubt?: () => void;
+  readonly onUnknownOutcome?: () => void;
 };
 /** The entry of a get, null for a missing key or a successful put, or the error. */
 export type ImportResult = Entry | null | FlotillaError;
@@ -36,7 +36,7 @@ const nothing = new Uint8Array();
  * Sends operations in batches, and repeats those that fail. Batches have no idempotency keys,
  * because a large import would use up all that the cluster keeps for this client.
  */
-export class Sender {
+export class BatchSender {
   readonly #connection: Connection;
   readonly #timeoutMs: number;
   readonly #signal: AbortSignal;
@@ -63,7 +63,7 @@ export class Sender {
         const answer = answers[at] ?? null;
         results.set(operation, answer);
         if (answer instanceof FlotillaError && answer.applied === "unknown") {
-          operation.onDoubt?.();
+          operation.onUnknownOutcome?.();
         }
         return isRetryable(answer);
       });
@@ -101,7 +101,7 @@ export class Sender {
     if (!(answer instanceof FlotillaError)) {
       this.#servedMs = now();
       if (answer.followsLostAnswer === true) {
-        operations.forEach(({ onDoubt }) => onDoubt?.());
+        operations.forEach(({ onUnknownOutcome }) => onUnknownOutcome?.());
       }
       return this.#resultsOf(operations, answer.body);
     }
@@ -115,7 +115,7 @@ export class Sender {
     if (answer.applied === "no") {
       return this.#sendSmaller(operations);
     }
-    operations.forEach(({ onDoubt }) => onDoubt?.());
+    operations.forEach(({ onUnknownOutcome }) => onUnknownOutcome?.());
     return (await this.#sendSmaller(operations)).map((result) =>
       result instanceof NotDoneError && !isFinal(result)
         ? new OutcomeUnknownError(result, null)
@@ -146,7 +146,7 @@ export class Sender {
         const result = wire.operationResultOf(operation, document);
         results.push(result instanceof Entry ? result : null);
       } else if (document["code"] === "value_too_large") {
-        // The answer had no room for this value. Only its existence matters.
+        // The value did not fit into the answer. Only its existence matters.
         const result = await this.alone(operation);
         results.push(result instanceof Entry ? new Entry({ ...result, value: nothing }) : result);
       } else {

@@ -4,8 +4,8 @@ import { idOf } from "../../base/binary-keys.ts";
 import type { PutOptions, UpdateJsonOptions } from "../../calls/shared/options.ts";
 import { warnOnce } from "../../base/warnings.ts";
 import { isStreamed } from "../../calls/large/source.ts";
-import type { OpenTransaction } from "./attempt.ts";
-import { Transact } from "./transact.ts";
+import type { OpenTransaction } from "./open-transaction.ts";
+import { TransactionCall } from "./transaction-call.ts";
 import { bytesOf, jsonInPlaceOf, jsonOf, jsonType } from "../../base/values.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
 
@@ -77,8 +77,8 @@ export class JsonUpdates {
     };
     const id = idOf(key);
     const earlier = this.#ends.get(id);
-    const transact = new Transact(this.#caller, body, options);
-    const result = earlier === undefined ? transact.run() : transact.runAfter(earlier);
+    const call = new TransactionCall(this.#caller, body, options);
+    const result = earlier === undefined ? call.run() : call.runAfter(earlier);
     const end: Promise<unknown> = Promise.allSettled([earlier, result]).then(() => {
       if (this.#ends.get(id) === end) {
         this.#ends.delete(id);

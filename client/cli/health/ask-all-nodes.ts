@@ -15,25 +15,25 @@ const answerMs = 1500;
  * Asks the given addresses and every node that they name, all at the same time. Rejects like a call
  * if no node answers. `onFirst` is called as soon as one node is known to work.
  */
-export async function survey(
+export async function askAllNodes(
   caller: Caller,
   options: CallOptions,
   onFirst: (view: ReportedView) => void,
 ): Promise<NodeAnswers> {
   const given = caller.endpoints.urls;
-  const round = new Round(caller, onFirst);
+  const queries = new NodeQueries(caller, onFirst);
   const startedMs = performance.now();
-  await Promise.all(given.map((url) => round.ask(url, null)));
-  if (round.views.size === 0) {
+  await Promise.all(given.map((url) => queries.ask(url, null)));
+  if (queries.views.size === 0) {
     // A call retries, waits longer, and knows which of its failures explains most.
     const document = await askAnyNode(caller, options);
-    await round.add(document.url, document);
+    await queries.add(document.url, document);
   }
   if (performance.now() - startedMs >= answerMs / 2) {
-    await round.refresh();
+    await queries.refresh();
   }
-  const all = [...new Set([...given, ...round.views.keys()])].flatMap(
-    (url) => round.views.get(url) ?? [],
+  const all = [...new Set([...given, ...queries.views.keys()])].flatMap(
+    (url) => queries.views.get(url) ?? [],
   );
   const [first] = all;
   if (first === undefined) {
@@ -51,12 +51,12 @@ export async function survey(
   return {
     views: [first, ...others],
     foreignUrls: foreignUrls.map(({ url }) => url),
-    silences: round.silences,
+    silences: queries.silences,
   };
 }
 
-/** The requests of one survey. Each address is asked once. */
-class Round {
+/** The requests of one call of `askAllNodes`. Each address is asked once. */
+class NodeQueries {
   readonly views = new Map<string, ReportedView>();
   readonly silences = new Map<string, string>();
   readonly #asked: Set<string>;

@@ -11,10 +11,16 @@ import type {
   PutOperation,
 } from "../../base/operations.ts";
 import { Job } from "../queues/job.ts";
-import type { Scope } from "../../base/scope.ts";
+import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../../base/values.ts";
 import type { Document } from "../../connection/http/wire.ts";
-import { draftOf, entryAfter, replaces, type Draft, type Write } from "./draft.ts";
+import {
+  bufferedWriteOf,
+  entryAfter,
+  replaces,
+  type BufferedWrite,
+  type WriteOperation,
+} from "./buffered-write.ts";
 
 type OptionsOf<Of> = Omit<Of, "op" | "key" | "value" | "previous">;
 
@@ -47,40 +53,40 @@ export interface OpenTransaction {
 }
 
 /** Everything that one run of the function has read and written. */
-export interface Footprint {
+export interface ReadWriteSet {
   /** Comparisons that hold as long as no key that was read has changed. */
   readonly compare: readonly Comparison[];
   /** Whether one request has read all keys, so that they are known to be from one moment. */
-  readonly isOneMoment: boolean;
+  readonly isOneSnapshot: boolean;
   readonly writes: readonly Document[];
-  /** The keys that were read and written, by `nameOf`. Rivals for these keys take turns. */
+  /** The keys that were read and written, by `nameOf`. Calls that compete for them take turns. */
   readonly contested: readonly string[];
   readonly fence: Fence | undefined;
   readonly job: Job | null;
 }
 
 /** Reads keys at one moment. */
-export type Reader = (keys: readonly Key[]) => Promise<readonly (Entry | null)[]>;
+export type KeysReader = (keys: readonly Key[]) => Promise<readonly (Entry | null)[]>;
 
 /** No node accepts a transaction with more parts, whatever its settings are. */
 const partsMax = 10_000;
 
 /** Records the reads and writes of one run of a transaction's function. */
 export class TransactionRun implements OpenTransaction {
-  readonly #read: Reader;
+  readonly #read: KeysReader;
   /** The names of the view that runs the transaction, if any. */
-  readonly #scope: Scope | undefined;
+  readonly #scope: PrefixScope | undefined;
   /** The keys that were asked for, by `nameOf`. Each key is read once. */
   readonly #entries = new Map<string, Promise<Entry | null>>();
   readonly #compare: Comparison[] = [];
-  readonly #drafts = new Map<string, readonly Draft[]>();
+  readonly #buffered = new Map<string, readonly BufferedWrite[]>();
   readonly #writes: Document[] = [];
   #answers = 0;
   #fence: Fence | undefined;
   #job: Job | null = null;
   #hasEnded = false;
 
-  constructor(read: Reader, fence: Fence | undefined, scope?: Scope) {
+  constructor(read: KeysReader, fence: Fence | undefined, scope?: PrefixScope) {
     this.#read = read;
     this.#scope = scope;
     this.#fence = fence;
@@ -98,16 +104,16 @@ export class TransactionRun implements OpenTransaction {
     const wanted = ((isList ? keys : [keys]) as readonly Key[]).map((given) => {
       const key = this.#scope?.key(given) ?? fixedKey(given);
       const name = nameOf(key);
-      const drafts = this.#drafts.get(name) ?? [];
-      return { key, name, drafts, isKnown: drafts.some(replaces) };
+      const buffered = this.#buffered.get(name) ?? [];
+      return { key, name, buffered, isKnown: buffered.some(replaces) };
     });
     const missing = wanted.filter(({ name, isKnown }) => !isKnown && !this.#entries.has(name));
     this.#fetch(new Map(missing.map(({ name, key }) => [name, key])));
     const entries = await Promise.all(
-      wanted.map(async ({ key, name, drafts, isKnown }) => {
+      wanted.map(async ({ key, name, buffered, isKnown }) => {
         const stored = isKnown ? null : ((await this.#entries.get(name)) ?? null);
-        const entry = drafts.reduce(
-          (last, draft) => entryAfter(keyBytes(key), last, draft),
+        const entry = buffered.reduce(
+          (last, pending) => entryAfter(keyBytes(key), last, pending),
           stored,
         );
         return this.#scope?.result(entry) ?? entry;
@@ -154,13 +160,13 @@ export class TransactionRun implements OpenTransaction {
   }
 
   /** Refuses further calls. Leaves out unanswered reads, which the function has not seen. */
-  end(): Footprint {
+  end(): ReadWriteSet {
     this.#hasEnded = true;
     return {
       compare: [...this.#compare],
-      isOneMoment: this.#answers <= 1,
+      isOneSnapshot: this.#answers <= 1,
       writes: this.#writes,
-      contested: [...this.#drafts.keys()].filter((name) => this.#entries.has(name)),
+      contested: [...this.#buffered.keys()].filter((name) => this.#entries.has(name)),
       fence: this.#fence,
       job: this.#job,
     };
@@ -189,18 +195,18 @@ export class TransactionRun implements OpenTransaction {
     }
   }
 
-  #write(write: Write, options: object): void {
+  #write(write: WriteOperation, options: object): void {
     this.#checkCanAdd(1);
     checkWriteOptions(write.op, options);
     const given = { ...options, ...write };
     this.#add(this.#scope?.operations([given])[0] ?? given);
   }
 
-  #add(write: Write): void {
+  #add(write: WriteOperation): void {
     const name = nameOf(write.key);
-    const draft = draftOf(write);
-    this.#drafts.set(name, [...(this.#drafts.get(name) ?? []), draft]);
-    this.#writes.push(draft.json);
+    const pending = bufferedWriteOf(write);
+    this.#buffered.set(name, [...(this.#buffered.get(name) ?? []), pending]);
+    this.#writes.push(pending.json);
   }
 
   #checkCanAdd(parts: number): void {

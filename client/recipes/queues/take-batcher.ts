@@ -2,8 +2,8 @@ import type { Ask } from "../locks/claim.ts";
 import { hasCode } from "../../base/errors.ts";
 import { now, onAbort, soon } from "../../base/time.ts";
 
-/** The dependencies of a `TakeLine`. */
-export interface TakeLineOptions<Job> {
+/** The functions through which a `TakeBatcher` reaches the cluster, and its limits. */
+export interface TakeBatcherOptions<Job> {
   /** Asks for 1 to `count` jobs. Resolves to none if the request must be sent again. */
   readonly send: (count: number, ask: Pick<Ask, "waitMs" | "call">) => Promise<readonly Job[]>;
   /** Releases a job whose taker has left. Never rejects. */
@@ -14,7 +14,7 @@ export interface TakeLineOptions<Job> {
   readonly waitMsMax: number;
   /** Receives each request, with all that follows from it. */
   readonly onRequest: (work: Promise<void>) => unknown;
-  /** Called when the line has neither takers nor requests. */
+  /** Called when there are neither takers nor requests. */
   readonly onEmpty: () => void;
 }
 
@@ -22,16 +22,16 @@ export interface TakeLineOptions<Job> {
 interface Taker<Job> {
   readonly ask: Ask;
   /** From this time on, the call accepts that the queue is empty. */
-  readonly contentMs: number;
+  readonly emptyAfterMs: number;
   /** The time by which a request for it must stop waiting. */
   readonly endMs: number;
   readonly resolve: (job: Job) => void;
   readonly reject: (error: unknown) => void;
-  request: Request<Job> | null;
+  request: TakeRequest<Job> | null;
 }
 
 /** A request in progress. */
-interface Request<Job> {
+interface TakeRequest<Job> {
   readonly takers: Set<Taker<Job>>;
   readonly abort: AbortController;
   /** The time by which it has ended in any case. */
@@ -44,23 +44,30 @@ interface Request<Job> {
  * unless their wait may end first. They lose no time, because a node answers as soon as it has a
  * job.
  */
-export class TakeLine<Job> {
-  readonly #options: TakeLineOptions<Job>;
+export class TakeBatcher<Job> {
+  readonly #options: TakeBatcherOptions<Job>;
   /** The takers without a request, in the order of their arrival. */
   #waiting = new Set<Taker<Job>>();
-  readonly #requests = new Set<Request<Job>>();
+  readonly #requests = new Set<TakeRequest<Job>>();
   #isScheduled = false;
 
-  constructor(options: TakeLineOptions<Job>) {
+  constructor(options: TakeBatcherOptions<Job>) {
     this.#options = options;
   }
 
   /** Resolves to a job. Rejects like `send`, or with the reason of the signal. */
   take(ask: Ask): Promise<Job> {
     const { promise, resolve, reject } = withResolvers<Job>();
-    const contentMs = now() + ask.waitMs;
-    const endMs = ask.waitMs === 0 ? contentMs : ask.endMs;
-    const taker: Taker<Job> = { ask, contentMs, endMs, resolve, reject, request: null };
+    const emptyAfterMs = now() + ask.waitMs;
+    const endMs = ask.waitMs === 0 ? emptyAfterMs : ask.endMs;
+    const taker: Taker<Job> = {
+      ask,
+      emptyAfterMs,
+      endMs,
+      resolve,
+      reject,
+      request: null,
+    };
     const { signal } = ask.call;
     this.#waiting.add(taker);
     this.#schedule();
@@ -129,15 +136,15 @@ export class TakeLine<Job> {
       // A node at its limit of waiting requests answers at once. The takers then make a pause.
       const hasWaited = hasCode(error, "queue_empty") && now() - sentMs >= waitMs / 2;
       const untilMs = hasWaited ? Math.max(now(), sentMs + waitMs) : Infinity;
-      served = [...request.takers].filter(({ contentMs }) => contentMs <= untilMs);
+      served = [...request.takers].filter(({ emptyAfterMs }) => emptyAfterMs <= untilMs);
       served.forEach(({ reject }) => reject(error));
     }
     this.#end(request, served);
     await Promise.all(jobs.slice(served.length).map(giveBack));
   }
 
-  /** Returns the takers that a request has not served to the front of the line. */
-  #end(request: Request<Job>, served: readonly Taker<Job>[]): void {
+  /** Puts the takers that a request has not served back, ahead of those that arrived later. */
+  #end(request: TakeRequest<Job>, served: readonly Taker<Job>[]): void {
     this.#requests.delete(request);
     request.takers.forEach((taker) => (taker.request = null));
     served.forEach((taker) => request.takers.delete(taker));

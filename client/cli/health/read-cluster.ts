@@ -9,7 +9,7 @@ import {
 import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
 import { hasCode } from "../../base/errors.ts";
 import { paths } from "../../connection/http/wire.ts";
-import { survey } from "./survey.ts";
+import { askAllNodes } from "./ask-all-nodes.ts";
 
 /**
  * Asks all nodes and combines their views. Also returns the views, that of the best informed node
@@ -23,13 +23,13 @@ export async function readCluster(
   const loadsFrom = ({ url, document }: ReportedView): Promise<Loads> => {
     caller.endpoints.prefer(url, document);
     const loads = early.get(url) ?? readLoads(caller, options);
-    // The rejection is handled below, after the survey.
+    // The rejection is handled below, after all nodes have been asked.
     loads.catch(() => {});
     early.set(url, loads);
     return loads;
   };
-  // A node waits for the loads of silent peers, so this request runs during the survey.
-  const answers = await survey(caller, options, (view) => void loadsFrom(view));
+  // A node waits for the loads of silent peers, so this request starts as early as possible.
+  const answers = await askAllNodes(caller, options, (view) => void loadsFrom(view));
   const state = combine(answers);
   answers.views.forEach(({ url, document }) => caller.endpoints.prefer(url, document));
   const views = bestFirst(answers.views);

@@ -3,14 +3,14 @@ import { FlotillaError, hasCode } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
 import { type FailOptions, Job, refusedPauseMs } from "../../recipes/queues/job.ts";
 import {
-  fateText,
+  failResultText,
   finishJob,
   isFaultOfValue,
   type WorkerContext,
-} from "../../recipes/queues/worker-steps.ts";
-import { setbackPauseMs } from "../../connection/transient-errors.ts";
+} from "../../recipes/queues/worker-shared.ts";
+import { retryPauseMs } from "../../connection/transient-errors.ts";
 import { after, sleep } from "../../base/time.ts";
-import { describeFailure, Exit, exitCodes, PassingExit } from "../base/failure.ts";
+import { describeFailure, Exit, exitCodes, TransientExit } from "../base/failure.ts";
 import type { Interrupts } from "../watchdog/interrupts.ts";
 import type { RunnerPool } from "../watchdog/runner-pool.ts";
 import type { ProgramEnd, Runner } from "../watchdog/runner.ts";
@@ -19,7 +19,7 @@ import { keyText, note, timeText } from "../base/output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 
 /** The state of a job after its command. An `open` job is still in the queue. */
-type Fate = "done" | "failed" | "open";
+type JobOutcome = "done" | "failed" | "open";
 
 /** The parts of a worker that an attempt uses. */
 export interface CommandContext extends WorkerContext {
@@ -34,22 +34,22 @@ export interface CommandContext extends WorkerContext {
 }
 
 /** How the command of a job has ended. */
-interface Ending extends ProgramEnd {
+interface CommandEnd extends ProgramEnd {
   /** The reason for which `flotilla` has ended the command. */
   readonly endedBy: "signal" | "timeout" | null;
   /** Whether the signal that has stopped the worker may have made the command end early. */
   readonly mayHaveQuit?: boolean;
-  /** The wish in the command's retry file. */
+  /** The next attempt that the command has asked for in its retry file. */
   readonly next: FailOptions | null;
 }
 
 /** Runs the command for a job. Rejects if the worker must end. */
-export async function attempt(worker: CommandContext, job: Job): Promise<Fate> {
-  let ending: Ending;
+export async function attempt(worker: CommandContext, job: Job): Promise<JobOutcome> {
+  let ending: CommandEnd;
   try {
     ending = await worker.runners.lend((runner) => run(worker, job, runner));
   } catch (error) {
-    return afterMishap(worker, job, error);
+    return afterRunError(worker, job, error);
   }
   const { code, wasCut, endedBy, signal, errors, next } = ending;
   // A command that was told to end may report success without having done its work.
@@ -60,19 +60,19 @@ export async function attempt(worker: CommandContext, job: Job): Promise<Fate> {
   }
   if (endedBy === "timeout") {
     const cause = `the command has not ended within ${timeText(worker.timeoutMs ?? 0)}`;
-    const fate = await fail(job, cause, errors, next ?? {});
+    const outcome = await fail(job, cause, errors, next ?? {});
     if (!worker.hasRetries) {
       throw new Exit(exitCodes.error, `${cause}; with --backoff, the worker would go on`);
     }
-    return fate;
+    return outcome;
   }
   const cause = `the command ended with ${signal ?? code}`;
   if (next !== null) {
-    const fate = await fail(job, cause, errors, next);
+    const outcome = await fail(job, cause, errors, next);
     if (!worker.hasRetries && Object.keys(next).length === 0) {
       await sleep(refusedPauseMs, worker.interrupts.signal);
     }
-    return fate;
+    return outcome;
   }
   if (code === 0 && ending.mayHaveQuit === true) {
     note(`the signal has also reached the command, so ${nameOf(job)} does not count as done`);
@@ -92,21 +92,21 @@ export async function attempt(worker: CommandContext, job: Job): Promise<Fate> {
   return fail(job, cause, errors);
 }
 
-async function run(worker: CommandContext, job: Job, runner: Runner): Promise<Ending> {
+async function run(worker: CommandContext, job: Job, runner: Runner): Promise<CommandEnd> {
   const { client, listeners, timeoutMs } = worker;
   const large = job.entry.large && (await client.download(job.entry));
   if (worker.interrupts.hasArrived()) {
     large?.cancel();
     return { code: exitCodes.error, wasCut: false, endedBy: "signal", next: null };
   }
-  let endedBy: Ending["endedBy"] = null;
-  const end = (cause: Ending["endedBy"], signal: NodeJS.Signals): void => {
+  let endedBy: CommandEnd["endedBy"] = null;
+  const end = (cause: CommandEnd["endedBy"], signal: NodeJS.Signals): void => {
     endedBy ??= cause;
     runner.stop(signal);
   };
   let wouldNotice = false;
   const listener = (signal: NodeJS.Signals, isFirst: boolean): void => {
-    if (isFirst && isGentle(signal)) {
+    if (isFirst && isGraceful(signal)) {
       wouldNotice = !runner.ignores(signal);
       note(`waiting for the command of ${nameOf(job)}; another signal ends it`);
     } else {
@@ -116,7 +116,7 @@ async function run(worker: CommandContext, job: Job, runner: Runner): Promise<En
   listeners.add(listener);
   const timer = timeoutMs === undefined ? null : after(timeoutMs, () => end("timeout", "SIGTERM"));
   const path = retryPath();
-  let next: Ending["next"] = null;
+  let next: CommandEnd["next"] = null;
   const outcome = await runner
     .run(job, {
       env: { ...variablesOf(job), FLOTILLA_RETRY_FILE: path },
@@ -134,19 +134,23 @@ async function run(worker: CommandContext, job: Job, runner: Runner): Promise<En
   return { ...outcome, endedBy, mayHaveQuit, next };
 }
 
-/** Handles a failure to read the value or to run the command. Rejects if no wait can heal it. */
-async function afterMishap(worker: CommandContext, job: Job, error: unknown): Promise<Fate> {
+/** Handles a failure to read the value or to run the command. Rejects if it is permanent. */
+async function afterRunError(
+  worker: CommandContext,
+  job: Job,
+  error: unknown,
+): Promise<JobOutcome> {
   if (hasCode(error, "value_gone")) {
     note(`${nameOf(job)} was replaced or deleted before its value could be read`);
   } else if (worker.hasRetries && isFaultOfValue(error)) {
     return fail(job, "the value could not be read", describeFailure(error).text);
   } else if (error instanceof FlotillaError) {
     await job.release();
-    await worker.setbacks.waitOut(worker.caller, error, Infinity, worker.interrupts.signal);
-  } else if (error instanceof PassingExit) {
+    await worker.errorReporter.waitOut(worker.caller, error, Infinity, worker.interrupts.signal);
+  } else if (error instanceof TransientExit) {
     note(`${error.message}; ${nameOf(job)} returns to the queue`);
     await job.release();
-    await sleep(setbackPauseMs(Infinity), worker.interrupts.signal);
+    await sleep(retryPauseMs(Infinity), worker.interrupts.signal);
   } else {
     throw error;
   }
@@ -154,11 +158,16 @@ async function afterMishap(worker: CommandContext, job: Job, error: unknown): Pr
 }
 
 /** Reports a failure to the cluster, and tells the user what has become of the job. */
-async function fail(job: Job, cause: string, errors = "", next: FailOptions = {}): Promise<Fate> {
+async function fail(
+  job: Job,
+  cause: string,
+  errors = "",
+  next: FailOptions = {},
+): Promise<JobOutcome> {
   const start = `${cause} in attempt ${job.attempt}`;
   try {
     const result = await job.fail(errors === "" ? cause : `${cause}: ${errors}`, next);
-    note(`${start}, so ${nameOf(job)} ${fateText(result, timeText)}`);
+    note(`${start}, so ${nameOf(job)} ${failResultText(result, timeText)}`);
     return result.state === "failed" ? "failed" : "open";
   } catch (error) {
     note(`${start} of ${nameOf(job)}, which was not recorded: ${describeFailure(error).text}`);
@@ -166,16 +175,16 @@ async function fail(job: Job, cause: string, errors = "", next: FailOptions = {}
   }
 }
 
-async function finish(worker: CommandContext, job: Job): Promise<Fate> {
+async function finish(worker: CommandContext, job: Job): Promise<JobOutcome> {
   try {
     if (await finishJob(worker, job, worker.interrupts.signal)) {
       return "done";
     }
   } catch (error) {
     const isUnknown = error instanceof FlotillaError && error.applied === "unknown";
-    const fate = isUnknown ? "may still be in the queue" : "is still in the queue";
+    const outcome = isUnknown ? "may still be in the queue" : "is still in the queue";
     const { code, text } = describeFailure(error);
-    throw new Exit(code, `the command has succeeded, but ${nameOf(job)} ${fate}: ${text}`);
+    throw new Exit(code, `the command has succeeded, but ${nameOf(job)} ${outcome}: ${text}`);
   }
   note(
     Job.stateOf(job).mayBeFinished
@@ -186,7 +195,7 @@ async function finish(worker: CommandContext, job: Job): Promise<Fate> {
 }
 
 /** Returns whether a first signal of this kind lets the running commands finish. */
-export function isGentle(signal: NodeJS.Signals): boolean {
+export function isGraceful(signal: NodeJS.Signals): boolean {
   return signal === "SIGINT" || signal === "SIGTERM";
 }
 

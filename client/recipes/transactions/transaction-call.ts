@@ -4,12 +4,12 @@ import { runTransaction } from "../../calls/keys/txn.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
 import { getEntry } from "../../calls/large/load.ts";
 import { Job } from "../queues/job.ts";
-import type { Scope } from "../../base/scope.ts";
+import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { after, milliseconds, now, onAbort } from "../../base/time.ts";
 import type { Entry, Key } from "../../base/values.ts";
 import { transactionJson } from "../../connection/http/wire.ts";
 import { AnswerTimes } from "./answer-times.ts";
-import { TransactionRun, type Footprint, type OpenTransaction } from "./attempt.ts";
+import { TransactionRun, type ReadWriteSet, type OpenTransaction } from "./open-transaction.ts";
 import { CallTurn, turnQueuesOf } from "./turns.ts";
 
 /** Time that a commit gets even after the deadline, so that its outcome is known. */
@@ -20,18 +20,18 @@ const commitAnswersMin = 4;
 const graceMs = 100;
 
 /** One call of `Flotilla.transaction`. It runs the function until an attempt has no conflict. */
-export class Transact<Result> {
+export class TransactionCall<Result> {
   readonly #caller: Caller;
   readonly #body: (tx: OpenTransaction) => Result | Promise<Result>;
   readonly #options: TransactionOptions;
-  readonly #scope: Scope | undefined;
+  readonly #scope: PrefixScope | undefined;
   readonly #timeoutMs: number;
   readonly #deadlineMs: number;
   readonly #signal: AbortSignal;
   readonly #turn: CallTurn;
   /** The errors of reads. They do not depend on values, so another attempt would not help. */
   readonly #readErrors = new Set<unknown>();
-  /** See `Footprint.contested`. It is that of the last attempt. */
+  /** See `ReadWriteSet.contested`. It is that of the last attempt. */
   #contested: readonly string[] = [];
   readonly #answers = new AnswerTimes();
 
@@ -39,7 +39,7 @@ export class Transact<Result> {
     caller: Caller,
     body: (tx: OpenTransaction) => Result | Promise<Result>,
     options: TransactionOptions,
-    scope?: Scope,
+    scope?: PrefixScope,
   ) {
     if (typeof body !== "function") {
       throw new TypeError("transaction needs a function; txn takes comparisons and operations");
@@ -73,7 +73,7 @@ export class Transact<Result> {
         // If conflicts have used up most of the time, they are the cause.
         const isLate = conflicts > 0 && this.#deadlineMs - startedMs < this.#timeoutMs / 2;
         const isCutOff = hasCode(error, "timeout") && error.applied === "no";
-        throw isLate && isCutOff && now() >= this.#deadlineMs ? gaveUp(conflicts) : error;
+        throw isLate && isCutOff && now() >= this.#deadlineMs ? conflictError(conflicts) : error;
       });
       if (done !== null) {
         return done.value;
@@ -82,13 +82,13 @@ export class Transact<Result> {
       const attemptMs = now() - startedMs;
       const leftMs = this.#deadlineMs - now();
       if (leftMs <= attemptMs) {
-        throw gaveUp(conflicts);
+        throw conflictError(conflicts);
       }
       const contention = { conflicts, attemptMs, leftMs, overloadMs: this.#answers.overloadMs };
       const pauseMs = Math.random() * pauseLimitMs(contention);
       if (!(await this.#turn.wait(this.#contested, pauseMs))) {
         this.#throwIfAborted();
-        throw gaveUp(conflicts);
+        throw conflictError(conflicts);
       }
     }
   }
@@ -106,7 +106,7 @@ export class Transact<Result> {
     return this.run();
   }
 
-  /** Resolves to null after a conflict, and if rivals of this client must go first. */
+  /** Resolves to null after a conflict, or if a competing call of this client must go first. */
   async #attempt(): Promise<{ readonly value: Result } | null> {
     this.#throwIfAborted();
     const attempt = new TransactionRun(
@@ -119,26 +119,26 @@ export class Transact<Result> {
     const ended = await this.#turn.during(() =>
       Promise.race([running().catch((error: unknown) => ({ error })), time.over]),
     );
-    const footprint = attempt.end();
-    this.#contested = footprint.contested;
+    const readsAndWrites = attempt.end();
+    this.#contested = readsAndWrites.contested;
     time.end();
     this.#throwIfAborted();
     if (ended === null) {
       const message = `the function of the transaction has not ended within ${this.#timeoutMs} ms; nothing was done`;
       throw new NotDoneError({ code: "timeout", message });
     }
-    if ("value" in ended && !this.#turn.mayWrite(footprint.contested)) {
+    if ("value" in ended && !this.#turn.mayWrite(readsAndWrites.contested)) {
       return null;
     }
     if ("value" in ended) {
-      return (await this.#commit(footprint)) ? ended : null;
+      return (await this.#commit(readsAndWrites)) ? ended : null;
     }
     // A key that was read has changed before its large value was loaded.
     if (hasCode(ended.error, "value_gone") && this.#readErrors.has(ended.error)) {
       return null;
     }
     // Values of different moments can break an invariant that the stored keys never break.
-    const reads = { ...footprint, writes: [], fence: undefined, job: null };
+    const reads = { ...readsAndWrites, writes: [], fence: undefined, job: null };
     if (this.#readErrors.has(ended.error) || (await this.#commit(reads))) {
       throw ended.error;
     }
@@ -168,9 +168,9 @@ export class Transact<Result> {
   }
 
   /** Applies the writes if no key that was read has changed. Resolves to false otherwise. */
-  async #commit({ compare, isOneMoment, writes, fence, job }: Footprint): Promise<boolean> {
+  async #commit({ compare, isOneSnapshot, writes, fence, job }: ReadWriteSet): Promise<boolean> {
     const hasWrites = writes.length > 0;
-    if (!hasWrites && (compare.length === 0 || (isOneMoment && fence === undefined))) {
+    if (!hasWrites && (compare.length === 0 || (isOneSnapshot && fence === undefined))) {
       return true;
     }
     const json = { ...transactionJson({ compare, success: [] }), success: writes };
@@ -249,15 +249,15 @@ const leftShareMax = 1 / 4;
 const overloadPauseMsMax = 30_000;
 
 /**
- * Returns the longest pause before the next attempt. The pause itself is a random part of it.
+ * Returns the longest pause before the next attempt. The actual pause is a random part of it.
  *
- * The unit is the duration of an attempt, because that is how long rivals get in each other's way,
- * on a fast cluster as on a busy one. The pause grows fast with each conflict, so that few
- * attempts overlap. But newcomers do not pause, and ever longer pauses would leave the keys to
- * them. So the pause has a limit, which shrinks towards the deadline.
+ * The unit is the duration of an attempt, because that is how long two transactions can conflict,
+ * on a fast cluster as on a busy one. The pause grows fast with each conflict, so that few attempts
+ * overlap. But new transactions do not pause, and would starve an old one whose pauses kept
+ * growing. So the pause has a limit, which shrinks towards the deadline.
  *
- * On an overloaded cluster, a pause may outlast the call. Otherwise the vain attempts of a large
- * crowd would leave no time for those that can commit.
+ * On an overloaded cluster, a pause may be longer than the call. Otherwise the failing attempts of
+ * many clients would leave no capacity for those that can commit.
  */
 export function pauseLimitMs({ conflicts, attemptMs, leftMs, overloadMs = 0 }: Contention): number {
   if (overloadMs > 0) {
@@ -266,7 +266,7 @@ export function pauseLimitMs({ conflicts, attemptMs, leftMs, overloadMs = 0 }: C
   return Math.min(Math.max(1, attemptMs) * 4 ** conflicts, pauseMsMax, leftMs * leftShareMax);
 }
 
-function gaveUp(conflicts: number): NotDoneError {
+function conflictError(conflicts: number): NotDoneError {
   const attempts = conflicts === 1 ? "its only attempt" : `${conflicts} attempts`;
   const message = `others have changed keys that the transaction had read in ${attempts}, and its time is over; nothing was done`;
   return new NotDoneError({ code: "conflict", message });

@@ -6,7 +6,7 @@ import { Exit, exitCodes } from "../base/failure.ts";
 import { inputName, isStandardInput, reasonOf } from "../base/input.ts";
 
 /** The file or the standard input from which `import` reads. */
-export class Source {
+export class FileSource {
   readonly name: string;
   /** Size of a regular file, which can be read again. Null for a pipe or a terminal. */
   readonly bytes: number | null;

@@ -5,26 +5,26 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { reasonOf } from "../base/input.ts";
 import { chunksOfFile } from "./large-values.ts";
-import { bytesType, quoted, type Fields, type Item, type FilePlace } from "./items.ts";
+import { bytesType, quoted, type ItemFields, type ImportItem, type FileLine } from "./items.ts";
 
 /**
  * Collects and checks the parts of one value. It keeps them in a temporary file, because an upload
  * may have to be repeated, and a pipe can be read only once.
  */
-export class Parts {
-  readonly item: Item;
-  readonly #head: Fields;
-  readonly #place: FilePlace;
-  readonly #large: NonNullable<Item["large"]>;
+export class LargeValueParts {
+  readonly item: ImportItem;
+  readonly #head: ItemFields;
+  readonly #place: FileLine;
+  readonly #large: NonNullable<ImportItem["large"]>;
   readonly #isKept: boolean;
   readonly #hash = createHash("sha256");
   #file: FileHandle | null = null;
   #length = 0;
 
   /** `head` is the line of the key. Without `isKept`, the value is only checked. */
-  constructor(head: Fields, place: FilePlace, isKept: boolean) {
+  constructor(head: ItemFields, place: FileLine, isKept: boolean) {
     const { large, ...fields } = head;
-    const { size_bytes: sizeBytes, sha256 } = (large ?? {}) as Fields;
+    const { size_bytes: sizeBytes, sha256 } = (large ?? {}) as ItemFields;
     const isSize = typeof sizeBytes === "number" && Number.isSafeInteger(sizeBytes);
     if (!isSize || sizeBytes < 0 || typeof sha256 !== "string" || !/^[\da-f]{64}$/.test(sha256)) {
       throw place.error(`"large" must have "size_bytes" and "sha256", not ${quoted(large)}`);
@@ -42,7 +42,7 @@ export class Parts {
   }
 
   /** Takes the next line with a part. Throws if it does not fit. */
-  async add(fields: Fields, place: FilePlace): Promise<void> {
+  async add(fields: ItemFields, place: FileLine): Promise<void> {
     const { sizeBytes, sha256 } = this.#large;
     if (fields["key"] !== this.#head["key"] || fields["key64"] !== this.#head["key64"]) {
       throw place.error(`this part belongs to another key than line ${this.#place.line}`);

@@ -29,7 +29,7 @@ export class AttemptTimeout extends Error {
 }
 
 /** An attempt that is waiting for a combined request or for its answer. */
-export class Passenger {
+export class Part {
   readonly frame: Frame;
   /** Resolves to null if the request was not executed and must be sent alone. */
   readonly answer: Promise<WholeAnswer | null>;
@@ -98,23 +98,23 @@ function ignore(): void {}
  * - `refused`: the node or a proxy does not take them.
  * - `troubled`: one has failed or stayed silent, which single requests might not have.
  */
-export type Verdict = "refused" | "troubled";
+export type CombiningFault = "refused" | "troubled";
 
 /** One combined request. It settles each of its attempts as soon as the answer to it arrives. */
-export class Flight {
-  readonly #passengers: readonly Passenger[];
+export class CombinedRequest {
+  readonly #parts: readonly Part[];
   readonly #controller = new AbortController();
-  readonly #onVerdict: (verdict: Verdict) => void;
+  readonly #onFault: (fault: CombiningFault) => void;
   #isConnecting = false;
   /** Whether the request was given up while it had no connection; see `#leave`. */
-  #isRecalled = false;
+  #isWithdrawn = false;
   #hasAnswer = false;
 
-  constructor(passengers: readonly Passenger[], onVerdict: (verdict: Verdict) => void) {
-    this.#passengers = passengers;
-    this.#onVerdict = onVerdict;
-    for (const each of passengers) {
-      each.onEnd = (reason) => this.#leave(each, reason);
+  constructor(parts: readonly Part[], onFault: (fault: CombiningFault) => void) {
+    this.#parts = parts;
+    this.#onFault = onFault;
+    for (const each of parts) {
+      each.onEnd = (reason) => this.#endPart(each, reason);
     }
   }
 
@@ -134,22 +134,22 @@ export class Flight {
         method: "POST",
         url: `${url}${combinedPath}`,
         headers: { ...identity, [headerNames.contentType]: combinedType },
-        body: joinFrames(this.#passengers.map(({ frame }) => frame)),
+        body: joinFrames(this.#parts.map(({ frame }) => frame)),
         onConnecting: (isConnecting: boolean) => (this.#isConnecting = isConnecting),
       };
       const answer = await transport.send(request, this.#controller.signal);
       if (isCombined(answer)) {
         await this.#read(answer);
       } else {
-        await this.#share(answer);
+        await this.#answerAll(answer);
       }
     } catch (error) {
       const isUnsent = error instanceof ConnectError;
       if (!isUnsent && !this.#controller.signal.aborted) {
-        this.#onVerdict("troubled");
+        this.#onFault("troubled");
       }
-      for (const each of this.#open()) {
-        if (isUnsent && this.#isRecalled && !each.hasEnded) {
+      for (const each of this.#unsettled()) {
+        if (isUnsent && this.#isWithdrawn && !each.hasEnded) {
           each.settle(null);
         } else {
           each.fail(error);
@@ -159,18 +159,18 @@ export class Flight {
   }
 
   async #read(answer: HttpAnswer): Promise<void> {
-    const reader = new AnswerReader((each) => this.#passengers[each.part]?.settle(each));
+    const reader = new AnswerReader((each) => this.#parts[each.part]?.settle(each));
     for await (const chunk of answer.chunks()) {
       this.#hasAnswer = true;
       reader.add(chunk);
     }
-    if (this.#open().length > 0) {
+    if (this.#unsettled().length > 0) {
       throw new Error("the combined answer has ended too early");
     }
   }
 
   /** Handles an answer to the request as a whole. */
-  async #share(answer: HttpAnswer): Promise<void> {
+  async #answerAll(answer: HttpAnswer): Promise<void> {
     const { status } = answer;
     const whole = { status, body: await answer.bytes(), header: answer.header.bind(answer) };
     if (status < 300) {
@@ -180,31 +180,31 @@ export class Flight {
     // apply a write twice. Other refusals may concern only the route or the size.
     const isForAll = status === 429 || (status >= 500 && status !== 501);
     if (!isForAll) {
-      this.#onVerdict(status === 401 || status === 408 ? "troubled" : "refused");
+      this.#onFault(status === 401 || status === 408 ? "troubled" : "refused");
     } else if (answer.header(headerNames.contentType)?.includes("problem+json") !== true) {
-      this.#onVerdict("troubled");
+      this.#onFault("troubled");
     }
-    this.#open().forEach((each) => each.settle(isForAll ? whole : null));
+    this.#unsettled().forEach((each) => each.settle(isForAll ? whole : null));
   }
 
-  #leave(passenger: Passenger, reason: unknown): void {
+  #endPart(part: Part, reason: unknown): void {
     if (this.#isConnecting) {
       // Give up the request, so that this call is certainly not done. The others go alone.
-      this.#isRecalled = true;
+      this.#isWithdrawn = true;
       this.abort(reason);
       return;
     }
-    if (passenger.hasTimedOut && !this.#hasAnswer) {
+    if (part.hasTimedOut && !this.#hasAnswer) {
       // A proxy may keep all answers until the slowest has arrived.
-      this.#onVerdict("troubled");
+      this.#onFault("troubled");
     }
-    passenger.fail(reason);
-    if (this.#passengers.every(({ isSettled }) => isSettled)) {
+    part.fail(reason);
+    if (this.#parts.every(({ isSettled }) => isSettled)) {
       this.abort(reason);
     }
   }
 
-  #open(): readonly Passenger[] {
-    return this.#passengers.filter(({ isSettled }) => !isSettled);
+  #unsettled(): readonly Part[] {
+    return this.#parts.filter(({ isSettled }) => !isSettled);
   }
 }

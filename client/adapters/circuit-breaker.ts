@@ -1,4 +1,4 @@
-/** Ends the waits of a program that can go on without the cluster. */
+/** Fails calls quickly during an outage, for a program that can work without the cluster. */
 import { afterChange, FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
 import { after, now, type Timer } from "../base/time.ts";
@@ -15,13 +15,13 @@ const checkMs = 100;
 const probeMs = 500;
 /** Long enough for an election, and for the client to give up on one node. */
 const silenceMsDefault = 3000;
-/** A failed probe says nothing about the time after this. */
+/** Time for which one failed probe counts as evidence of an outage. */
 const outageMs = 2000;
 
 /**
  * Fails calls early while the cluster does not answer. A short `timeout` would also fail large
- * values and long queues, so a small read decides. The client goes on with a call that has failed
- * here, so a deletion still arrives after a short outage.
+ * values and long queues, so a small probing read decides instead. A call that fails here keeps
+ * running in the client, so a deletion still arrives after a short outage.
  */
 export class CircuitBreaker {
   readonly #client: Pick<FlotillaClient, "get">;
@@ -92,9 +92,9 @@ export class CircuitBreaker {
       this.#answered();
     } catch (error) {
       if (error instanceof FlotillaError && isOutage(error) && this.#answerMs <= silentSinceMs) {
-        const goesOn = this.#outage !== null && now() <= this.#outage.endMs;
+        const isOngoing = this.#outage !== null && now() <= this.#outage.endMs;
         const isRefused = this.#silenceMs === undefined && error.code === "unreachable";
-        if (goesOn || isRefused || now() - silentSinceMs >= limitMs) {
+        if (isOngoing || isRefused || now() - silentSinceMs >= limitMs) {
           this.#outage = { error, endMs: now() + outageMs };
         }
       }

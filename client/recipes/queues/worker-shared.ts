@@ -1,27 +1,27 @@
-/** The steps that `work` of the client and of the command share. */
+/** The parts that the method `work` and the command `flotilla work` share. */
 import type { Caller } from "../../connection/caller.ts";
 import { lockKey } from "../../base/binary-keys.ts";
 import { listJobs } from "./queue-admin.ts";
 import { peekEntry } from "../../calls/shared/read.ts";
 import { hasCode, OutcomeUnknownError } from "../../base/errors.ts";
-import type { Setbacks } from "../../connection/transient-errors.ts";
+import type { ErrorReporter } from "../../connection/transient-errors.ts";
 import { sleep } from "../../base/time.ts";
 import { Job, type FailResult } from "./job.ts";
 
 /** A queue is not empty while a failed job returns within this time. */
 const retryMsMax = 60_000;
-const lookMsMin = 50;
-const lookMsMax = 1000;
+const pollMsMin = 50;
+const pollMsMax = 1000;
 
-/** The parts of a worker that these steps use. */
+/** The parts of a worker that these functions use. */
 export interface WorkerContext {
   readonly caller: Caller;
-  readonly setbacks: Setbacks;
+  readonly errorReporter: ErrorReporter;
 }
 
 /**
- * Deletes a job whose work is done, and keeps trying while its claim lasts. Resolves to false if
- * the claim is lost first. Rejects for an error that no wait can heal, and for any after `stop`.
+ * Deletes a job whose work is done, and retries while its claim lasts. Resolves to false if the
+ * claim is lost first. Rejects for a permanent error, and for any error after `stop`.
  */
 export function finishJob(worker: WorkerContext, job: Job, stop: AbortSignal): Promise<boolean> {
   return repeatFinish(worker, job, stop).catch((error: unknown) =>
@@ -30,7 +30,7 @@ export function finishJob(worker: WorkerContext, job: Job, stop: AbortSignal): P
 }
 
 async function repeatFinish(
-  { caller, setbacks }: WorkerContext,
+  { caller, errorReporter }: WorkerContext,
   job: Job,
   stop: AbortSignal,
 ): Promise<boolean> {
@@ -50,7 +50,7 @@ async function repeatFinish(
       if (stop.aborted) {
         throw error;
       }
-      await setbacks.waitOut(caller, error, failures, stop);
+      await errorReporter.waitOut(caller, error, failures, stop);
     }
   }
 }
@@ -61,7 +61,10 @@ export function isFaultOfValue(error: unknown): boolean {
 }
 
 /** Says what has become of a failed job, to follow its name. */
-export function fateText({ state, delayMs }: FailResult, timeText: (ms: number) => string): string {
+export function failResultText(
+  { state, delayMs }: FailResult,
+  timeText: (ms: number) => string,
+): string {
   if (state === "failed") {
     return "is a dead letter";
   }
@@ -73,7 +76,7 @@ export function fateText({ state, delayMs }: FailResult, timeText: (ms: number) 
 
 /** Resolves when the worker is idle and its queue is empty, or when `stop` is aborted. */
 export async function untilEmpty(
-  { caller, setbacks }: WorkerContext,
+  { caller, errorReporter }: WorkerContext,
   prefix: string,
   isIdle: () => boolean,
   stop: AbortSignal,
@@ -86,19 +89,19 @@ export async function untilEmpty(
     }
     return isIdle();
   };
-  let looks = 0;
+  let polls = 0;
   while (!stop.aborted) {
-    looks = isIdle() ? looks + 1 : 0;
+    polls = isIdle() ? polls + 1 : 0;
     try {
-      // A list does not show one moment. A job may add another behind the list's back, and end.
-      if (looks > 0 && (await isEmpty()) && (await isEmpty())) {
+      // A list is no snapshot: a job may add another at a key that the list has passed, and end.
+      if (polls > 0 && (await isEmpty()) && (await isEmpty())) {
         return;
       }
     } catch (error) {
       if (!stop.aborted) {
-        await setbacks.waitOut(caller, error, looks, stop);
+        await errorReporter.waitOut(caller, error, polls, stop);
       }
     }
-    await sleep(Math.min(lookMsMax, lookMsMin * 2 ** looks), stop);
+    await sleep(Math.min(pollMsMax, pollMsMin * 2 ** polls), stop);
   }
 }
