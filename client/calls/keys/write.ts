@@ -1,5 +1,6 @@
 /** The writes to one key, other than a put. */
-import { Caller, type ApiRequest, type ApiAnswer } from "../../connection/caller.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { type ApiRequest, type ApiAnswer } from "../../connection/caller.ts";
 import { keyBytes, type Key, fixedKey } from "../../base/values.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import type { KeyOptions, DeleteOptions } from "../shared/options.ts";

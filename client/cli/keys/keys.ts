@@ -23,7 +23,7 @@ import {
   confirmOrExit,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import { Caller } from "../../connection/caller.ts";
+import type { Caller } from "../../connection/caller.ts";
 
 const lineFeed = Buffer.from("\n");
 
