@@ -182,7 +182,7 @@ function windowOf({ origin }: NodeEnv, signals: NodeCore["signals"]): RequestWin
 }
 
 function localWorkOf(
-  { stalenessMs }: ClusterNodeOptions,
+  { beginWork, stalenessMs }: ClusterNodeOptions,
   env: NodeEnv,
   replicas: LocalReplicas,
   leaders: LeaderTable,
@@ -208,6 +208,7 @@ function localWorkOf(
     majorities,
     overdueTicks,
     stalenessMs,
+    beginWork,
   });
   const keyQueues = new KeyQueues({
     ...env,

@@ -21,7 +21,6 @@ import { KeysLost } from "./damage.ts";
 import { keyLocked, lockWaitMs, readNotConfirmed, tooManyReads } from "./failures.ts";
 import { maxStalenessOf, takesAnyAge } from "./forwarded-query.ts";
 import type { Majorities } from "./majorities.ts";
-import { ScanPace } from "./scan-pace.ts";
 
 /** The dependencies of local reads. */
 export interface LocalReadsOptions {
@@ -38,6 +37,8 @@ export interface LocalReadsOptions {
   /** Returns the age of the replica's state in milliseconds, or Infinity if it is unknown. */
   readonly stalenessMs: (replica: Replica) => number;
   readonly work: WorkObserver | null;
+  /** `beginWork` of long-work.ts, if the event loop is a real one. Without it, no scan waits. */
+  readonly beginWork?: ((restMs: number) => Promise<void>) | undefined;
 }
 
 /** The answer of a replica on this node. */
@@ -59,6 +60,10 @@ export type ReadContext = Pick<RequestContext, "deadlineMs" | "signal" | "hold">
  * known.
  */
 const scansMax = 8;
+/** Number of keys from which a scan is long work. */
+const longScanKeys = 32;
+/** Number of keys that earn the longest rest after the start of a scan, one millisecond. */
+const restKeys = 200;
 /**
  * Size up to which an answer needs no memory reservation of its own. The reservation that every
  * request makes covers it.
@@ -75,11 +80,11 @@ const lookMsMax = 100;
 export class LocalReads {
   readonly #options: LocalReadsOptions;
   readonly #scans = new Semaphore(scansMax);
-  readonly #pace: ScanPace;
+  /** Number of keys that the last scan has found. A limit says little: ranges can be empty. */
+  #foundKeys = 0;
 
   constructor(options: LocalReadsOptions) {
     this.#options = options;
-    this.#pace = new ScanPace(options.timers);
   }
 
   /**
@@ -257,14 +262,18 @@ export class LocalReads {
       return runWork(bytes, () => machine.query(query));
     }
     return this.#scans.run(async () => {
-      const { clock } = this.#options;
-      await this.#pace.begin(query.limit);
+      const { clock, beginWork } = this.#options;
+      const keys = Math.min(query.limit, this.#foundKeys);
+      if (keys >= longScanKeys) {
+        // The scans of a list would otherwise all end in one iteration of the event loop.
+        await beginWork?.(Math.min(1, keys / restKeys));
+      }
       // The client has disconnected or the deadline has passed, so nobody needs the result.
       if (context.signal?.aborted || clock() > context.deadlineMs) {
         throw tooManyReads(machine.shard);
       }
       const result = await machine.query(query);
-      this.#pace.ended(result.type === "scan" ? result.items.length : 0);
+      this.#foundKeys = result.type === "scan" ? result.items.length : 0;
       // Finish large scans one at a time, so that other requests can run between them.
       const bytes = bytesOfList(result);
       await runWork(bytes, () => pay(context, bytes));

@@ -38,6 +38,9 @@ type OwnPiece = (onEnd: () => void) => void;
  * Lets batches, deletions by prefix and mass expiry leave room for small requests. While those
  * arrive, the pieces of bulk work begin one by one, and only when the event loop has rested for as
  * long as it has worked. Otherwise a small request would wait for all pieces at each of its steps.
+ *
+ * A piece is a whole write, whose cost is spread over many short steps on all replicas. So this
+ * class goes by the load of the event loop. Single steps that block it belong to long-work.ts.
  */
 export class BulkPace {
   readonly #options: BulkPaceOptions;

@@ -4,6 +4,7 @@ import { formatAddress } from "../../../cluster/transport/probe.ts";
 import type { NodeLoad } from "../../base/api/node-load.ts";
 import { planFiles } from "../../base/budget/open-files.ts";
 import { advertised, listenHost } from "../../base/config/addresses.ts";
+import { beginWork } from "../../base/runtime/long-work.ts";
 import { soon, systemTimers as timers } from "../../base/runtime/timers.ts";
 import type { OutageLog } from "../../telemetry/outage-log.ts";
 import { diskIdOf, measureLoad } from "../../telemetry/load-meter.ts";
@@ -69,6 +70,7 @@ export function wireNode(parts: NodeParts, owner: NodeOwner): WiredNode {
     addresses: () => ({ peer: peerAddressOf(node), http: owner.httpAddress() }),
     stalenessMs: (replica) => node.observation.stalenessMs(replica),
     idleMs: () => performance.nodeTiming.idleTime,
+    beginWork,
     load: (withReport) => ({
       ...measureLoad(metrics.instruments, node.observation.disk, config.processCount),
       diskId,

@@ -62,6 +62,8 @@ export interface ClusterNodeOptions extends Omit<
   readonly stalenessMs: (replica: Replica) => number;
   /** Returns the total time for which the event loop was idle, if it is a real one. */
   readonly idleMs?: () => number;
+  /** Resolves when a long scan may begin, if the event loop is a real one. */
+  readonly beginWork?: (restMs: number) => Promise<void>;
   /** Measures the load of this node. */
   readonly load: (withReport: boolean) => Omit<NodeLoad, "leaderships">;
   readonly events: ClusterNodeEvents;
