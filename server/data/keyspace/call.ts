@@ -18,6 +18,9 @@ const noRoomInTime = new ServiceError(
   "this node had no room for the request in time",
 );
 
+/** The reason of `Call.gone`. By default, each call would create an error with a stack trace. */
+const callIsOver = new DOMException("This operation was aborted", "AbortError");
+
 /** The parts of a listener that all its calls use. */
 export interface ListenerParts {
   readonly callLimits: CallLimits;
@@ -425,7 +428,7 @@ export class Call {
   get gone(): AbortSignal {
     this.#gone ??= new AbortController();
     if (this.#isGone) {
-      this.#gone.abort();
+      this.#gone.abort(callIsOver);
     }
     return this.#gone.signal;
   }
@@ -453,7 +456,7 @@ export class Call {
   /** Records that the answer is complete or the client has disconnected. */
   close(): void {
     this.#isGone = true;
-    this.#gone?.abort();
+    this.#gone?.abort(callIsOver);
     this.#endWaits();
   }
 
