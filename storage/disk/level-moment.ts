@@ -19,7 +19,7 @@ import type { Level } from "./level.ts";
  */
 
 /** The binding would otherwise keep the snapshot open for each step of a reader. */
-const uncounted: PropertyDescriptorMap = { ref: { value: () => {} }, unref: { value: () => {} } };
+const uncounted: Pick<Snapshot, "ref" | "unref"> = { ref: () => {}, unref: () => {} };
 
 /**
  * Calls `open` with a snapshot that is released before this function returns. `open` may pass it
@@ -29,7 +29,8 @@ const uncounted: PropertyDescriptorMap = { ref: { value: () => {} }, unref: { va
 export function atThisMoment<T>(level: Level, open: (snapshot: Snapshot) => T): T {
   const snapshot = level.snapshot();
   try {
-    return open(Object.create(snapshot, uncounted) as Snapshot);
+    // An object that inherits from the snapshot would have a new shape each time, which is slow.
+    return open(Object.assign(snapshot, uncounted));
   } finally {
     // The release itself is synchronous, and cannot fail.
     void snapshot.close();
