@@ -55,6 +55,7 @@ export class LevelCursor<Form extends Uint8Array | string> {
   readonly #options: CursorOptions;
   /** Whether the binding has looked for an error in the last step. */
   #isConfirmed = true;
+  #hasEnded = false;
   /** Maximum size of the binding's copy of the last rows. `close` does not free this copy. */
   #copiedBytes = 0;
 
@@ -77,8 +78,14 @@ export class LevelCursor<Form extends Uint8Array | string> {
     this.#iterator = level.iterator<Form, Form>(settings);
   }
 
+  /** Whether `read` has reached the end of the range without an error, since the last `seek`. */
+  get hasEnded(): boolean {
+    return this.#hasEnded;
+  }
+
   /** Blocks the event loop while it passes the deleted keys from `key` on. */
   seek(key: Uint8Array): void {
+    this.#hasEnded = false;
     this.#iterator.seek(key as Form);
   }
 
@@ -88,6 +95,16 @@ export class LevelCursor<Form extends Uint8Array | string> {
    * @param last the last key that was read, or null to begin at the start or at the key of `seek`
    */
   async read(count: number, last: Uint8Array | null): Promise<CursorRow<Form>[]> {
+    if (this.#hasEnded) {
+      return [];
+    }
+    const rows = await this.#readAfter(count, last);
+    // The binding looks for an error at the end of the range, and at `rowsMax`.
+    this.#hasEnded = this.#isConfirmed && rows.length < (this.#options.rowsMax ?? Infinity);
+    return rows;
+  }
+
+  async #readAfter(count: number, last: Uint8Array | null): Promise<CursorRow<Form>[]> {
     if (last === null) {
       return this.#step(this.#options.rowsMax === undefined ? count : count + 1);
     }

@@ -169,8 +169,10 @@ export class LevelIterator implements DatabaseIterator {
     const first = this.#first;
     if (first !== null) {
       const pairs = count === this.#options.firstCount ? await this.#tryFast(first, count) : null;
-      this.#first = null;
-      await first.close();
+      if (pairs === null || !first.hasEnded) {
+        this.#first = null;
+        await first.close();
+      }
       if (pairs !== null) {
         return pairs;
       }

@@ -3,6 +3,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, it } from "node:test";
+import { Iterator } from "classic-level/iterator.js";
 import fc from "fast-check";
 import { LevelDatabase } from "../../storage/disk/level-database.ts";
 import { LevelCursor } from "../../storage/disk/level-cursor.ts";
@@ -262,6 +263,26 @@ it("LevelDB returns names after a prefix of any bytes, and makes buffers only if
     const asText = steps.flat().filter(([key]) => typeof key === "string");
     assert.equal(asText.length, prefix.at(-1) === 1 ? 2 : 0);
     mock.restore();
+    await iterator.close();
+  }
+  await database.close();
+});
+
+it("LevelDB reads nothing more after a step that has reached the end of the range", async (context) => {
+  const path = await mkdtemp(join(directory, "db-"));
+  const database = await LevelDatabase.open(path, { createIfMissing: true });
+  const batch = database.batch();
+  ["a1", "a2", "a3"].forEach((key) => batch.put(bytes(key), bytes("v")));
+  await batch.write(false);
+  const range = { gte: bytes("a"), lt: bytes("b") };
+  const { mock } = context.mock.method(Iterator.prototype, "_nextv");
+  for (const options of [{}, { firstCount: 5 }, { keysOnly: true, namesAfter: bytes("a") }]) {
+    const iterator = database.iterate(range, options);
+    const step = () => (options.namesAfter ? iterator.nextNames(5) : iterator.next(5));
+    mock.resetCalls();
+    assert.deepEqual([(await step()).length, (await step()).length, mock.callCount()], [3, 0, 1]);
+    iterator.seek({ ...range, gte: bytes("a2") });
+    assert.equal((await iterator.next(5)).length, 2);
     await iterator.close();
   }
   await database.close();
