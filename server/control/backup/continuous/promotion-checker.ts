@@ -20,7 +20,7 @@ import { Task } from "../schedule/task.ts";
 import type { ChainWriter } from "./chain-writer.ts";
 import { holdMs, type TargetContact } from "./target-contact.ts";
 import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
-import { verdictOn } from "./promotion-verdict.ts";
+import { judgePromotion } from "./promotion-verdict.ts";
 
 /** The surroundings of a `PromotionChecker`. */
 export interface PromotionCheckerOptions {
@@ -223,19 +223,10 @@ export class PromotionChecker {
     const absence = isAway ? { chain, number, fromMs, untilMs: nowMs } : null;
     if (this.#isNew(record)) {
       const { closure, backups } = meta;
-      const { absences: earlier } = backups.promotions ?? noPromotions;
+      const { absences: earlierAbsences } = backups.promotions ?? noPromotions;
       const intervalMs = env.config.backupSegmentInterval;
-      const known = {
-        absence,
-        earlier,
-        branch,
-        signs,
-        own: this.#ownSign,
-        closure,
-        nowMs,
-        intervalMs,
-      };
-      const verdict = verdictOn(record, known);
+      const history = { absence, earlierAbsences, branch, signs, closure, nowMs, intervalMs };
+      const { verdict } = judgePromotion(record, { ...history, ownSign: this.#ownSign });
       const { id, successor_id: successorId, revision } = record;
       const promotion = { id, successorId, revision, verdict, closing: closure?.number ?? 0 };
       await this.#change({ type: "promotion", promotion });

@@ -1,3 +1,11 @@
+/**
+ * Decides whether a source cluster closes when it finds the record that its standby was promoted.
+ *
+ * The rule: the source closes if it was away during the promotion, because that was a failover, and
+ * clients now write to the standby. If it was running, the promotion was a drill, and it stays
+ * open. The record names the source's last sign of life at that time. So the signs after that one
+ * show whether the source was running, and the clocks of the two clusters need not agree.
+ */
 import { comparePositions } from "../../../../storage/backup/files/lineage.ts";
 import type {
   BranchSignOfLife,
@@ -7,82 +15,143 @@ import type {
 import { type Closure, isShut } from "../../../../storage/commands/closure.ts";
 import type { Absence, KnownPromotion } from "../../../../storage/commands/promotion-notes.ts";
 
-/** The knowledge of a source when it finds the record of a promotion. */
-export interface Return {
-  /** The absence that ends with this look, or null if the cluster has been present. */
+/** The facts that a source knows about itself when it finds the record of a promotion. */
+export interface SourceHistory {
+  /** The absence that ends now, or null if the cluster has been running. */
   readonly absence: Absence | null;
-  readonly earlier: readonly Absence[];
+  readonly earlierAbsences: readonly Absence[];
   /** The branch that the cluster writes, and the last sign of life in each chain of its id. */
   readonly branch: number | null;
   readonly signs: readonly BranchSignOfLife[];
-  /** The last sign that this node has given. */
-  readonly own: SignOfLife | null;
+  /** The last sign of life that this node remembers having stored. */
+  readonly ownSign: SignOfLife | null;
   readonly closure: Closure | null;
   readonly nowMs: number;
   readonly intervalMs: number;
 }
 
-/** Decides what a promotion means for its source; see README.md. */
-export function verdictOn(
-  record: PromotionRecord & { readonly isProven: boolean },
-  known: Return,
-): KnownPromotion["verdict"] {
-  const { closure } = known;
-  const isClosedForIt = closure?.standbyId === record.successor_id && isShut(closure);
-  if (isClosedForIt || (record.closing > 0 && record.closing <= (closure?.number ?? 0))) {
-    return "settled";
-  }
-  // A source that does not know of its own switchover runs from an older copy.
-  return record.isProven && (record.closing > 0 || wasAway(record, known)) ? "away" : "present";
+interface Evidence extends SourceHistory {
+  readonly record: PromotionRecord & { readonly isProven: boolean };
+  /**
+   * The last sign of this cluster's branch according to the record, and in the target now. Signs
+   * are compared only within a branch, because any copy of the cluster can begin another one.
+   */
+  readonly recordedSign: BranchSignOfLife;
+  readonly storedSign: BranchSignOfLife | null;
 }
 
-function wasAway(record: PromotionRecord, known: Return): boolean {
-  const { absence, own, nowMs, intervalMs } = known;
-  const { state, late_ms: lateMs } = record;
-  const lastAfter = ({ branch }: BranchSignOfLife) =>
-    known.signs.findLast((it) => it.branch === branch) ?? null;
-  // Signs are compared only within a branch, because any copy can begin or leave another one.
-  const seen = record.others.find(({ branch }) => branch === known.branch) ?? record.seen;
-  const stored = lastAfter(seen);
-  const isFollowed = seen === record.seen;
-  const followed = lastAfter(record.seen);
-  if (!isFollowed && followed !== null && goesOn(followed, record.seen, intervalMs)) {
+interface Case {
+  readonly name: string;
+  readonly verdict: KnownPromotion["verdict"];
+  readonly applies: (evidence: Evidence) => boolean;
+}
+
+/**
+ * The first case that applies decides. `away` closes the cluster, and the others leave it as is.
+ */
+export const promotionCases: readonly Case[] = [
+  { name: "already closed for this standby", verdict: "settled", applies: isClosedForStandby },
+  { name: "a switchover that it knows", verdict: "settled", applies: isKnownSwitchover },
+  { name: "the record lacks the key", verdict: "present", applies: (it) => !it.record.isProven },
+  // A source that does not know of its own switchover runs from an older copy of its data.
+  { name: "a switchover that it lacks", verdict: "away", applies: (it) => it.record.closing > 0 },
+  { name: "the standby's branch ran on", verdict: "present", applies: hasOtherBranchRunOn },
+  { name: "away at the time of a late record", verdict: "away", applies: wasAwayAtLateRecord },
+  { name: "any other late record", verdict: "present", applies: (it) => it.record.late_ms !== 0 },
+  { name: "away until now", verdict: "away", applies: wasAwayUntilNow },
+  { name: "writing to another folder", verdict: "away", applies: wroteElsewhere },
+  { name: "back before the record was readable", verdict: "away", applies: wasAwayEarlier },
+];
+
+const drill = { name: "running all the time", verdict: "present" } as const;
+
+/** Returns the case that decides what a promotion means for its source. */
+export function judgePromotion(
+  record: Evidence["record"],
+  history: SourceHistory,
+): Pick<Case, "name" | "verdict"> {
+  const recordedSign = record.others.find((it) => it.branch === history.branch) ?? record.seen;
+  const storedSign = history.signs.findLast((it) => it.branch === recordedSign.branch) ?? null;
+  const evidence = { ...history, record, recordedSign, storedSign };
+  return promotionCases.find(({ applies }) => applies(evidence)) ?? drill;
+}
+
+function isClosedForStandby({ closure, record }: Evidence): boolean {
+  return closure?.standbyId === record.successor_id && isShut(closure);
+}
+
+function isKnownSwitchover({ closure, record }: Evidence): boolean {
+  return record.closing > 0 && record.closing <= (closure?.number ?? 0);
+}
+
+/** The standby followed another copy of this cluster, and that copy ran during the promotion. */
+function hasOtherBranchRunOn({ record, recordedSign, signs, intervalMs }: Evidence): boolean {
+  const last = signs.findLast((it) => it.branch === record.seen.branch) ?? null;
+  return recordedSign !== record.seen && isRoundsAfter(last, record.seen, intervalMs);
+}
+
+/** The cluster has just returned, and had stored nothing after the recorded sign. */
+function wasAwayUntilNow(evidence: Evidence): boolean {
+  const { absence, ownSign, recordedSign, storedSign, intervalMs } = evidence;
+  const hasRunOn = (sign: SignOfLife | null) => isRoundsAfter(sign, recordedSign, intervalMs);
+  return absence !== null && (!hasRunOn(storedSign) || (ownSign !== null && !hasRunOn(ownSign)));
+}
+
+/** A node that has lost the mount of its target stores a new chain in the empty folder. */
+function wroteElsewhere({ ownSign, recordedSign, storedSign, intervalMs }: Evidence): boolean {
+  const hasNewerChain = ownSign !== null && ownSign.chain > (storedSign?.chain ?? 0);
+  return hasNewerChain && !isRoundsAfter(storedSign, recordedSign, intervalMs);
+}
+
+/**
+ * The recorded sign is the last one before an earlier absence. The target may have refused the
+ * record when the cluster returned, or may have received it by replication since.
+ */
+function wasAwayEarlier(evidence: Evidence): boolean {
+  const { earlierAbsences, recordedSign, storedSign, intervalMs } = evidence;
+  // Without a newer sign, the promotion may have followed the return.
+  const hasNewerSign = storedSign !== null && storedSign.at_ms !== recordedSign.at_ms;
+  const followsRecordedSign = (absence: Absence) =>
+    comparePositions(recordedSign, absence) >= 0 &&
+    !isRoundsAfter(recordedSign, signBefore(absence), intervalMs) &&
+    absence.fromMs <= recordedSign.at_ms &&
+    recordedSign.at_ms < absence.untilMs;
+  return hasNewerSign && earlierAbsences.some(followsRecordedSign);
+}
+
+/**
+ * The promoted cluster has stored the record some time after the promotion, so the recorded sign
+ * may be later than that. The record's age dates the promotion, and an absence must cover it.
+ */
+function wasAwayAtLateRecord(evidence: Evidence): boolean {
+  const { record, recordedSign, absence, earlierAbsences, nowMs, intervalMs } = evidence;
+  if (record.late_ms === 0) {
     return false;
   }
-  const isSilent = (sign: SignOfLife | null) => sign === null || !goesOn(sign, seen, intervalMs);
-  // A node that has lost the mount of its target stores a new chain in the empty folder.
-  const isElsewhere = own !== null && own.chain > (stored?.chain ?? 0);
-  const hasMissedRecord =
-    absence === null
-      ? isSilent(stored) && isElsewhere
-      : isSilent(stored) || (own !== null && isSilent(own));
-  if (lateMs === 0) {
-    // A target may refuse the record at first, or get it by replication. Without a newer sign, the
-    // record may be of a promotion that has followed the return.
-    const hasNewerSign = stored !== null && stored.at_ms !== seen.at_ms;
-    const isLastBefore = (it: Absence) =>
-      comparePositions(seen, it) >= 0 &&
-      !goesOn(seen, { ...it, at_ms: it.fromMs }, intervalMs) &&
-      it.fromMs <= seen.at_ms &&
-      seen.at_ms < it.untilMs;
-    return hasMissedRecord || (hasNewerSign && known.earlier.some(isLastBefore));
-  }
-  // The record was written after the sign that it names. Its age tells when the promotion was.
-  const writtenMs = absence === null || hasMissedRecord ? nowMs : seen.at_ms + intervalMs;
-  const earliestMs = Math.max(state.at_ms, seen.at_ms - lateMs);
-  return [...known.earlier, ...(absence ? [absence] : [])].some((it) => {
-    const isEarlier = comparePositions(it, state) < 0;
-    const followsState = !isEarlier && !goesOn({ ...it, at_ms: it.fromMs }, state, intervalMs);
-    const hasBegun = followsState || it.fromMs <= writtenMs - lateMs;
-    // A clock that was set back meanwhile tells nothing about the end.
-    const hasLasted = it.untilMs > earliestMs || (followsState && it.untilMs < it.fromMs);
-    return !(isFollowed && isEarlier) && hasBegun && hasLasted;
+  const mayBeRecent = absence === null || wasAwayUntilNow(evidence);
+  const latestMs = (mayBeRecent ? nowMs : recordedSign.at_ms + intervalMs) - record.late_ms;
+  const earliestMs = Math.max(record.state.at_ms, recordedSign.at_ms - record.late_ms);
+  const isStandbysBranch = recordedSign === record.seen;
+  return [...earlierAbsences, ...(absence ? [absence] : [])].some((it) => {
+    const precedesState = comparePositions(it, record.state) < 0;
+    const startsAtState =
+      !precedesState && !isRoundsAfter(signBefore(it), record.state, intervalMs);
+    const hasBegun = startsAtState || it.fromMs <= latestMs;
+    // If the clock was set back during the absence, its end is unknown.
+    const hasLasted = it.untilMs > earliestMs || (startsAtState && it.untilMs < it.fromMs);
+    return hasBegun && hasLasted && !(isStandbysBranch && precedesState);
   });
 }
 
-/** Returns whether a sign follows another by more than the round that may have been on its way. */
-function goesOn(sign: SignOfLife, before: SignOfLife, intervalMs: number): boolean {
-  if (comparePositions(sign, before) < 0) {
+function signBefore({ chain, number, fromMs }: Absence): SignOfLife {
+  return { chain, number, at_ms: fromMs };
+}
+
+/**
+ * Returns whether a sign follows another by more than the one round that may have been in flight.
+ */
+function isRoundsAfter(sign: SignOfLife | null, before: SignOfLife, intervalMs: number): boolean {
+  if (sign === null || comparePositions(sign, before) < 0) {
     return false;
   }
   const isFar = sign.chain > before.chain || sign.number > before.number + 1;
