@@ -7,7 +7,7 @@ import { Backups } from "../control/backup/backups.ts";
 import { Archiver } from "../control/backup/continuous/archiver.ts";
 import { Reconfigurations } from "../control/reconfiguration/reconfigurations.ts";
 import { MajorityRecovery } from "../control/recovery/coordinator.ts";
-import { Restorer } from "../control/restore/restorer.ts";
+import { type Restorer, restorerOf } from "../control/restore/restorer.ts";
 import { NamespaceDirectory } from "../data/namespaces/directory.ts";
 import { RequestServer } from "../routing/request-server.ts";
 import { buildCore, type WholeCore } from "./core.ts";
@@ -80,7 +80,7 @@ export function buildNode(options: ClusterNodeOptions): ClusterNode {
     ensureDefault: () => reconfigurations.namespaces.put("default", {}),
     isDiskLow: (shard) => core.majorities.isDiskLow(shard),
   });
-  const restorer: Restorer = new Restorer(core, namespaces, reconfigurations.namespaces, archiver);
+  const restorer: Restorer = restorerOf(core, namespaces, reconfigurations.namespaces, archiver);
   const recovery = new MajorityRecovery(
     core,
     reconfigurations.alignment,

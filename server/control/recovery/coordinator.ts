@@ -1,3 +1,8 @@
+/**
+ * A recovery has a fixed order: check the plan, ban the lost data directories, wait until every
+ * node knows the ban, and only then restart each lost shard on its survivor. README.md explains why
+ * that is safe.
+ */
 import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { haltManual, haltText } from "../../../cluster/halt.ts";
 import { isBanned } from "../../../cluster/sharding/ban.ts";
@@ -89,21 +94,21 @@ export class MajorityRecovery implements RecoveryService {
   ): Promise<RecoveryResult> {
     return WriteTracker.during(async (writes) => {
       const { recovery } = this.#core.meta;
-      const isNews = recovery?.id !== id;
-      if (isNews) {
+      const isNew = recovery?.id !== id;
+      if (isNew) {
         await this.#ban(id, empty, { minRevision, halfLoaded }, writes);
       } else if (minRevision > recovery.floor) {
         throw refusal(
           `recovery ${id} has begun with the revision ${recovery.floor}, so it is too late for a higher --min-revision: repeat the command without it`,
         );
       }
-      return this.#carryOut(id, isNews, deadlineMs, writes);
+      return this.#carryOut(id, isNew, deadlineMs, writes);
     });
   }
 
   async #carryOut(
     id: string,
-    isNews: boolean,
+    isNew: boolean,
     deadlineMs: number,
     writes: WriteTracker,
   ): Promise<RecoveryResult> {
@@ -114,7 +119,7 @@ export class MajorityRecovery implements RecoveryService {
       if (map !== null && recovery?.id === id) {
         if (await this.#continue(await this.#census(map), recovery, deadlineMs, writes)) {
           writes.note();
-          const result = this.#finish(map, recovery, isNews);
+          const result = this.#finish(map, recovery, isNew);
           const isClosed = await this.#settle(map, recovery, deadlineMs);
           const { restore } = meta;
           return isClosed && lacksUsers(restore)
@@ -122,7 +127,7 @@ export class MajorityRecovery implements RecoveryService {
             : result;
         }
       }
-      isNews = true;
+      isNew = true;
       const detail = `recovery ${id} has not ended yet: repeat flotilla recover apply ${id}`;
       await this.#nextRound(deadlineMs, detail);
     }
@@ -289,9 +294,9 @@ export class MajorityRecovery implements RecoveryService {
     }
   }
 
-  #finish(map: ClusterMap, { id, shards }: Recovery, isNews: boolean): RecoveryResult {
+  #finish(map: ClusterMap, { id, shards }: Recovery, isNew: boolean): RecoveryResult {
     const banned = map.nodes.filter(isBanned).map((node) => node.id);
-    if (isNews) {
+    if (isNew) {
       const revived = shards.map(({ shard }) => shard).join(", ");
       const bans = banned.length > 0 ? `, and banned the data of ${banned.join(", ")}` : "";
       const detail = `recovery ${id} has revived shards ${revived}${bans}`;

@@ -1,3 +1,8 @@
+/**
+ * Computes the plan of a recovery from the states of the nodes. A shard is lost if no majority of
+ * its voters has an intact replica, or if it has halted. It continues from its most recent log. The
+ * id of the plan is a hash of these facts, so a plan is refused once they have changed.
+ */
 import { hash } from "node:crypto";
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumped, revisionOfClock } from "../../../cluster/jumps.ts";

@@ -1,21 +1,7 @@
-import type { Hello, HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
+import type { HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { bannedId, isBanned } from "../../../cluster/sharding/ban.ts";
-import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import type { NodeId } from "../../../cluster/types.ts";
-import type { ClusterEvent } from "../../base/api/events.ts";
-import type { Log } from "../../base/runtime/log.ts";
-
-/** The dependencies of `Split`. */
-export interface SplitOptions {
-  readonly hello: () => Hello;
-  readonly map: () => ClusterMap | null;
-  /** Returns the largest revision that this node knows to be committed. */
-  readonly floor: () => number;
-  readonly isReachable: (id: NodeId) => boolean;
-  readonly log: Log;
-  readonly onEvent: (event: ClusterEvent) => void;
-  readonly clock: () => number;
-}
+import type { NodeCore } from "../../routing/node-core.ts";
 
 /** Interval at which a split is reported again. */
 const reminderMs = 60_000;
@@ -30,8 +16,8 @@ const reminderMs = 60_000;
  * return, even if they form a majority.
  */
 export class Split {
-  readonly #options: SplitOptions;
-  /** For each peer, the floor at its last frame. */
+  readonly #core: NodeCore;
+  /** For each peer, the highest committed revision that this node knew at the peer's last frame. */
   readonly #floors = new Map<NodeId, number>();
   /** Nodes that this side has left behind, as another node of this side has confirmed. */
   readonly #confirmed = new Set<NodeId>();
@@ -39,8 +25,8 @@ export class Split {
   #reportedMs = -Infinity;
   #otherSide: readonly NodeId[] = [];
 
-  constructor(options: SplitOptions) {
-    this.#options = options;
+  constructor(core: NodeCore) {
+    this.#core = core;
   }
 
   /** Notes that this node has entered its cluster. */
@@ -55,16 +41,16 @@ export class Split {
 
   /** Must be called with each frame of a peer. */
   heard(peer: NodeId): void {
-    this.#floors.set(peer, this.#options.floor());
+    this.#floors.set(peer, this.#core.replicas.multiRaft.floor);
     this.#confirmed.delete(peer);
   }
 
   /** Returns the nodes without which this side has committed writes or has been recovered. */
   leftBehind(): readonly NodeId[] {
-    const { map, floor, isReachable } = this.#options;
+    const { multiRaft } = this.#core.replicas;
     const hasMissedWrites = (id: NodeId): boolean =>
-      !isReachable(id) && floor() > (this.#floors.get(id) ?? Infinity);
-    return (map()?.nodes ?? [])
+      !multiRaft.peers.isReachable(id) && multiRaft.floor > (this.#floors.get(id) ?? Infinity);
+    return (this.#core.meta.map?.nodes ?? [])
       .filter(
         (node) =>
           (this.#isRunning && isBanned(node)) ||
@@ -76,14 +62,14 @@ export class Split {
 
   /** Returns whether the node that gave this answer has banned this node. */
   readonly bansThisNode = ({ record }: HelloResponse): boolean =>
-    record?.instanceId === bannedId(this.#options.hello().instanceId);
+    record?.instanceId === bannedId(this.#core.env.instanceId);
 
   /**
    * Returns the answers of other nodes without those from the other side of a split, and
    * reports the split. An answer with a ban remains if this node must obey it.
    */
   ownSide(responses: readonly HelloResponse[]): readonly HelloResponse[] {
-    const { nodeId, instanceId } = this.#options.hello();
+    const { nodeId, instanceId } = this.#core.env;
     const banning = responses.filter(this.bansThisNode);
     const known = new Set([
       ...this.leftBehind(),
@@ -95,7 +81,7 @@ export class Split {
       return responses;
     }
     banning.forEach(({ hello }) => this.#confirmed.add(hello.nodeId));
-    const recorded = new Set(this.#options.map()?.nodes.map((node) => node.instanceId));
+    const recorded = new Set(this.#core.meta.map?.nodes.map((node) => node.instanceId));
     const others = responses.filter(
       (response) =>
         banning.includes(response) ||
@@ -110,13 +96,13 @@ export class Split {
   }
 
   #report(nodes: readonly NodeId[]): void {
-    const { hello, clock, log, onEvent } = this.#options;
+    const { nodeId, clock, log, onEvent } = this.#core.env;
     if (clock() - this.#reportedMs < reminderMs) {
       return;
     }
     this.#reportedMs = clock();
     const detail =
-      `the cluster is split by a recovery (flotilla recover apply): the side of ${hello().nodeId} and ` +
+      `the cluster is split by a recovery (flotilla recover apply): the side of ${nodeId} and ` +
       `the side of ${nodes.join(", ")} both run, with different data. Choose one side, and send all clients there. ` +
       "Save the keys of the other side with `flotilla export`, and stop all of its nodes. " +
       "Then move their data directories aside, and start them with empty ones";

@@ -3,8 +3,7 @@ import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { Replica } from "../../../cluster/multiraft/replica/replica.ts";
 import { eraOf } from "../../../cluster/raft/force.ts";
 import { arcsOf } from "../../../cluster/sharding/arcs.ts";
-import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import { attemptedMove, type Reconfiguration } from "../../../cluster/sharding/reconfiguration.ts";
+import { attemptedMove } from "../../../cluster/sharding/reconfiguration.ts";
 import { lastMoveOf } from "../../../cluster/sharding/shard-changes.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, Revision, type ShardId, Term } from "../../../cluster/types.ts";
@@ -25,7 +24,7 @@ import type { SurvivorState, RecoveryRequest, ReplicaState } from "./messages.ts
 import { openOn } from "./open-transactions.ts";
 import { floorAfter } from "./plan.ts";
 
-/** The traces of a restore or a switchover that the meta shard has missed. */
+/** The parts of a restore or a switchover that the meta shard has missed. */
 interface Missed {
   /** The mark with which the meta shard starts again, or null. */
   readonly mark: RestoreMark | null;
@@ -201,12 +200,6 @@ function stateOf(replica: Replica, multiRaft: MultiRaft): Omit<ReplicaState, "tr
   };
 }
 
-/** The state of the meta shard on a survivor. */
-interface Meta {
-  readonly map: ClusterMap | null;
-  readonly reconfigurations: readonly Reconfiguration[];
-}
-
 /**
  * Returns the commands of the forced write, which a revived shard applies before any other.
  *
@@ -216,7 +209,7 @@ interface Meta {
 function revivalCommands(
   shard: ShardId,
   recovery: Recovery,
-  meta: Meta,
+  meta: NodeCore["meta"],
   { mark, gate }: Missed,
   haltedPart: string | null,
 ): Uint8Array[] {
@@ -238,7 +231,7 @@ function revivalCommands(
  * The end of the survivor's log is not applied yet, so its stage in a move is unknown. Each of
  * these commands changes nothing in a shard that does not need it.
  */
-function arcCommands(shard: ShardId, { map, reconfigurations }: Meta): Command[] {
+function arcCommands(shard: ShardId, { map, reconfigurations }: NodeCore["meta"]): Command[] {
   const shards = map?.shards ?? [];
   const lastMove = lastMoveOf({ shards }, shard);
   const move = attemptedMove(reconfigurations);

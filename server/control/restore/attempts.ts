@@ -1,3 +1,8 @@
+/**
+ * Only one attempt of a restore acts on the mark at a time. A running attempt changes the mark
+ * every second, as a heartbeat. Another attempt takes over only if the mark has not changed for
+ * three seconds. An attempt from before a recovery cannot continue: the settlement ends it.
+ */
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import {
   awaitsRestore,
@@ -7,9 +12,10 @@ import {
 import { ServiceError } from "../../base/api/errors.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { pause } from "../../base/runtime/timers.ts";
-import type { RestoreMarks } from "./marks.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
+import { changeMark, readMark } from "./marks.ts";
 import { ownOf } from "./next-mark.ts";
-import { mustSettle, type Settlement, type SettlementOptions } from "./settlement.ts";
+import { mustSettle, type Settlement } from "./settlement.ts";
 import { superseded } from "./shard-work.ts";
 
 /** Interval at which a running attempt changes the mark. */
@@ -18,47 +24,37 @@ const heartbeatMs = 1000;
 const silenceMs = 3000;
 const pollMs = 250;
 
-interface TakenOver {
-  /** The mark that must have stayed as it is. */
-  readonly silent: RestoreMark | null;
-  readonly later: WritingContext;
-}
+type ChangeArguments =
+  Parameters<typeof changeMark> extends [NodeCore, ...infer Rest] ? Rest : never;
 
-/** Lets one attempt at a time act on the mark, and none from before a recovery. */
+/** The access of requests to the mark, under that rule. */
 export class RestoreAttempts {
-  readonly #options: SettlementOptions;
-  readonly #marks: RestoreMarks;
+  readonly #core: NodeCore;
   readonly #settlement: Settlement;
   #heartbeatAtMs = -Infinity;
 
-  constructor(options: SettlementOptions, marks: RestoreMarks, settlement: Settlement) {
-    this.#options = options;
-    this.#marks = marks;
+  constructor(core: NodeCore, settlement: Settlement) {
+    this.#core = core;
     this.#settlement = settlement;
   }
 
-  /** The term of the last recovery. */
-  get era(): number {
-    return this.#settlement.era;
-  }
-
-  /** Like `RestoreMarks.read`, but throws if only the settlement may act on the mark. */
+  /** Like `readMark`, but throws if only the settlement may act on the mark. */
   async read(): Promise<RestoreMark | null> {
-    return this.#settled(await this.#marks.read());
+    return this.#settled(await readMark(this.#core));
   }
 
   /** Returns the mark after the settlement has ended a restore from before a recovery. */
   async settledMark({ deadlineMs, writes }: WritingContext): Promise<RestoreMark | null> {
-    if (!this.#isUnsettled(await this.#marks.read())) {
-      return this.#options.mark();
+    if (!this.#isUnsettled(await readMark(this.#core))) {
+      return this.#core.meta.restore;
     }
     writes?.note();
     await this.#settlement.settle(deadlineMs);
-    return this.#settled(await this.#marks.read());
+    return this.#settled(await readMark(this.#core));
   }
 
   #isUnsettled(mark: RestoreMark | null): boolean {
-    const recovery = this.#options.recovery();
+    const { recovery } = this.#core.meta;
     return recovery !== null && isRestoring(mark) && mustSettle(mark, recovery);
   }
 
@@ -72,35 +68,33 @@ export class RestoreAttempts {
     return mark;
   }
 
-  /** Like `RestoreMarks.change`, but throws if only the settlement may act on the mark. */
-  change(...[decide, ...rest]: Parameters<RestoreMarks["change"]>): Promise<RestoreMark> {
-    return this.#marks.change((now) => decide(this.#settled(now)), ...rest);
+  /** Like `changeMark`, but throws if only the settlement may act on the mark. */
+  change(...[decide, ...rest]: ChangeArguments): Promise<RestoreMark> {
+    return changeMark(this.#core, (now) => decide(this.#settled(now)), ...rest);
   }
 
-  /** Like `#awaitSilence`, but also returns a context whose deadline does not count the wait. */
-  async takeOver(
-    found: RestoreMark | null,
-    run: string,
-    context: WritingContext,
-  ): Promise<TakenOver> {
-    const { clock } = this.#options;
+  /**
+   * Gives another attempt time to change the mark. Returns the mark that must not have changed since,
+   * and a context whose deadline does not count the wait.
+   */
+  async takeOver(found: RestoreMark | null, run: string, context: WritingContext) {
+    const { clock } = this.#core.env;
     const startedMs = clock();
     const silent = await this.#awaitSilence(found, run);
     return { silent, later: { ...context, deadlineMs: context.deadlineMs + clock() - startedMs } };
   }
 
-  /** Gives another attempt time to change the mark. Returns the mark that must have stayed. */
   async #awaitSilence(found: RestoreMark | null, run: string): Promise<RestoreMark | null> {
-    const { clock, timers } = this.#options;
+    const { clock, timers } = this.#core.env;
     if (!isRestoring(found) || awaitsRestore(found) || found.run === run) {
       return found;
     }
     // The last requests of an interrupted attempt may still be on their way.
     await pause(timers, heartbeatMs);
-    const mark = this.#options.mark();
+    const mark = this.#core.meta.restore;
     const last = isRestoring(mark) && mark.attempt === found.attempt ? mark : found;
     const endMs = clock() + silenceMs;
-    while (clock() < endMs && this.#options.mark()?.step === last.step) {
+    while (clock() < endMs && this.#core.meta.restore?.step === last.step) {
       await pause(timers, pollMs);
     }
     return last;
@@ -108,22 +102,22 @@ export class RestoreAttempts {
 
   /** Returns the mark, and shows that its attempt is alive. Throws unless `run` is loading. */
   async continue(run: string, records: readonly BackupRecord[]): Promise<RestoreMark> {
-    const { clock } = this.#options;
+    const { clock } = this.#core.env;
     const isOwn = (mark: RestoreMark | null) => mark?.run === run && mark.phase === "loading";
     const mark = this.#settled(
-      isOwn(this.#options.mark()) ? this.#options.mark() : await this.#marks.read(),
+      isOwn(this.#core.meta.restore) ? this.#core.meta.restore : await readMark(this.#core),
     );
     if (mark === null || !isOwn(mark)) {
       throw superseded();
     }
     // This node may not know yet that the restore has become a standby.
     const isBehind = mark.standby === undefined && records.some(({ type }) => type === "drop");
-    refuseDrops(isBehind ? await this.#marks.read() : mark, records);
+    refuseDrops(isBehind ? await readMark(this.#core) : mark, records);
     if (clock() - this.#heartbeatAtMs >= heartbeatMs) {
       this.#heartbeatAtMs = clock();
       // The answer does not matter: if the mark has changed, another node has done the same.
       const next = { ...mark, step: mark.step + 1 };
-      await this.#options.propose({ type: "restore", mark: next, access: null });
+      await this.#core.meta.propose({ type: "restore", mark: next, access: null });
     }
     return mark;
   }

@@ -2,10 +2,16 @@ import { deadlineBytes } from "../../../storage/machine/deadlines/deadlines.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreSize } from "../../base/api/restores.ts";
 import { inMiB, capacitiesOf, sharesOf } from "../../data/large/disk-space.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import type { LoadByNode } from "../../routing/node-loads.ts";
 import type { RoutingTable } from "../../routing/retry-loop.ts";
 
 const otherwise = "Nothing was changed. If this estimate is too high, add --skip-size-check";
+
+/** Asks the nodes for their free space, and applies `checkCapacity`. */
+export async function checkCapacityOf(core: NodeCore, size: RestoreSize): Promise<void> {
+  checkCapacity(size, core.router.table, await core.loads.all(), core.replicas.keyDeadlineBytesMax);
+}
 
 /**
  * Throws if a node lacks the disk space, or the memory for deadlines, for its part of a backup.

@@ -1,3 +1,8 @@
+/**
+ * A cluster closes for writes when its standby takes over. The closure, a record in the meta shard,
+ * changes first. Then each shard gets a gate, with which it refuses writes itself. Each closing has
+ * a higher number, and gates ignore lower ones, so a late request opens nothing.
+ */
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import { namespacesOf } from "../../../cluster/sharding/namespace-changes.ts";
 import { isDataShard, isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
@@ -17,6 +22,7 @@ import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { eachShard } from "../backup/continuous/observed-cluster.ts";
+import { recoveryEra } from "./marks.ts";
 import { forgottenGate } from "./forgotten.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { closureAfter, closureAfterGates, closureAfterPromotion } from "./next-closure.ts";
@@ -28,7 +34,7 @@ const triesMax = 20;
 const settlingMs = 5000;
 const retryMs = 1000;
 
-/** Closes a cluster whose standby takes over, and opens it again; see README.md. */
+/** Changes the closure and the gates, and keeps them in agreement. README.md lists the phases. */
 export class Closures {
   readonly #core: NodeCore;
   readonly #namespaces: NamespaceLoader;
@@ -53,10 +59,11 @@ export class Closures {
 
   /** Changes the record first, and then the shards. */
   async change(request: ClosureRequest, context: WritingContext): Promise<Closure> {
-    const { meta, router } = this.#core;
-    requireFeature(router, "switchover", "a switchover");
-    const era = () => meta.recovery?.term ?? 0;
-    const closure = await this.#replace((now) => closureAfter(now, request, era()), context);
+    requireFeature(this.#core.router, "switchover", "a switchover");
+    const closure = await this.#replace(
+      (now) => closureAfter(now, request, recoveryEra(this.#core)),
+      context,
+    );
     if (closure.phase !== "closing" && closure.phase !== "opening") {
       return closure;
     }
@@ -72,19 +79,18 @@ export class Closures {
   async closeAsReplaced(
     promotion: Pick<KnownPromotion, "successorId" | "closing">,
   ): Promise<Closure> {
-    const { env, meta, router } = this.#core;
+    const { env, router } = this.#core;
     const context = ownContext(env.clock() + settlingMs);
     requireFeature(router, "switchover", "closing a replaced cluster");
-    const era = () => meta.recovery?.term ?? 0;
     const closure = await this.#replace(
-      (now) => closureAfterPromotion(now, promotion, era()),
+      (now) => closureAfterPromotion(now, promotion, recoveryEra(this.#core)),
       context,
     );
     await this.#gateAfterPromotion(closure, context);
     return closure;
   }
 
-  /** Sets aside the promotions that this cluster knows, and opens it if one has closed it. */
+  /** Overrules the promotions that this cluster knows, and opens it if one has closed it. */
   async overrule(context: WritingContext): Promise<Closure> {
     const { meta } = this.#core;
     const found = await this.read();
@@ -111,7 +117,7 @@ export class Closures {
   /** Lets the leader of the meta shard align the gates with the record. Call with each tick. */
   tick(): void {
     const { meta, env } = this.#core;
-    const isDue = (meta.recovery?.term ?? 0) !== this.#settledEra || this.#lacksGates(meta.closure);
+    const isDue = recoveryEra(this.#core) !== this.#settledEra || this.#lacksGates(meta.closure);
     if (isDue && env.clock() >= this.#dueMs && meta.isLedHere()) {
       this.#dueMs = Infinity;
       const deadlineMs = env.clock() + settlingMs;
@@ -146,7 +152,7 @@ export class Closures {
   /** Makes the record and the gates agree after a recovery, which may have taken either back. */
   async settle(deadlineMs: number): Promise<void> {
     const { meta, router } = this.#core;
-    const era = meta.recovery?.term ?? 0;
+    const era = recoveryEra(this.#core);
     if (!router.hasTable || !hasFeature(router.table.featureLevel, "switchover")) {
       return;
     }
@@ -157,7 +163,9 @@ export class Closures {
       await new ShardWork(router, context, shards).progress();
       await eachShard(namespaces, (id) => this.#namespaces.status(id, context));
       const gate = await forgottenGate(this.#core);
-      await (gate && meta.propose(gate));
+      if (gate !== null) {
+        await meta.propose(gate);
+      }
       const closure = await this.read();
       if (closure && closure.number <= era && ["open", "closing"].includes(closure.phase)) {
         await this.#setGates(closure, context);

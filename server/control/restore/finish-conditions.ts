@@ -1,10 +1,10 @@
-import type { BackupRecord } from "../../../storage/backup/records/records.ts";
+import { type BackupRecord, decodeBlock } from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreRequest } from "../../base/api/restores.ts";
 import { summaryOf } from "./outline.ts";
 
-/** The things in which a promotion differs from the end of a whole restore. */
+/** The conditions for opening a cluster. They differ between a whole restore and a promotion. */
 export interface FinishConditions {
   /** The backup that the mark must name. */
   readonly backupId: string;
@@ -18,11 +18,11 @@ export interface FinishConditions {
   readonly refusal: ServiceError | null;
 }
 
-/** Returns the conditions for the end of a restore. `kept` reads the users of a standby. */
+/** Returns the conditions for the end of a restore, or for the promotion of a standby. */
 export function finishConditions(
   mark: RestoreMark | null,
   request: RestoreRequest,
-  kept: () => readonly BackupRecord[],
+  standbyUsers: Uint8Array,
   nowMs: number,
 ): FinishConditions {
   if (mark?.standby === undefined) {
@@ -31,7 +31,11 @@ export function finishConditions(
   const source =
     request.outline.length > 0
       ? ofOutline(request, nowMs)
-      : { backupId: mark.backupId, users: kept(), namespaces: null };
+      : {
+          backupId: mark.backupId,
+          users: decodeBlock(Buffer.from(standbyUsers)),
+          namespaces: null,
+        };
   const promotion = (reason: string | null): FinishConditions => ({
     ...source,
     keys: null,

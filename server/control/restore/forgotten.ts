@@ -1,3 +1,8 @@
+/**
+ * A recovery can take the meta shard back to before a restore or a switchover that the other shards
+ * have seen. This file asks their replicas, so that the revived meta shard keeps the cluster
+ * closed.
+ */
 import { firstFeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
 import { isNamespace } from "../../../cluster/sharding/namespaces.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";

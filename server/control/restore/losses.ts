@@ -1,3 +1,7 @@
+/**
+ * Tells the operator what a recovery would lose of a restore or an import. A shard is half loaded
+ * if its surviving replica has missed the end of a restore that other shards have completed.
+ */
 import { isNamespace, type NamespaceRecord } from "../../../cluster/sharding/namespaces.ts";
 import { metaShard, type NodeId, type ShardId } from "../../../cluster/types.ts";
 import {

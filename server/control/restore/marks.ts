@@ -1,3 +1,8 @@
+/**
+ * The mark is the meta shard's record of the latest whole restore: its backup, its attempt and its
+ * phase. Each change names the step that it follows, so of two concurrent changes only one
+ * succeeds.
+ */
 import { hash } from "node:crypto";
 import type {
   RestoreMark,
@@ -5,65 +10,53 @@ import type {
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import type { ClusterEvent } from "../../base/api/events.ts";
-import type { MetaDecision } from "../../base/api/meta-changes.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
-
-/** The way to the mark in the meta shard. */
-export interface MarksOptions {
-  /** Returns the mark in the replica on this node. */
-  readonly mark: () => RestoreMark | null;
-  /** Resolves to true when that replica has all changes that were made before the call. */
-  readonly catchUp: () => Promise<boolean>;
-  readonly propose: (command: RestoreMarkCommand) => Promise<MetaDecision>;
-}
 
 /** Number of times that a change is tried while other requests change the mark. */
 const triesMax = 20;
 
-/** Reads and changes the mark of the restore. */
-export class RestoreMarks {
-  readonly #options: MarksOptions;
+/** Returns the Raft term of the last recovery, or 0. Attempts above it have begun since then. */
+export function recoveryEra({ meta }: NodeCore): number {
+  return meta.recovery?.term ?? 0;
+}
 
-  constructor(options: MarksOptions) {
-    this.#options = options;
+/** Returns the mark with all changes that were made before the call. */
+export async function readMark({ access, meta }: NodeCore): Promise<RestoreMark | null> {
+  if (!(await access.catchUp())) {
+    throw new ServiceError("no_leader", "the meta shard does not answer");
   }
+  return meta.restore;
+}
 
-  /** Returns the mark with all changes that were made before the call. */
-  async read(): Promise<RestoreMark | null> {
-    if (!(await this.#options.catchUp())) {
-      throw new ServiceError("no_leader", "the meta shard does not answer");
+/**
+ * Replaces the mark with the result of `decide`, and returns the new mark. `decide` is called
+ * again if the mark has changed in the meantime. It returns its argument to change nothing.
+ */
+export async function changeMark(
+  core: NodeCore,
+  decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
+  beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
+  writes: WriteTracker = new WriteTracker(),
+): Promise<RestoreMark> {
+  for (let tries = 0; tries < triesMax; tries++) {
+    const before = await readMark(core);
+    const next = decide(before);
+    if (before !== null && next === before) {
+      return before;
     }
-    return this.#options.mark();
-  }
-
-  /**
-   * Replaces the mark with the result of `decide`, and returns the new mark. `decide` is called
-   * again if the mark has changed in the meantime. It returns its argument to change nothing.
-   */
-  async change(
-    decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
-    beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
-    writes: WriteTracker = new WriteTracker(),
-  ): Promise<RestoreMark> {
-    for (let tries = 0; tries < triesMax; tries++) {
-      const before = await this.read();
-      const next = decide(before);
-      if (before !== null && next === before) {
-        return before;
-      }
-      const mark = { ...next, step: (before?.step ?? 0) + 1 };
-      const outcome = await writes.ofProposal(
-        this.#options.propose({ type: "restore", mark, access: null, ...beside }),
-      );
-      if (outcome.type === "refused") {
-        throw new ServiceError("cluster_refuses", outcome.reason);
-      }
-      if (outcome.type === "changed") {
-        return mark;
-      }
+    const mark = { ...next, step: (before?.step ?? 0) + 1 };
+    const outcome = await writes.ofProposal(
+      core.meta.propose({ type: "restore", mark, access: null, ...beside }),
+    );
+    if (outcome.type === "refused") {
+      throw new ServiceError("cluster_refuses", outcome.reason);
     }
-    throw new ServiceError("overloaded", "other requests keep changing the state of the restore");
+    if (outcome.type === "changed") {
+      return mark;
+    }
   }
+  throw new ServiceError("overloaded", "other requests keep changing the state of the restore");
 }
 
 /** Returns whether all records of the latest restore have arrived. */

@@ -9,7 +9,7 @@ import type { LoadStep, Namespace } from "../../data/keyspace/namespace-service.
 import type { NamespaceDirectory } from "../../data/namespaces/directory.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 
-/** The way to the namespaces. It works while a restore refuses clients. */
+/** The access of a restore to the namespaces. It works while they refuse clients. */
 export interface NamespaceLoader {
   readonly admin: Pick<NamespaceRequests, "list" | "put" | "noteLoad" | "delete">;
   readonly load: (shard: ShardId, step: LoadStep, context: RequestContext) => Promise<unknown>;

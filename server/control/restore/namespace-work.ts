@@ -1,3 +1,8 @@
+/**
+ * A namespace refuses clients from `load_begin` to `load_end`, and opens only if it has as many
+ * keys as its backup. Where loads can be repeated, each command names its attempt, and the
+ * namespace refuses those of earlier attempts.
+ */
 import { jumped } from "../../../cluster/jumps.ts";
 import type { NamespaceShardRecord } from "../../../cluster/sharding/namespace-changes.ts";
 import { recoveryJump, type ShardId } from "../../../cluster/types.ts";
@@ -105,7 +110,7 @@ export class NamespaceWork {
   }
 
   /**
-   * Shuts out earlier loads, and deletes some of their records. Resolves to whether none is left.
+   * Fences off earlier loads, and deletes some of their records. Resolves to whether none is left.
    * The records of this load have the next higher fence, so a late repetition cannot delete them.
    */
   async #clear(head: NamespaceHead, shard: ShardId, attempt: number): Promise<boolean> {

@@ -1,3 +1,4 @@
+/** The state machine of the closure, as pure functions. README.md has the table of its phases. */
 import { recoveryJump } from "../../../cluster/types.ts";
 import {
   type Closure,
@@ -55,7 +56,7 @@ export function closureAfterPromotion(
   { successorId, closing }: Pick<KnownPromotion, "successorId" | "closing">,
   era: number,
 ): Closure {
-  // An operator who has opened the cluster since the verdict has the last word.
+  // If an operator has opened the cluster since the verdict, it stays open.
   if (now !== null && (isShut(now) || now.number !== closing)) {
     return now;
   }

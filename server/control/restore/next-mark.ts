@@ -1,3 +1,7 @@
+/**
+ * The state machine of the mark, as pure functions. Each returns its argument if a request is a
+ * repetition, and throws if another attempt has taken over. README.md has the table of its phases.
+ */
 import type { FeatureLevel } from "../../../cluster/feature-level.ts";
 import { jumpMin } from "../../../cluster/jumps.ts";
 import { Revision } from "../../../cluster/types.ts";
@@ -73,7 +77,7 @@ export function standbyMark(
 /** The name by which requests know the run of a standby that has none. */
 export const noRun = "none";
 
-/** Returns the mark with which a restore is abandoned. `found` is the mark that has stood still. */
+/** Returns the mark that abandons a restore. Throws if the mark has changed since `found`. */
 export function abandoned(
   now: RestoreMark | null,
   found: RestoreMark | null,

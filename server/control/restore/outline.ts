@@ -1,3 +1,7 @@
+/**
+ * The outline of a backup is its first and last record, its users and roles, and the first record
+ * of each namespace. From it, this file derives the revision and the users of the restored cluster.
+ */
 import {
   type FeatureLevel,
   firstFeatureLevel,
@@ -39,7 +43,10 @@ const administrator = "restore-admin";
  * Returns the feature level that decides how revisions jump. If these nodes all support a higher
  * one than the map has, the cluster is about to reach it, or a recovery has lost its rise.
  */
-export function levelOfJump({ meta, levelOf }: NodeCore, nodes: readonly NodeId[]): FeatureLevel {
+export function levelOfJump(
+  { meta, levelOf }: NodeCore,
+  nodes: readonly NodeId[] = meta.map?.nodes.map(({ id }) => id) ?? [],
+): FeatureLevel {
   const levels = nodes.map((id) => levelOf(id) ?? firstFeatureLevel);
   const supported = Math.min(newestFeatureLevel, ...levels);
   return Math.max(meta.map?.featureLevel ?? firstFeatureLevel, supported);

@@ -3,7 +3,6 @@ import { counted } from "../../../cluster/plural.ts";
 import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import { isRestoring } from "../../../storage/commands/restore-commands.ts";
 import { latin1Of, startsWith } from "../../../storage/disk/key-ranges.ts";
-import type { AuditLog } from "../../base/access/audit-log.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
   type PrefixRestoreRequest,
@@ -13,61 +12,47 @@ import {
 import type { WritingContext } from "../../base/api/writes.ts";
 import { BurstCounter } from "../../base/runtime/bursts.ts";
 import { quoted } from "../../data/keyspace/deletion-log.ts";
-import type { SizeLimits } from "../../data/keyspace/limits.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
-import type { Router } from "../../routing/router.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import { RestoreBatches } from "./batches.ts";
-import type { RestoreMarks } from "./marks.ts";
-import type { SettlementOptions } from "./settlement.ts";
+import { readMark, recoveryEra } from "./marks.ts";
 import { ShardWork } from "./shard-work.ts";
 import { UploadFence } from "./upload-fence.ts";
-
-/** The dependencies of `PrefixRestore`. */
-export interface PrefixRestoreOptions extends Pick<
-  SettlementOptions,
-  "clock" | "mark" | "onEvent"
-> {
-  readonly router: Router;
-  readonly limits: SizeLimits;
-  readonly audit: AuditLog;
-}
 
 /** Pause after which a request counts as a new restore in the audit log. */
 const pauseMs = 3000;
 
 /** Brings keys back into a cluster that serves clients. It never changes the mark. */
 export class PrefixRestore {
-  readonly #options: PrefixRestoreOptions;
-  readonly #marks: RestoreMarks;
+  readonly #core: NodeCore;
   readonly #uploads: UploadFence;
   readonly #restored: BurstCounter;
   #era = 0;
   /** The last restore that the audit log has from this node, and when it wrote. */
   #reported = { name: "", atMs: -Infinity };
 
-  constructor(options: PrefixRestoreOptions, marks: RestoreMarks) {
-    this.#options = options;
-    this.#marks = marks;
-    this.#uploads = new UploadFence(options.clock);
-    this.#restored = new BurstCounter(options.clock);
+  constructor(core: NodeCore) {
+    this.#core = core;
+    this.#uploads = new UploadFence(core.env.clock);
+    this.#restored = new BurstCounter(core.env.clock);
   }
 
-  /** Must be called with each tick. `era` is that of the last recovery, or null at the start. */
-  tick(era: number | null): void {
+  /** Must be called with each tick. */
+  tick(): void {
     this.#restored.tick();
-    if (era !== null) {
-      this.#uploads.follow(era);
-      this.#era = era;
+    if (this.#core.meta.map !== null) {
+      this.#era = recoveryEra(this.#core);
+      this.#uploads.follow(this.#era);
     }
   }
 
   /** Stores the records of one request, or only compares them. */
   async load(request: PrefixRestoreRequest, context: WritingContext): Promise<RestoreCounts> {
-    const { router, limits, mark } = this.#options;
+    const { router, meta, env } = this.#core;
     const { prefix, records, overwrites } = request;
     requireFeature(router, "restore", "a restore");
-    if (isRestoring(mark()) && isRestoring(await this.#marks.read())) {
-      throw restoreIncomplete(mark());
+    if (isRestoring(meta.restore) && isRestoring(await readMark(this.#core))) {
+      throw restoreIncomplete(meta.restore);
     }
     const fits = (each: BackupRecord) =>
       "key" in each ? startsWith(each.key, prefix) : each.type === "group";
@@ -75,7 +60,7 @@ export class PrefixRestore {
       const detail = "the body may only have TTL groups, and keys with the prefix";
       throw new ServiceError("bad_request", detail);
     }
-    const loads = new RestoreBatches(records, router.table, limits, null, (group) =>
+    const loads = new RestoreBatches(records, router.table, env.config, null, (group) =>
       startsWith(group, prefix),
     );
     const work = new ShardWork(router, context);
@@ -98,7 +83,7 @@ export class PrefixRestore {
     written: number,
     context: WritingContext,
   ): void {
-    const { audit, onEvent, clock } = this.#options;
+    const { audit, onEvent, clock } = this.#core.env;
     const { principal, client = "", requestId } = context;
     const name = `${backupId} ${principal.user} ${latin1Of(prefix)}`;
     if (name !== this.#reported.name || clock() - this.#reported.atMs > pauseMs) {

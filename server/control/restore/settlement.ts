@@ -1,62 +1,39 @@
+/**
+ * After a recovery, the mark and the shards may be at different steps of a restore. The settlement
+ * makes them agree. If any shard has opened with restored keys, the restore is completed, because
+ * clients may have written to that shard. Otherwise it is abandoned. README.md lists the cases.
+ */
 import { hasFeature } from "../../../cluster/feature-level.ts";
-import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
-import {
-  cutOff,
-  isActive,
-  isRingChange,
-  type Reconfiguration,
-} from "../../../cluster/sharding/reconfiguration.ts";
+import { cutOff, isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { isDataShard } from "../../../cluster/sharding/shard-changes.ts";
 import { metaShard, Revision, type ShardId } from "../../../cluster/types.ts";
-import type { AccessState } from "../../../storage/access/access.ts";
 import { decodeBlock } from "../../../storage/backup/records/records.ts";
-import type { MapCommand } from "../../../storage/commands/meta-commands.ts";
 import type { Recovery } from "../../../storage/commands/recovery.ts";
 import {
   awaitsRestore,
   hasRecords,
   isRestoring,
   type RestoreMark,
-  type RestoreMarkCommand,
   type RestoreProgress,
 } from "../../../storage/commands/restore-commands.ts";
 import { hasAdministrator } from "../../../storage/meta/access-rules.ts";
 import type { NamespaceStatus } from "../../../storage/namespace/requests.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { ClusterEvent } from "../../base/api/events.ts";
 import { lacksUsers } from "../../base/api/restores.ts";
 import { ownContext } from "../../base/api/service.ts";
-import type { MetaDecision } from "../../base/api/meta-changes.ts";
-import type { Log } from "../../base/runtime/log.ts";
-import { pause, type Timers } from "../../base/runtime/timers.ts";
+import { pause } from "../../base/runtime/timers.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import { forgottenAfter } from "./forgotten.ts";
-import { lineageOf, RestoreMarks, type MarksOptions } from "./marks.ts";
+import { lineageOf, changeMark, readMark, recoveryEra } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { fateOfIncomplete, NamespaceWork } from "./namespace-work.ts";
-import { type RestoreRouter, type ShardProgress, ShardWork } from "./shard-work.ts";
-
-/** The dependencies of `Settlement`. */
-export interface SettlementOptions extends MarksOptions {
-  readonly propose: (command: RestoreMarkCommand | MapCommand) => Promise<MetaDecision>;
-  readonly router: RestoreRouter;
-  readonly namespaces: NamespaceLoader;
-  readonly map: () => ClusterMap | null;
-  readonly reconfigurations: () => readonly Reconfiguration[];
-  readonly recovery: () => Recovery | null;
-  readonly access: () => AccessState;
-  /** Returns `RestoreMarkCommand.users` of the present restore. */
-  readonly users: () => Uint8Array;
-  readonly leadsMeta: () => boolean;
-  readonly onEvent: (event: ClusterEvent) => void;
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly wallClock: () => number;
-  readonly timers: Timers;
-}
+import { type ShardProgress, ShardWork } from "./shard-work.ts";
 
 /**
- * `unknown`: a shard has not told its stage. A leader of an older release never does. `closed`: the
- * restored keys wait for their users, or for an administrator.
+ * The result of a round.
+ *
+ * - `unknown`: a shard has not reported its stage. A leader of an older release never does.
+ * - `closed`: the restored keys wait for their users, or for an administrator.
  */
 type Outcome = "settled" | "unfinished" | "unknown" | "closed";
 
@@ -65,35 +42,27 @@ const askMs = 2000;
 const retryMs = 1000;
 const waitMs = 50;
 
-/**
- * Ends the restore that a recovery has found or brought back, and opens what it has left closed.
- * Each round derives its steps from the mark and the shards, so any node can make one.
- */
+/** Each round derives its steps from the mark and the shards, so any node can run one. */
 export class Settlement {
-  readonly #options: SettlementOptions;
-  readonly #marks: RestoreMarks;
+  readonly #core: NodeCore;
+  readonly #loader: NamespaceLoader;
   /** The term of the last recovery that has left nothing to do. */
   #settled = 0;
   #dueMs = -Infinity;
 
-  constructor(options: SettlementOptions) {
-    this.#options = options;
-    this.#marks = new RestoreMarks(options);
-  }
-
-  /** Attempts above this number have begun after the latest recovery. The settlement uses it. */
-  get era(): number {
-    return this.#options.recovery()?.term ?? 0;
+  constructor(core: NodeCore, loader: NamespaceLoader) {
+    this.#core = core;
+    this.#loader = loader;
   }
 
   /** Makes a round on the leader of the meta shard, if one is due. Call with each tick. */
   tick(): void {
-    const { leadsMeta, log, clock } = this.#options;
+    const { log, clock } = this.#core.env;
     if (clock() < this.#dueMs) {
       return;
     }
     this.#dueMs = clock() + retryMs;
-    if (leadsMeta() && this.era !== this.#settled) {
+    if (this.#core.meta.isLedHere() && recoveryEra(this.#core) !== this.#settled) {
       this.#dueMs = Infinity;
       this.#round(clock() + roundMs)
         .catch((error: unknown) => log.warn({ error }, "settling a restore has failed"))
@@ -103,7 +72,7 @@ export class Settlement {
 
   /** Makes rounds while they find work, at most until the deadline. */
   async settle(deadlineMs: number): Promise<Outcome> {
-    const { clock, timers } = this.#options;
+    const { clock, timers } = this.#core.env;
     let outcome = await this.#round(deadlineMs);
     while (outcome === "unfinished" && clock() + waitMs < deadlineMs) {
       await pause(timers, waitMs);
@@ -113,11 +82,11 @@ export class Settlement {
   }
 
   async #round(deadlineMs: number): Promise<Outcome> {
-    const { router, map, clock } = this.#options;
+    const { router, meta, env } = this.#core;
     let outcome: Outcome = "unknown";
     try {
-      const mark = await this.#marks.read();
-      const recovery = this.#options.recovery();
+      const mark = await readMark(this.#core);
+      const { recovery } = meta;
       if (
         recovery === null ||
         (isRestoring(mark) && !mustSettle(mark, recovery) && !lacksUsers(mark))
@@ -126,13 +95,10 @@ export class Settlement {
         return "settled";
       }
       // A shard without keys in the map may have some, if the map has gone back.
-      const ids = (map()?.shards ?? []).filter((it) => isDataShard(it) && it.bornOn === undefined);
-      const soon = ownContext(Math.min(deadlineMs, clock() + askMs));
-      const shards = await new ShardWork(
-        router,
-        soon,
-        ids.map(({ id }) => id),
-      ).progress();
+      const born = meta.map?.shards.filter((it) => isDataShard(it) && it.bornOn === undefined);
+      const ids = born?.map(({ id }) => id) ?? [];
+      const soon = ownContext(Math.min(deadlineMs, env.clock() + askMs));
+      const shards = await new ShardWork(router, soon, ids).progress();
       outcome = "unfinished";
       const decided = await this.#decide(mark, shards, recovery, deadlineMs);
       const mayWait = decided !== null && (decided.phase === "loading" || awaitsRestore(decided));
@@ -158,6 +124,7 @@ export class Settlement {
     recovery: Recovery,
     deadlineMs: number,
   ) {
+    const { meta, router } = this.#core;
     const { term } = recovery;
     const hasGoneBack = recovery.shards.some(({ shard }) => shard === metaShard);
     const known = seen?.attempt ?? 0;
@@ -166,30 +133,25 @@ export class Settlement {
     const states = known < term && mayHaveEnded ? await this.#namespaces(deadlineMs).states() : [];
     const hasOpenKeys = states.some(isOpenWithKeys);
     const phase = known < term ? phaseAfterRecovery(seen, shards, hasGoneBack, hasOpenKeys) : null;
-    const ringChanges = this.#options.reconfigurations().filter(isActive).filter(isRingChange);
+    const ringChanges = meta.reconfigurations.filter(isActive).filter(isRingChange);
     // Unless the meta shard has gone back, these reconfigurations are newer than any restore.
     if (phase === null || (ringChanges.length > 0 && !hasGoneBack)) {
-      return unchanged(await this.#marks.read(), seen);
+      return unchanged(await readMark(this.#core), seen);
     }
     // If one of them stays, the meta shard refuses the mark, and the next round tries again.
     for (const reconfiguration of ringChanges) {
-      const ifEpoch = this.#options.map()?.epoch ?? 0;
-      await this.#options.propose({
-        type: "job",
-        job: cutOff(reconfiguration),
-        change: null,
-        ifEpoch,
-      });
+      const ifEpoch = meta.map?.epoch ?? 0;
+      await meta.propose({ type: "job", job: cutOff(reconfiguration), change: null, ifEpoch });
     }
     if (seen !== null && awaitsRestore(seen) && phase === "withdrawing") {
       return this.#advance(seen, { attempt: term + 1 });
     }
-    const { featureLevel } = this.#options.router.table;
+    const { featureLevel } = router.table;
     const staysClosed = seen?.phase === "loading" && hasFeature(featureLevel, "standby_steps");
     if (phase === "discarding" && staysClosed && seen.standby !== undefined) {
       // The replicator applies what the standby has lost. The attempt is one after the recovery.
       const standby = { ...seen.standby, applied: 0 };
-      return this.#marks.change((now) => {
+      return changeMark(this.#core, (now) => {
         unchanged(now, seen);
         return { ...seen, standby, run: "", attempt: term + 1 };
       });
@@ -199,13 +161,14 @@ export class Settlement {
       seen?.standby !== undefined || shards.every(({ attempt }) => attempt <= known + 1);
     const backup =
       isRestoring(seen) && isSame && !awaitsRestore(seen) ? seen : forgottenAfter(seen);
-    const stale = !isSame && this.#options.users().length > 0 ? { users: new Uint8Array(0) } : {};
+    const stale = !isSame && meta.standbyUsers.length > 0 ? { users: new Uint8Array(0) } : {};
     // A restore that is really opening keeps its run, whose last request brings the users.
     const run = seen?.phase === "opening" && !hasGoneBack ? seen.run : "";
-    return this.#marks.change((now) => {
+    const decide = (now: RestoreMark | null) => {
       unchanged(now, seen);
       return { ...backup, phase, run, attempt: term };
-    }, stale);
+    };
+    return changeMark(this.#core, decide, stale);
   }
 
   async #carryOut(
@@ -214,12 +177,12 @@ export class Settlement {
     { term }: Recovery,
     deadlineMs: number,
   ): Promise<Outcome> {
-    const { router, onEvent, clock } = this.#options;
+    const { onEvent, clock } = this.#core.env;
     const context = ownContext(deadlineMs);
     const namespaces = this.#namespaces(deadlineMs);
     const workOn = (some: readonly ShardProgress[]) =>
       new ShardWork(
-        router,
+        this.#core.router,
         context,
         some.map(({ shard }) => shard),
       );
@@ -232,7 +195,7 @@ export class Settlement {
       const halfwayMs = (clock() + deadlineMs) / 2;
       const hasTime = () => clock() < halfwayMs;
       // A shard that has other arcs than the map lists no keys until it is aligned.
-      const { lastMoves } = router.table;
+      const { lastMoves } = this.#core.router.table;
       const work = workOn(closed.filter((it) => it.lastMove === (lastMoves.get(it.shard) ?? 0)));
       await work.stage(command, "closed");
       if (!(await work.discard(command, hasTime)) || !(await namespaces.discard(hasTime))) {
@@ -270,22 +233,23 @@ export class Settlement {
 
   /** Returns whether a restore may open without its last request. */
   async #mayOpen(mark: RestoreMark, namespaces: NamespaceWork): Promise<boolean> {
-    const { access, users, wallClock } = this.#options;
-    const kept = decodeBlock(Buffer.from(users()));
+    const { access, meta, env } = this.#core;
+    const kept = decodeBlock(Buffer.from(meta.standbyUsers));
     const hadNoUsers =
       kept.length > 0 &&
       kept.every((it) => it.type === "role" || (it.type === "access" && !it.isOn));
-    const isSafe = hadNoUsers || (access().isOn && hasAdministrator(access(), wallClock()));
+    const isSafe =
+      hadNoUsers || (access.state.isOn && hasAdministrator(access.state, env.wallClock()));
     // Only that request knows which namespaces belong to the restore.
     return mark.run === "" && isSafe && !(await namespaces.states()).some((it) => it.isLoading);
   }
 
   #namespaces(deadlineMs: number): NamespaceWork {
-    return new NamespaceWork(this.#options.namespaces, ownContext(deadlineMs));
+    return new NamespaceWork(this.#loader, ownContext(deadlineMs));
   }
 
   #advance(mark: RestoreMark, change: Partial<RestoreMark>): Promise<RestoreMark> {
-    return this.#marks.change((now) => ({ ...mark, ...unchanged(now, mark), ...change }));
+    return changeMark(this.#core, (now) => ({ ...mark, ...unchanged(now, mark), ...change }));
   }
 }
 

@@ -52,7 +52,7 @@ const chunksPerKeep = 8;
 const linearizable = { type: "linearizable" } as const;
 const noName = new Uint8Array(0);
 
-/** The work of one request on the data shards. */
+/** Sends the commands and queries of one restore request to the data shards. */
 export class ShardWork {
   readonly #router: RestoreRouter;
   readonly #context: RequestContext;
@@ -312,7 +312,7 @@ export class ShardWork {
     return isWhole;
   }
 
-  /** Yields each key with the count in which a load without `overwrites` would have it. */
+  /** Yields each key with the outcome that a load without `overwrites` would have for it. */
   async *#outcomes(
     shard: ShardId,
     all: readonly RestoredKey[],

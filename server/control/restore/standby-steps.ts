@@ -1,107 +1,97 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
-import {
-  type BackupRecord,
-  blockOf,
-  decodeBlock,
-} from "../../../storage/backup/records/records.ts";
+/**
+ * A standby moves from one state of its source to the next in steps. Each step has a new run and a
+ * higher attempt. It is recorded in the mark first, and then all shards are told to refuse earlier
+ * attempts. So a late request of an earlier step cannot change the standby.
+ */
+import { hasFeature } from "../../../cluster/feature-level.ts";
+import { blockOf } from "../../../storage/backup/records/records.ts";
 import { isWhole, type RestoreMark } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
 import {
   type ContentsPage,
   type ContentsRequest,
   placeOf,
-  type RestoreSize,
   type StandbyRequest,
   type StandbyState,
 } from "../../base/api/restores.ts";
 import type { RequestContext } from "../../base/api/service.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
-import type { Router } from "../../routing/router.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import type { RestoreAttempts } from "./attempts.ts";
-import type { RestoreMarks } from "./marks.ts";
+import { checkCapacityOf } from "./capacity.ts";
+import { readMark, recoveryEra } from "./marks.ts";
 import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { noRun, standbyMark } from "./next-mark.ts";
-import { requireSettingsFeature } from "./outline.ts";
+import { levelOfJump, requireSettingsFeature } from "./outline.ts";
 import { ShardWork } from "./shard-work.ts";
-
-/** The dependencies of `StandbySteps`. */
-export interface StandbyStepsOptions
-  extends Pick<RestoreMarks, "read">, Pick<RestoreAttempts, "change" | "continue"> {
-  readonly router: Router;
-  readonly namespaces: NamespaceLoader;
-  readonly users: () => Uint8Array;
-  readonly era: () => number;
-  readonly jumpLevel: () => FeatureLevel;
-  readonly wallClock: () => number;
-  readonly checkCapacity: (size: RestoreSize) => Promise<void>;
-}
 
 const userTypes: ReadonlySet<string> = new Set(["access", "role", "user"]);
 
-/** Makes the steps of a standby; see README.md. */
+/** Serves the requests of the replicator, and those with which a promotion catches up. */
 export class StandbySteps {
-  readonly #options: StandbyStepsOptions;
+  readonly #core: NodeCore;
+  readonly #loader: NamespaceLoader;
+  readonly #attempts: RestoreAttempts;
 
-  constructor(options: StandbyStepsOptions) {
-    this.#options = options;
-  }
-
-  /** The records that a promotion needs if it brings none. Empty if they are unknown. */
-  get users(): readonly BackupRecord[] {
-    return decodeBlock(Buffer.from(this.#options.users()));
+  constructor(core: NodeCore, loader: NamespaceLoader, attempts: RestoreAttempts) {
+    this.#core = core;
+    this.#loader = loader;
+    this.#attempts = attempts;
   }
 
   /** Resolves to null if the cluster is no standby. */
   async state(): Promise<StandbyState | null> {
-    return this.#stateOf(await this.#options.read());
+    return this.#stateOf(await readMark(this.#core));
   }
 
   /** Lists what the standby has. */
   async contents(request: ContentsRequest, context: RequestContext): Promise<ContentsPage> {
-    const { router, namespaces, era } = this.#options;
+    const { router } = this.#core;
     requireFeature(router, "standby_steps", "the difference of a standby");
-    await this.#options.continue(request.run, []);
+    await this.#attempts.continue(request.run, []);
     // A recovery may have lost chunks of a value whose key it has kept.
     return request.namespace === null
-      ? new ShardWork(router, context).contents(request, era() === 0)
-      : new NamespaceWork(namespaces, context).contents(request.namespace, request.cursor.start);
+      ? new ShardWork(router, context).contents(request, recoveryEra(this.#core) === 0)
+      : new NamespaceWork(this.#loader, context).contents(request.namespace, request.cursor.start);
   }
 
   #stateOf(mark: RestoreMark | null): StandbyState | null {
     const place = placeOf(mark);
     const needsRecords = mark?.phase !== "opening";
-    const hasUsers = this.#options.users().length > 0;
+    const hasUsers = this.#core.meta.standbyUsers.length > 0;
     return place && { ...place, run: mark?.run || noRun, needsRecords, hasUsers };
   }
 
   /** Checks a step, records it in the mark, and makes all shards refuse the steps before it. */
   async make(asked: StandbyRequest, context: WritingContext): Promise<StandbyState> {
-    const { router, read, change, era, wallClock, checkCapacity } = this.#options;
+    const { router, env } = this.#core;
     const { run, previousRun, outline, size } = asked;
     requireFeature(router, previousRun === null ? "standby" : "standby_steps", "a standby");
     requireSettingsFeature(router, outline);
     if (asked.hasDiverged || asked.place?.stamp !== undefined) {
       requireFeature(router, "standby_descent", "the stamp or the divergence of a standby");
     }
-    const namespaces = new NamespaceWork(this.#options.namespaces, context);
+    const namespaces = new NamespaceWork(this.#loader, context);
     const isReport = previousRun === null ? asked.place !== null : previousRun === run;
     const place = isReport || previousRun === null ? null : asked.place;
-    // They are found before the mark is read, so a late request finds none of a later step.
+    // The namespaces are listed before the mark is read, so a late request cannot delete those of a
+    // later step.
     const unwanted = place === null ? [] : await namespaces.unwanted(outline);
-    const isNew = (await read())?.run !== run;
+    const isNew = (await readMark(this.#core))?.run !== run;
     if (isNew && size !== undefined && size.diskBytes > 0) {
-      await checkCapacity(size);
+      await checkCapacityOf(this.#core, size);
     }
     const mustCount = isNew && place !== null && isWhole(place);
     const defect = mustCount
       ? await namespaces.checkAll(outline).then(() => null, asRefusal)
       : null;
-    // Only a difference mends a state that its segments have not made whole.
+    // If the segments have left a namespace incomplete, only a difference can repair it.
     const request = defect && place ? { ...asked, place: { ...place, applied: 0 } } : asked;
-    const markOptions = { era: era(), atMs: wallClock(), level: this.#options.jumpLevel() };
-    const mark = await change(
+    const level = levelOfJump(this.#core);
+    const markOptions = { era: recoveryEra(this.#core), atMs: env.wallClock(), level };
+    const mark = await this.#attempts.change(
       (now) => standbyMark(now, request, markOptions),
       this.#usersAfter(request),
       context.writes,
@@ -132,7 +122,7 @@ export class StandbySteps {
     // A replicator of release 0.3.0 sends no users, so those that are kept go out of date.
     const records = previousRun === null ? [] : outline.filter(({ type }) => userTypes.has(type));
     const users = Buffer.concat(records.map(blockOf));
-    return users.equals(this.#options.users()) ? {} : { users };
+    return users.equals(this.#core.meta.standbyUsers) ? {} : { users };
   }
 }
 

@@ -1,4 +1,9 @@
-import { type FeatureLevel, hasFeature } from "../../../cluster/feature-level.ts";
+/**
+ * A whole restore closes an empty cluster, loads it, and opens it. Each phase is written to the
+ * mark before the shards follow it, so any node can repeat any request after a failure. Users and
+ * roles come last, in the entry that ends the restore. README.md lists the phases.
+ */
+import { hasFeature } from "../../../cluster/feature-level.ts";
 import { isActive, isRingChange } from "../../../cluster/sharding/reconfiguration.ts";
 import { revisionOfClock } from "../../../cluster/jumps.ts";
 import {
@@ -17,57 +22,42 @@ import { ServiceError } from "../../base/api/errors.ts";
 import type { RestoreBegun, RestoreCounts, RestoreRequest } from "../../base/api/restores.ts";
 import type { WritingContext } from "../../base/api/writes.ts";
 import { requireFeature } from "../../data/keyspace/shard-rules.ts";
-import type { LoadByNode } from "../../routing/node-loads.ts";
-import type { Router } from "../../routing/router.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import { RestoreBatches } from "./batches.ts";
 import { type FinishConditions, finishConditions } from "./finish-conditions.ts";
-import { lineageOf } from "./marks.ts";
+import { lineageOf, recoveryEra } from "./marks.ts";
+import type { NamespaceLoader } from "./namespace-loader.ts";
 import { NamespaceWork } from "./namespace-work.ts";
 import { abandoned, attemptAfter, ownOf, raised, refuseOtherRecords } from "./next-mark.ts";
-import { accessOf, requireSettingsFeature, summaryOf } from "./outline.ts";
-import type { PrefixRestoreOptions } from "./prefix-restore.ts";
-import { checkCapacity } from "./capacity.ts";
-import type { SettlementOptions } from "./settlement.ts";
+import { accessOf, levelOfJump, requireSettingsFeature, summaryOf } from "./outline.ts";
+import { checkCapacityOf } from "./capacity.ts";
 import { ShardWork, superseded } from "./shard-work.ts";
 import { followsSuccessor } from "./next-closure.ts";
-import type { Closure } from "../../../storage/commands/closure.ts";
-import type { KnownPromotion } from "../../../storage/commands/promotion-notes.ts";
 import { withoutUsers } from "../../../storage/meta/access-rules.ts";
 import type { RestoreAttempts } from "./attempts.ts";
 
-/** The dependencies of `WholeRestore`. */
-export interface WholeRestoreOptions extends SettlementOptions, PrefixRestoreOptions {
-  readonly router: Router;
-  readonly jumpLevel: () => FeatureLevel;
-  readonly closure: () => Closure | null;
-  readonly promotions: () => readonly KnownPromotion[];
-  /** Returns the users and roles of a standby's last whole state. */
-  readonly standbyUsers: () => readonly BackupRecord[];
-  readonly loads: () => Promise<LoadByNode>;
-  /** Memory of a node for the deadlines of keys. */
-  readonly keyDeadlineBytesMax: number;
-}
-
 /** Fills a closed cluster, and opens it. `Restores` describes the methods. */
 export class WholeRestore {
-  readonly #options: WholeRestoreOptions;
+  readonly #core: NodeCore;
+  readonly #loader: NamespaceLoader;
   readonly #attempts: RestoreAttempts;
 
-  constructor(options: WholeRestoreOptions, attempts: RestoreAttempts) {
-    this.#options = options;
+  constructor(core: NodeCore, loader: NamespaceLoader, attempts: RestoreAttempts) {
+    this.#core = core;
+    this.#loader = loader;
     this.#attempts = attempts;
   }
 
   async begin(request: RestoreRequest, context: WritingContext): Promise<RestoreBegun> {
-    const { router, loads, keyDeadlineBytesMax, wallClock } = this.#options;
+    const { router, meta, env } = this.#core;
     requireFeature(router, "restore", "a restore");
     requireSettingsFeature(router, request.outline);
     const found = await this.#attempts.settledMark(context);
-    const used = isRestoring(found) ? 0 : this.#options.namespaces.lastJump();
-    const summary = summaryOf(request, wallClock(), this.#options.jumpLevel(), used);
+    const used = isRestoring(found) ? 0 : this.#loader.lastJump();
+    const summary = summaryOf(request, env.wallClock(), levelOfJump(this.#core), used);
     refuseLateMinimum(found, request);
     const present = this.#keptAccess();
-    const { isOn, users, roles } = accessOf(request, present, context.principal, wallClock());
+    const { isOn, users, roles } = accessOf(request, present, context.principal, env.wallClock());
     const kept = {
       keptUsers: users.map(({ name }) => name).filter((name) => present.users.has(name)),
       keptRoles: roles.map(({ name }) => name).filter((name) => present.roles.has(name)),
@@ -75,7 +65,7 @@ export class WholeRestore {
     refuseOtherRecords(found, summary.backupId);
     const keepsKeys =
       summary.backupId === standbyBackupId &&
-      followsSuccessor(this.#options.closure(), request, this.#options.promotions());
+      followsSuccessor(meta.closure, request, meta.backups.promotions?.known ?? []);
     const isReplicator =
       summary.backupId === standbyBackupId && !request.isAfterPromotion && !keepsKeys;
     if (
@@ -87,12 +77,12 @@ export class WholeRestore {
         "this cluster has been promoted, and serves clients; nothing was changed. Stop the service that runs the follower. To make an empty cluster a standby again, add --after-promotion";
       throw new ServiceError("cluster_refuses", detail);
     }
-    const reconfiguration = this.#options.reconfigurations().filter(isActive).find(isRingChange);
+    const reconfiguration = meta.reconfigurations.filter(isActive).find(isRingChange);
     if (reconfiguration !== undefined && !isRestoring(found)) {
       const detail = `job ${reconfiguration.id} is changing the shards; nothing was changed. Wait for it, or cancel it`;
       throw new ServiceError("cluster_refuses", detail);
     }
-    // Look before closing, so that a restore into the wrong cluster does not disturb its clients.
+    // Check before closing, so that a restore into the wrong cluster does not disturb its clients.
     if (!isRestoring(found) && !keepsKeys) {
       const isSame = found?.phase === "done" && found.backupId === summary.backupId;
       const objection = await this.#objection(request, context, isSame);
@@ -100,9 +90,9 @@ export class WholeRestore {
         throw objection;
       }
     }
-    // A restore that continues has filled a part of the room itself.
+    // A restore that continues has already used a part of the space that it needs.
     if (request.size !== undefined && !hasRecords(found) && !keepsKeys) {
-      checkCapacity(request.size, router.table, await loads(), keyDeadlineBytesMax);
+      await checkCapacityOf(this.#core, request.size);
     }
     if (request.isDryRun) {
       return { needsRecords: true, ...kept };
@@ -110,7 +100,7 @@ export class WholeRestore {
     const { silent, later } = await this.#attempts.takeOver(found, request.run, context);
     const work = new ShardWork(router, later);
     let mark = await this.#attempts.change(
-      (now) => attemptAfter(now, silent, { ...summary, run: request.run }, this.#attempts.era),
+      (now) => attemptAfter(now, silent, { ...summary, run: request.run }, recoveryEra(this.#core)),
       this.#noteOfUsers(summary.backupId, isOn || users.length > 0),
       context.writes,
     );
@@ -126,20 +116,20 @@ export class WholeRestore {
 
   /** Returns the users that stay. Those of a switchover's former source are out of date. */
   #keptAccess() {
-    const present = this.#options.access();
-    return this.#options.closure()?.phase === "switched" ? withoutUsers(present) : present;
+    const present = this.#core.access.state;
+    return this.#core.meta.closure?.phase === "switched" ? withoutUsers(present) : present;
   }
 
   /** Tells a settlement whether it may open the keys without the last request of the restore. */
   #noteOfUsers(backupId: string, isOn: boolean): { users?: Uint8Array } {
-    const isKept = hasFeature(this.#options.router.table.featureLevel, "standby_steps");
+    const isKept = hasFeature(this.#core.router.table.featureLevel, "standby_steps");
     return isKept && backupId !== standbyBackupId
       ? { users: blockOf({ type: "access", isOn, epoch: 0 }) }
       : {};
   }
 
   async abandon(context: WritingContext): Promise<boolean> {
-    const { router, clock } = this.#options;
+    const { router, env } = this.#core;
     const { silent, later } = await this.#attempts.takeOver(
       await this.#attempts.settledMark(context),
       "",
@@ -149,8 +139,8 @@ export class WholeRestore {
     let mark = await this.#attempts.change((now) => abandoned(now, silent), {}, context.writes);
     if (mark.phase === "discarding") {
       await work.stage(mark, "closed");
-      const halfwayMs = (clock() + later.deadlineMs) / 2;
-      const hasTime = () => clock() < halfwayMs;
+      const halfwayMs = (env.clock() + later.deadlineMs) / 2;
+      const hasTime = () => env.clock() < halfwayMs;
       const namespaces = this.#namespaces(later);
       if (!(await work.discard(mark, hasTime)) || !(await namespaces.discard(hasTime))) {
         return false;
@@ -165,13 +155,13 @@ export class WholeRestore {
 
   /** Resolves to the error for a cluster that is not empty, otherwise to null. */
   async #objection({ outline }: RestoreRequest, context: WritingContext, isSameBackup: boolean) {
-    return (await new ShardWork(this.#options.router, context).isEmpty())
+    return (await new ShardWork(this.#core.router, context).isEmpty())
       ? this.#namespaces(context).objection(outline)
       : notEmpty(isSameBackup);
   }
 
   #namespaces(context: WritingContext): NamespaceWork {
-    return new NamespaceWork(this.#options.namespaces, context);
+    return new NamespaceWork(this.#loader, context);
   }
 
   /** Closes all shards. If they are not empty, opens them again and throws. */
@@ -180,7 +170,7 @@ export class WholeRestore {
     context: WritingContext,
     findObjection: () => Promise<ServiceError | null>,
   ): Promise<RestoreMark> {
-    const work = new ShardWork(this.#options.router, context);
+    const work = new ShardWork(this.#core.router, context);
     await work.stage(checking, "closed");
     const objection = await findObjection();
     const phase = objection === null ? "loading" : "withdrawing";
@@ -202,9 +192,9 @@ export class WholeRestore {
     records: readonly BackupRecord[],
     context: WritingContext,
   ): Promise<RestoreCounts> {
-    const { router, limits } = this.#options;
+    const { router, env } = this.#core;
     const mark = await this.#attempts.continue(run, records);
-    const loads = new RestoreBatches(records, router.table, limits, mark.attempt, () => true);
+    const loads = new RestoreBatches(records, router.table, env.config, mark.attempt, () => true);
     const work = new ShardWork(router, context);
     const stamp = this.#stampOfLocks(mark);
     if (stamp !== null) {
@@ -215,18 +205,18 @@ export class WholeRestore {
 
   /** Returns the stamp of the segment whose locks count, or null if the cluster takes no locks. */
   #stampOfLocks({ standby }: RestoreMark): string | null {
-    const { featureLevel } = this.#options.router.table;
+    const { featureLevel } = this.#core.router.table;
     return standby && hasFeature(featureLevel, "moved_locks") ? (standby.stamp ?? "") : null;
   }
 
   async finish(request: RestoreRequest, context: WritingContext): Promise<void> {
-    const { wallClock } = this.#options;
+    const { router, meta, env } = this.#core;
     const mark = await this.#attempts.read();
-    const conditions = finishConditions(mark, request, this.#options.standbyUsers, wallClock());
-    requireSettingsFeature(this.#options.router, conditions.users);
+    const conditions = finishConditions(mark, request, meta.standbyUsers, env.wallClock());
+    requireSettingsFeature(router, conditions.users);
     const users = { ...request, outline: conditions.users };
     if (request.isDryRun) {
-      return void accessOf(users, this.#keptAccess(), context.principal, wallClock());
+      return void accessOf(users, this.#keptAccess(), context.principal, env.wallClock());
     }
     if (mark?.run !== request.run || mark.backupId !== conditions.backupId) {
       throw superseded();
@@ -241,7 +231,7 @@ export class WholeRestore {
     if (conditions.refusal !== null) {
       throw conditions.refusal;
     }
-    const restored = accessOf(users, this.#keptAccess(), context.principal, wallClock());
+    const restored = accessOf(users, this.#keptAccess(), context.principal, env.wallClock());
     const opening =
       mark.phase === "loading" ? await this.#endLoading(mark, request, conditions, context) : mark;
     await this.#open(opening, conditions, restored, context);
@@ -254,7 +244,7 @@ export class WholeRestore {
     conditions: FinishConditions,
     context: WritingContext,
   ) {
-    const { router, wallClock } = this.#options;
+    const { router, env } = this.#core;
     const work = new ShardWork(router, context);
     const keys = await work.stage(loading, "loading");
     if (conditions.keys !== null && keys !== conditions.keys) {
@@ -266,7 +256,7 @@ export class WholeRestore {
     if (stamp !== null) {
       await work.endOtherLocks(loading.attempt, stamp);
     }
-    const ofClock = revisionOfClock(wallClock(), this.#options.jumpLevel());
+    const ofClock = revisionOfClock(env.wallClock(), levelOfJump(this.#core));
     const mark = await this.#attempts.change((now) =>
       raised(ownOf(now, loading), ofClock, request.minRevision ?? 0),
     );
@@ -283,11 +273,11 @@ export class WholeRestore {
     access: RestoredAccess,
     context: WritingContext,
   ): Promise<void> {
-    const { router, wallClock } = this.#options;
+    const { router, env } = this.#core;
     const closed = await this.#namespaces(context).openAll(
       conditions.namespaces,
       mark,
-      wallClock(),
+      env.wallClock(),
     );
     const keys = await new ShardWork(router, context).stage(mark, "open");
     const lineage = lineageOf(mark);

@@ -1,35 +1,16 @@
-import type {
-  Hello,
-  HelloRequest,
-  HelloResponse,
-} from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId } from "../../../cluster/types.ts";
-import type { Config } from "../../base/config/config.ts";
-import type { Log } from "../../base/runtime/log.ts";
-import { pause, type Timers } from "../../base/runtime/timers.ts";
-import type { AddressBook } from "../replicas/address-book.ts";
-import type { NodeHome } from "../replicas/node-options.ts";
-import { type ClusterEntry, Joiner } from "./joiner.ts";
+import { pause } from "../../base/runtime/timers.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
+import type { ClusterNodeOptions } from "../replicas/node-options.ts";
+import { type ClusterEntry, Joiner, type JoinerOptions } from "./joiner.ts";
 import { Founding, mapOf } from "./founding.ts";
-import type { NodeReplicas } from "../../routing/node-core.ts";
+import type { PeerWiring } from "./old-copy.ts";
 import { configurationOf, desiredReplicas } from "../replicas/map-reconciler.ts";
 
-/** The dependencies of a first start. */
-export interface FirstStartOptions {
-  readonly config: Config;
-  readonly home: NodeHome;
-  readonly replicas: NodeReplicas;
-  readonly hello: () => Hello;
-  /** Peer addresses of the other nodes in `--initial-cluster`. */
-  readonly others: ReadonlyMap<NodeId, string>;
-  readonly addresses: AddressBook;
-  readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly timers: Timers;
-  readonly isStopped: () => boolean;
-}
+type FirstStartOptions = Pick<JoinerOptions, "own" | "others" | "ask" | "isStopped"> &
+  Pick<ClusterNodeOptions, "config" | "home" | "log" | "clock" | "timers"> &
+  Pick<NodeCore & PeerWiring, "replicas" | "addresses">;
 
 /** Interval between two rounds of questions to the other nodes. */
 const roundPauseMs = 50;
@@ -49,7 +30,7 @@ export class FirstStart {
 
   constructor(options: FirstStartOptions) {
     this.#options = options;
-    const { config, home, hello, others } = options;
+    const { config, home, own: hello, others } = options;
     const founders = [config.nodeId, ...others.keys()];
     this.founding = new Founding({ config, home, hello, founders });
   }
@@ -61,7 +42,7 @@ export class FirstStart {
 
   /**
    * Resolves to true when the node belongs to a cluster, or to false when the node was stopped
-   * first. Rejects with a Refusal. Must be called after the groups have started.
+   * first. Rejects with a `MembershipRefusal`. Must be called after the groups have started.
    */
   async run(): Promise<boolean> {
     const { home, replicas } = this.#options;
@@ -141,19 +122,14 @@ export class FirstStart {
   }
 
   #enter(): Promise<ClusterEntry | null> {
-    const { config, hello, others, ask, log, clock, timers, isStopped } = this.#options;
+    const { config, timers } = this.#options;
     this.founding.open();
     this.#joiner = new Joiner({
+      ...this.#options,
       founding: this.founding,
-      own: hello,
-      others,
       joins: config.join,
       abandons: config.abandonInstance,
-      ask,
-      log,
-      clock,
       pause: () => pause(timers, roundPauseMs),
-      isStopped,
     });
     return this.#joiner.enter();
   }

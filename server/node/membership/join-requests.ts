@@ -11,7 +11,7 @@ import type { Log } from "../../base/runtime/log.ts";
 import { levelObjection, readerObjection, roleObjection } from "./level-check.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
-/** The dependencies of the admission. */
+/** The dependencies of `JoinRequests`. */
 export interface JoinRequestsOptions {
   readonly meta: Pick<MetaShard, "propose">;
   readonly log: Log;

@@ -12,7 +12,7 @@ import { type Founding, mapOf } from "./founding.ts";
 import { readerObjection } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 
-/** The way in which a node with a new data directory became part of a cluster. */
+/** How a node with a new data directory has become a member of its cluster. */
 export type ClusterEntry =
   /** The node helped to found the cluster. Its first replicas start as voters without a log. */
   | { readonly type: "founder"; readonly map: ClusterMap }
@@ -105,7 +105,7 @@ export class Joiner {
 
   /**
    * Asks in rounds until this node belongs to a cluster. Resolves to null when the node was stopped
-   * first. Rejects with a Refusal when an obstacle remains.
+   * first. Rejects with a `MembershipRefusal` when an obstacle remains.
    */
   async enter(): Promise<ClusterEntry | null> {
     const { isStopped, pause } = this.#options;
@@ -292,7 +292,7 @@ export class Joiner {
 
   /**
    * Logs an obstacle that an operator must remove, and returns null so that the next round tries
-   * again. Throws a Refusal when the obstacle has lasted longer than `giveUpMs`.
+   * again. Throws a `MembershipRefusal` when the obstacle has lasted longer than `giveUpMs`.
    */
   #waitOrGiveUp(text: string): null {
     const nowMs = this.#options.clock();

@@ -18,7 +18,7 @@ import { LastingFailures } from "../../base/runtime/lasting-failures.ts";
 import type { Log } from "../../base/runtime/log.ts";
 import type { MetaShard } from "../../routing/meta-shard.ts";
 
-/** The dependencies of the announcer. */
+/** The dependencies of `MapUpdater`. */
 export interface MapUpdaterOptions {
   readonly meta: Pick<MetaShard, "propose">;
   readonly log: Log;
@@ -54,7 +54,7 @@ export class MapUpdater {
    * The last map in which the entry for this node was found correct. It need not be checked again,
    * because map objects never change, and the addresses of this node change only with a restart.
    */
-  #agreed: ClusterMap | null = null;
+  #checkedMap: ClusterMap | null = null;
 
   constructor(options: MapUpdaterOptions) {
     this.#options = options;
@@ -66,7 +66,7 @@ export class MapUpdater {
    * logged, and the next call retries it.
    */
   check(): void {
-    const command = this.#isBusy ? null : this.#due();
+    const command = this.#isBusy ? null : this.#nextCommand();
     if (command === null) {
       return;
     }
@@ -83,21 +83,21 @@ export class MapUpdater {
       });
   }
 
-  #due(): MapCommand | null {
+  #nextCommand(): MapCommand | null {
     const { map, foundingMap, leadsMeta } = this.#options;
     const current = map();
     if (current === null) {
       const first = leadsMeta() ? foundingMap() : null;
       return first === null ? null : { type: "found", map: first };
     }
-    return this.#ownChange(current) ?? this.#spreadMap(current) ?? this.#raise(current);
+    return this.#ownChange(current) ?? this.#addMetaLearners(current) ?? this.#raiseLevel(current);
   }
 
   /**
    * Returns the command that gives every active or running node a replica of the meta shard, or
    * null. A node needs this replica to read the cluster map. The new replicas are learners.
    */
-  #spreadMap(current: ClusterMap): MapCommand | null {
+  #addMetaLearners(current: ClusterMap): MapCommand | null {
     const meta = current.shards.find(({ id }) => id === metaShard);
     if (meta === undefined || !this.#options.leadsMeta()) {
       return null;
@@ -116,7 +116,7 @@ export class MapUpdater {
   }
 
   #ownChange(current: ClusterMap): MapCommand | null {
-    if (current === this.#agreed) {
+    if (current === this.#checkedMap) {
       return null;
     }
     const wanted = this.#options.own();
@@ -130,7 +130,7 @@ export class MapUpdater {
     const change: MapChange | null = isSame(known, node)
       ? this.#archiverChange(current, known.id)
       : { type: "putNode", node };
-    this.#agreed = change === null ? current : null;
+    this.#checkedMap = change === null ? current : null;
     return change && { type: "change", change, ifEpoch: current.epoch };
   }
 
@@ -149,7 +149,7 @@ export class MapUpdater {
    * may return with an older program. `ifEpoch` makes the change fail if a node was added
    * meanwhile.
    */
-  #raise(current: ClusterMap): MapCommand | null {
+  #raiseLevel(current: ClusterMap): MapCommand | null {
     const { ownLevel, own, peers, leadsMeta } = this.#options;
     if (ownLevel <= current.featureLevel || !leadsMeta()) {
       return null;

@@ -62,7 +62,7 @@ export class Member {
     this.#node = node;
     this.#core = core;
     const { config, home, transport, log, clock, timers, events } = node;
-    const { env, meta, replicas, signals, leaderOf, addresses } = core;
+    const { meta, replicas, signals, leaderOf, addresses } = core;
     const { multiRaft } = replicas;
     const others = new Map([...config.initialCluster].filter(([id]) => id !== config.nodeId));
     const hello = (to?: NodeId): Hello => this.hello(to);
@@ -71,31 +71,19 @@ export class Member {
     const ask = (address: string, request: HelloRequest): Promise<HelloResponse> =>
       transport.hello(address, request, helloTimeoutMs);
     const isStopped = (): boolean => this.#isStopping;
-    const shared = { ask, log, clock, timers };
-    this.#firstStart = new FirstStart({
-      config,
-      home,
-      replicas,
-      hello,
-      others,
-      addresses,
-      isStopped,
-      ...shared,
-    });
+    const shared = { ask, log, clock, timers, others, addresses, isStopped };
+    this.#firstStart = new FirstStart({ ...shared, config, home, replicas, own: hello });
     this.oldCopy = new OldCopy(core, node);
-    this.split = this.#makeSplit();
+    this.split = new Split(core);
     this.#checker = new MembershipChecker({
       split: this.split,
       oldCopy: this.oldCopy,
       resolver: new OldCopyResolver(core, this.oldCopy, (of, stamp) => this.#askPromise(of, stamp)),
       hello,
       map,
-      others,
       joins: config.join,
-      addresses,
       isConnected,
       metaLeader: () => leaderOf(metaShard),
-      isStopped,
       onRefusal: (refusal) => events.onFatal(refusal),
       ...shared,
     });
@@ -103,13 +91,7 @@ export class Member {
     const copies = { taker: this.#makeTaker(), map, reconfigurations, log, clock };
     const onArrival = (id: NodeId, isNewNode: boolean): void => this.#arrived(id, isNewNode);
     this.#joinRequests = new JoinRequests({ ...copies, meta, isConnected, onArrival });
-    this.diagnosis = new Diagnosis({
-      ...copies,
-      hasLeader: (shard) => leaderOf(shard) !== null,
-      lacks: ({ id, voters }) =>
-        voters.includes(config.nodeId) && !multiRaft.replica(id)?.followsGroup,
-      onEvent: env.onEvent,
-    });
+    this.diagnosis = new Diagnosis(core, copies.taker);
     this.#mapUpdater = new MapUpdater({
       meta,
       log,
@@ -134,17 +116,6 @@ export class Member {
     return this.#node.transport.hello(address, request, censusTimeoutMs).catch(() => null);
   }
 
-  #makeSplit(): Split {
-    const { env, meta, replicas } = this.#core;
-    return new Split({
-      ...env,
-      hello: () => this.hello(),
-      map: () => meta.map,
-      floor: () => replicas.multiRaft.floor,
-      isReachable: (id) => replicas.multiRaft.peers.isReachable(id),
-    });
-  }
-
   /** Asks the nodes which complete replicas they have now. */
   takeCensus(map: ClusterMap): Promise<Census> {
     return this.#makeTaker().take(map);
@@ -152,14 +123,11 @@ export class Member {
 
   #makeTaker(): CensusTaker {
     const { config, transport, clock } = this.#node;
-    return new CensusTaker({
-      clock,
-      ask: (node) => {
-        const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
-        return node.id === config.nodeId
-          ? this.answer(request)
-          : transport.hello(this.#addressOf(node), request, censusTimeoutMs);
-      },
+    return new CensusTaker(clock, (node) => {
+      const request = { hello: this.hello(), proposal: null, replaces: null, joins: null };
+      return node.id === config.nodeId
+        ? this.answer(request)
+        : transport.hello(this.#addressOf(node), request, censusTimeoutMs);
     });
   }
 
@@ -178,8 +146,8 @@ export class Member {
   }
 
   /**
-   * Joins the cluster. Resolves to false when the node was stopped first. Rejects with a Refusal.
-   * Must be called after the groups have started.
+   * Joins the cluster. Resolves to false when the node was stopped first. Rejects with a
+   * `MembershipRefusal`. Must be called after the groups have started.
    */
   async enter(): Promise<boolean> {
     await this.oldCopy.start();
@@ -263,7 +231,7 @@ export class Member {
 
   /**
    * Handles the hello of a node that this node may not know, because its map is old or lost.
-   * Returns false if the word of that node does not count.
+   * Returns false if that node cannot be trusted as a member.
    */
   #heardFrom(peer: Hello): boolean {
     const { clusterId, nodeId } = this.#node.home.identity;

@@ -15,7 +15,7 @@ import type { OldCopy } from "./old-copy.ts";
 import { MembershipRefusal } from "./refusal.ts";
 import { copyText, furtherIds, isCopyOf, reasonToStop } from "./reasons-to-stop.ts";
 
-/** The dependencies of the lookout. */
+/** The dependencies of `MembershipChecker`. */
 export interface MembershipCheckerOptions {
   readonly hello: (to?: NodeId) => Hello;
   readonly map: () => ClusterMap | null;
@@ -54,7 +54,7 @@ const giveUpMs = 20_000;
 /**
  * Checks whether this node still belongs to its cluster. Peers refuse connections of a node that
  * was replaced or that belongs to another cluster, and such a node would otherwise continue alone.
- * So the lookout asks all peers without a connection for their view of the cluster. Their answers
+ * So this class asks all peers without a connection for their view of the cluster. Their answers
  * also contain the current addresses of all nodes, and show whether another process runs with a
  * copy of this node's data directory.
  */
@@ -78,7 +78,7 @@ export class MembershipChecker {
 
   /**
    * Checks the peers before the node joins its cluster. Waits while another process runs with a
-   * copy of the data directory. Rejects with a Refusal if the node must stop.
+   * copy of the data directory. Rejects with a `MembershipRefusal` if the node must stop.
    */
   async checkAtStart(): Promise<void> {
     const { timers, isStopped, log, hello } = this.#options;
@@ -156,7 +156,7 @@ export class MembershipChecker {
       : [];
     const targets = new Set([...missing.map(([, address]) => address), ...seeds]);
     const request = { hello: own, proposal: null, replaces: null, joins: null };
-    let isCopied = false;
+    let hasFoundCopy = false;
     const responses = await Promise.all(
       [...targets].map(async (address) => {
         const [id] = missing.find((peer) => peer[1] === address) ?? [];
@@ -166,13 +166,13 @@ export class MembershipChecker {
           oldCopy.check(response.hello);
         }
         if (response !== null && isCopyOf(own, response) && !isConnected(response.hello.nodeId)) {
-          isCopied = true;
+          hasFoundCopy = true;
           this.#copySinceMs ??= clock();
         }
         return response;
       }),
     );
-    this.#copySinceMs = isCopied ? this.#copySinceMs : null;
+    this.#copySinceMs = hasFoundCopy ? this.#copySinceMs : null;
     this.#refuseCopy();
     if (responses.some((response) => response !== null && split.bansThisNode(response))) {
       // A connected peer may know that this side has gone on working.

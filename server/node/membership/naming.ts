@@ -1,25 +1,13 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import type {
-  Hello,
-  HelloRequest,
-  HelloResponse,
-} from "../../../cluster/multiraft/interfaces/transport.ts";
+import type { Hello } from "../../../cluster/multiraft/interfaces/transport.ts";
 import type { NodeId } from "../../../cluster/types.ts";
-import type { Log } from "../../base/runtime/log.ts";
+import type { JoinerOptions } from "./joiner.ts";
 import { readerObjection } from "./level-check.ts";
 import { MembershipRefusal } from "./refusal.ts";
 
-/** The dependencies of a node that has no node id yet. */
-export interface NamingOptions {
+interface NamingOptions extends Pick<JoinerOptions, "joins" | "ask" | "log" | "clock" | "pause"> {
   /** Identity of this node. Its node id is only a placeholder. */
   readonly own: Hello;
-  /** Peer addresses in `--join`. */
-  readonly joins: readonly string[];
-  readonly ask: (address: string, request: HelloRequest) => Promise<HelloResponse>;
-  readonly log: Log;
-  readonly clock: () => number;
-  /** Waits until it is time to ask again. */
-  readonly pause: () => Promise<void>;
 }
 
 /** Time after which an objection that remains ends the process. */
@@ -28,7 +16,7 @@ const giveUpMs = 5_000;
 /**
  * Asks the cluster to add this node under a free node id, and resolves to that id. The cluster
  * records the id together with this node's instance. So a repeated question has the same answer.
- * Rejects with a Refusal if the cluster does not add this node.
+ * Rejects with a `MembershipRefusal` if the cluster does not add this node.
  */
 export async function askForNodeId(options: NamingOptions): Promise<NodeId> {
   const { joins, log, clock, pause } = options;

@@ -33,8 +33,12 @@ interface Round {
 }
 
 /**
- * Ends the wait of a copy, in the first of three ways that is open: it follows a decision that it
- * has a part in, it rejoins nodes that can do without it, or it makes a decision.
+ * Ends the wait of a node that runs on an old copy of its data directory. It takes the first of
+ * these ways that is possible; copies/README.md explains why each is safe:
+ *
+ * 1. Follow a decision in which this node is a member.
+ * 2. Rejoin the other nodes, if they have a majority of each shard without this one.
+ * 3. Lead a decision, if an operator has allowed that with `--accept-old-copy`.
  */
 export class OldCopyResolver {
   readonly #core: NodeCore;
@@ -100,8 +104,8 @@ export class OldCopyResolver {
     const situation = { isOld: copy.missed !== null, isLate, isVoid, map, answers, copies };
     const sorted = sortReplicas(replicas.multiRaft.replicas(), situation);
     const { restorable, void: givenUp, needed, unique } = sorted;
-    const isFree = (copy.promised?.last ?? 0) <= newest;
-    const isBlocked = !isFree || needed.length + unique.length > 0;
+    const hasNoOpenPromise = (copy.promised?.last ?? 0) <= newest;
+    const isBlocked = !hasNoOpenPromise || needed.length + unique.length > 0;
     const isEmpty = [...replicas.multiRaft.replicas()].every(({ raft }) => raft.isQuarantined);
     if (this.#isEarly() && (isBlocked || (!isEmpty && (copy.missed !== null || !trustsOwnMap)))) {
       return;
@@ -163,8 +167,11 @@ export class OldCopyResolver {
     }
     const asked = members.flatMap(({ id }) => answers.find((it) => it.hello.nodeId === id) ?? []);
     const replies = await Promise.all(asked.map((answer) => this.#ask(answer, stamp)));
-    const still = copiesIn(replies.filter((reply) => reply !== null));
-    const plan = planDecision([this.#ownCopy(own), ...still.filter((it) => it.report.hasPromised)]);
+    const replied = copiesIn(replies.filter((reply) => reply !== null));
+    const plan = planDecision([
+      this.#ownCopy(own),
+      ...replied.filter((it) => it.report.hasPromised),
+    ]);
     const isOvertaken = stampOf(this.#copy.missed ?? {}) > stamp;
     const decision =
       plan.lacking.length > 0 || isOvertaken ? null : { stamp, members: plan.members };

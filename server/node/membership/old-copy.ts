@@ -21,19 +21,19 @@ const rememberedMs = 5000;
 const hashes = 2 ** 32;
 const stampsInIds = 2 ** 20;
 
-/** The parts of a node that know its peers. */
+/** The parts of a node that manage its connections and replicas, beyond `NodeCore`. */
 export interface PeerWiring {
   readonly addresses: AddressBook;
   readonly reconciler: MapReconciler;
 }
 
-/** The way in which a directory takes part again. */
+/** The changes that an old copy makes before it takes part in its cluster again. */
 export interface RejoinPlan {
   /** Replicas whose committed entries the other nodes have. */
   readonly restorable: readonly ShardId[];
   /** Replicas that an operator has given up. */
   readonly givenUp: readonly ShardId[];
-  /** The watermark that the directory then counts as passed. */
+  /** The missed watermark. Afterwards, a peer that names it no longer makes this node wait. */
   readonly passes: Watermark | null;
   readonly decision: CopyDecision | null;
   readonly map: ClusterMap | null;
@@ -83,7 +83,7 @@ export class OldCopy {
     core.signals.on("contradicted", (shard, leader) => this.#contradict(shard, leader));
   }
 
-  /** Whether this directory takes no part. */
+  /** Whether this node refuses all peers and serves no replica. */
   get isWaiting(): boolean {
     return this.missed !== null || this.mayDecide || this.#isReturning;
   }
@@ -98,7 +98,7 @@ export class OldCopy {
     return this.#starts.missed;
   }
 
-  /** The stamps for which this node stands still. */
+  /** The first and last stamp of the open decisions for which this node has promised to wait. */
   get promised(): NonNullable<StartHistory["promised"]> | null {
     const { promised = null } = this.#starts;
     return promised !== null && promised.last > this.stamp ? promised : null;
@@ -178,7 +178,7 @@ export class OldCopy {
     return record && watermarkOf(this.stamp, record.instanceId);
   }
 
-  /** Returns whether a peer has missed the decision of this directory. Its word counts nothing. */
+  /** Returns whether a peer has missed this directory's decision, and so must be ignored. */
   isLate(peer: Hello): boolean {
     // Releases up to 0.4.0 do not send their rewinds.
     const tells = peer.rewinds !== undefined || peer.featureLevel >= featureLevels.cluster_tags;
@@ -194,7 +194,7 @@ export class OldCopy {
     if (!this.#peers.isDouble(peer)) {
       this.check(peer);
     } else if (this.#missedBy(peer) !== null) {
-      // It may belong to a clone of the cluster. A true witness is heard when the other is silent.
+      // It may belong to a clone of the cluster. It is believed only once the other is silent.
       return `another process runs as ${peer.nodeId}, and this one has seen another ${nodeId}`;
     }
     const isOld = peer.isOldCopy === true || this.isLate(peer);
@@ -283,8 +283,8 @@ export class OldCopy {
   }
 
   /**
-   * Promises to stand still until a decision with this stamp or a later one is made, also across
-   * restarts. Resolves to false if this node has heard of such a stamp before.
+   * Promises to leave all replicas unchanged until a decision with this stamp or a later one is
+   * made, also across restarts. Resolves to false if this node has heard of such a stamp before.
    */
   async promise(stamp: number): Promise<boolean> {
     if (stamp <= this.#highest || this.#isReturning || this.isProcessOld) {

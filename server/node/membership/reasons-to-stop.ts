@@ -1,3 +1,9 @@
+/**
+ * A node stops if the cluster has replaced, removed or banned its data directory, if its release is
+ * too old for the cluster, or if its directory belongs to another cluster than its peers. It trusts
+ * a peer's map only if that is newer than the last map which recorded this directory. A ban always
+ * counts.
+ */
 import type { Hello, HelloResponse } from "../../../cluster/multiraft/interfaces/transport.ts";
 import { bannedId } from "../../../cluster/sharding/ban.ts";
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
@@ -84,7 +90,7 @@ export function copyText({ nodeId, clusterId }: Hello): string {
 }
 
 /**
- * Returns why this node has lost its place in the cluster, or null. Its program may be too old,
+ * Returns why this node has lost its membership, or null. Its program may be too old,
  * another instance may have replaced it, or the node was removed.
  */
 function lostMembership(own: Hello, members: readonly HelloResponse[]): MembershipRefusal | null {
@@ -131,8 +137,8 @@ function notMemberRefusal(
 
 /**
  * Returns the reason to stop if this directory belongs to another cluster than its peers, otherwise
- * null. `foreigners` are the peers that belong to another cluster. One stranger that this node's
- * map does not list is enough to stop. Otherwise the strangers must be more than half of the
+ * null. `foreigners` are the peers that belong to another cluster. One foreigner that this node's
+ * map does not list is enough to stop. Otherwise the foreigners must be more than half of the
  * founders, because a single misconfigured peer must not stop a correct node.
  */
 function otherCluster(

@@ -53,29 +53,27 @@ export function completeShardsOf(multiRaft: MultiRaft, nodeId: NodeId): readonly
   });
 }
 
-/** The dependencies of `CensusTaker`. */
-export interface CensusTakerOptions {
-  /** Asks a node, which may be this one. Rejects if it does not answer in time. */
-  readonly ask: (node: NodeRecord) => Promise<HelloResponse>;
-  readonly clock: () => number;
-}
+/** Asks a node, which may be this one. Rejects if it does not answer in time. */
+type AskNode = (node: NodeRecord) => Promise<HelloResponse>;
 
 /** Callers within this time after a census share it. */
 const sharedForMs = 500;
 
 /** Asks the nodes for their replicas. It needs neither a leader nor an accepted connection. */
 export class CensusTaker {
-  readonly #options: CensusTakerOptions;
+  readonly #askNode: AskNode;
+  readonly #clock: () => number;
   #last: Promise<Census> | null = null;
   #endedMs = Infinity;
 
-  constructor(options: CensusTakerOptions) {
-    this.#options = options;
+  constructor(clock: () => number, askNode: AskNode) {
+    this.#askNode = askNode;
+    this.#clock = clock;
   }
 
   /** Resolves when all nodes but the readers have answered or timed out. Never rejects. */
   take(map: ClusterMap): Promise<Census> {
-    if (this.#last === null || this.#options.clock() - this.#endedMs >= sharedForMs) {
+    if (this.#last === null || this.#clock() - this.#endedMs >= sharedForMs) {
       this.#endedMs = Infinity;
       this.#last = this.#ask(map);
     }
@@ -84,9 +82,8 @@ export class CensusTaker {
 
   async #ask(map: ClusterMap): Promise<Census> {
     const nodes = map.nodes.filter((node) => !isReader(node));
-    const { ask, clock } = this.#options;
-    const answers = await Promise.all(nodes.map((node) => ask(node).catch(() => null)));
-    this.#endedMs = clock();
+    const answers = await Promise.all(nodes.map((node) => this.#askNode(node).catch(() => null)));
+    this.#endedMs = this.#clock();
     return new Census(
       answers.flatMap((answer, at) => (answer?.hello.nodeId === nodes[at]?.id && answer) || []),
     );

@@ -1,23 +1,8 @@
 import type { ClusterMap, ShardRecord } from "../../../../cluster/sharding/cluster-map.ts";
-import type { Reconfiguration } from "../../../../cluster/sharding/reconfiguration.ts";
 import type { NodeId, ShardId } from "../../../../cluster/types.ts";
-import type { ClusterEvent } from "../../../base/api/events.ts";
-import type { Log } from "../../../base/runtime/log.ts";
+import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Census, CensusTaker, Copy } from "./census.ts";
 import { openMoves, shardNames } from "./last-copy.ts";
-
-/** The dependencies of `Diagnosis`. */
-export interface DiagnosisOptions {
-  readonly taker: CensusTaker;
-  readonly map: () => ClusterMap | null;
-  readonly reconfigurations: () => readonly Reconfiguration[];
-  readonly hasLeader: (shard: ShardId) => boolean;
-  /** Returns whether the map makes this node a voter of the shard, although it lacks the data. */
-  readonly lacks: (shard: ShardRecord) => boolean;
-  readonly log: Log;
-  readonly onEvent: (event: ClusterEvent) => void;
-  readonly clock: () => number;
-}
 
 /**
  * Interval of the checks. A shard is examined if it has no leader at two checks in a row. One check
@@ -34,7 +19,8 @@ const none: readonly NodeId[] = [];
  * data. Waiting helps only in the first case. Sends nothing while all shards have leaders.
  */
 export class Diagnosis {
-  readonly #options: DiagnosisOptions;
+  readonly #core: NodeCore;
+  readonly #taker: CensusTaker;
   #checkedMs = -Infinity;
   #isBusy = false;
   /** The time since which each shard has had no leader. */
@@ -43,21 +29,22 @@ export class Diagnosis {
   /** The last findings that were logged. */
   #reported = { gone: "", away: "" };
 
-  constructor(options: DiagnosisOptions) {
-    this.#options = options;
+  constructor(core: NodeCore, taker: CensusTaker) {
+    this.#core = core;
+    this.#taker = taker;
   }
 
   /** Returns the voters that run without their data. Empty while the shard has a leader. */
   emptyVoters(shard: ShardId): readonly NodeId[] {
     const empty = this.#empty.get(shard);
-    return empty === undefined || this.#options.hasLeader(shard) ? none : empty;
+    return empty === undefined || this.#core.leaderOf(shard) !== null ? none : empty;
   }
 
   /** Examines the shards without a leader, if a check is due. Must be called with each tick. */
   check(): void {
-    const { taker, clock, hasLeader, lacks, log } = this.#options;
-    const map = this.#options.map();
-    const nowMs = clock();
+    const { env, meta, replicas, leaderOf } = this.#core;
+    const { map } = meta;
+    const nowMs = env.clock();
     if (map === null || this.#isBusy || nowMs - this.#checkedMs < intervalMs) {
       return;
     }
@@ -66,28 +53,30 @@ export class Diagnosis {
     // A shard that is being born has no data to lose, and its reconfiguration replaces it if it
     // gets no leader.
     const leaderless = map.shards.filter(
-      ({ id, bornOn }) => bornOn === undefined && !hasLeader(id),
+      ({ id, bornOn }) => bornOn === undefined && leaderOf(id) === null,
     );
     this.#sinceMs = new Map(leaderless.map(({ id }) => [id, before.get(id) ?? nowMs]));
-    const stuck = leaderless.filter((shard) => before.has(shard.id) || lacks(shard));
+    const lacksData = ({ id, voters }: ShardRecord): boolean =>
+      voters.includes(env.nodeId) && !replicas.multiRaft.replica(id)?.followsGroup;
+    const stuck = leaderless.filter((shard) => before.has(shard.id) || lacksData(shard));
     if (stuck.length === 0) {
       this.#empty = new Map();
       this.#reported = { gone: "", away: "" };
       return;
     }
     this.#isBusy = true;
-    taker
+    this.#taker
       .take(map)
       .then((census) => this.#conclude(map, stuck, census))
-      .catch((error: unknown) => log.warn({ error }, "the replicas could not be examined"))
+      .catch((error: unknown) => env.log.warn({ error }, "the replicas could not be examined"))
       .finally(() => (this.#isBusy = false));
   }
 
   #conclude(map: ClusterMap, stuck: readonly ShardRecord[], census: Census): void {
-    const { reconfigurations, clock, hasLeader } = this.#options;
-    const moves = openMoves(reconfigurations());
+    const { env, meta, leaderOf } = this.#core;
+    const moves = openMoves(meta.reconfigurations);
     const findings = stuck
-      .filter(({ id }) => !hasLeader(id))
+      .filter(({ id }) => leaderOf(id) === null)
       .map(({ id: shard, voters }) => {
         // The target of a move has lost nothing: it has not received its data yet.
         const targets = moves.flatMap((move) => (move.shard === shard ? move.to : []));
@@ -95,7 +84,7 @@ export class Diagnosis {
           voters.filter((id) => !targets.includes(id) && census.copyOn(map, id, shard) === copy);
         const [empty, away] = [those("empty").filter((id) => !census.isOldCopy(id)), those("away")];
         const isGone = empty.length * 2 >= voters.length;
-        const isOld = clock() - (this.#sinceMs.get(shard) ?? Infinity) >= warnAfterMs;
+        const isOld = env.clock() - (this.#sinceMs.get(shard) ?? Infinity) >= warnAfterMs;
         const isAway = !isGone && isOld && (empty.length + away.length) * 2 >= voters.length;
         return { shard, empty, away, isGone, isAway };
       });
@@ -104,11 +93,11 @@ export class Diagnosis {
     this.#reportAway(findings.filter(({ isAway }) => isAway));
   }
 
-  #reportGone(findings: readonly Finding[]): void {
+  #reportGone(findings: readonly MissingVoters[]): void {
     const shards = findings.map(({ shard }) => shard);
     const nodes = [...new Set(findings.flatMap(({ empty }) => empty))].sort();
-    if (this.#isNews("gone", shards, nodes)) {
-      const { log, onEvent } = this.#options;
+    if (this.#hasChanged("gone", shards, nodes)) {
+      const { log, onEvent } = this.#core.env;
       const advice =
         "If these nodes were started with the wrong directories, start them with their own. Otherwise run `flotilla recover plan`";
       log.error(
@@ -120,18 +109,22 @@ export class Diagnosis {
     }
   }
 
-  #reportAway(findings: readonly Finding[]): void {
+  #reportAway(findings: readonly MissingVoters[]): void {
     const shards = findings.map(({ shard }) => shard);
     const nodes = [...new Set(findings.flatMap(({ away }) => away))].sort();
-    if (this.#isNews("away", shards, nodes)) {
-      this.#options.log.warn(
+    if (this.#hasChanged("away", shards, nodes)) {
+      this.#core.env.log.warn(
         { shards, nodes },
         "shards have no majority because nodes are away: start them. If their data is lost for good, run `flotilla recover plan`",
       );
     }
   }
 
-  #isNews(kind: "gone" | "away", shards: readonly ShardId[], nodes: readonly NodeId[]): boolean {
+  #hasChanged(
+    kind: "gone" | "away",
+    shards: readonly ShardId[],
+    nodes: readonly NodeId[],
+  ): boolean {
     const before = this.#reported[kind];
     this.#reported[kind] = JSON.stringify([shards, nodes]);
     return shards.length > 0 && this.#reported[kind] !== before;
@@ -139,7 +132,7 @@ export class Diagnosis {
 }
 
 /** The voters of a shard that cannot take part in an election. */
-interface Finding {
+interface MissingVoters {
   readonly shard: ShardId;
   readonly empty: readonly NodeId[];
   readonly away: readonly NodeId[];

@@ -20,7 +20,7 @@ interface CopiedReplica extends ReplicaReport {
   readonly stamp: number;
 }
 
-/** The replica whose log a shard goes on with, and all replicas that stay. */
+/** The replica whose log the shard continues, and all replicas that stay. */
 interface Choice {
   readonly best: CopiedReplica | undefined;
   readonly kept: readonly CopiedReplica[];
@@ -81,7 +81,7 @@ function choose(shard: ShardId, copies: readonly ReportedCopy[], map: ClusterMap
   return { best, kept, isLacking: voters.some(mayAnswer) };
 }
 
-/** A member that has stood still since the newest decision belongs to it without knowing that. */
+/** A member that has waited since the newest decision belongs to it without knowing that. */
 function replicasOf(
   shard: ShardId,
   copies: readonly ReportedCopy[],

@@ -1,3 +1,7 @@
+/**
+ * An old copy may rejoin its cluster by itself only if that loses no acknowledged write: for each
+ * of its shards, a majority of the other voters must have the entries that it has committed.
+ */
 import type { Replica } from "../../../../cluster/multiraft/replica/replica.ts";
 import type { HelloResponse } from "../../../../cluster/multiraft/interfaces/transport.ts";
 import type { ClusterMap } from "../../../../cluster/sharding/cluster-map.ts";
@@ -19,7 +23,7 @@ export interface RejoinFacts {
 }
 
 /**
- * The fate of a replica if its node rejoins without a decision.
+ * The outcome for a replica if its node rejoins without a decision.
  *
  * - `kept`: it stays as it is.
  * - `restorable`: a majority of other voters has its committed entries.
@@ -29,10 +33,10 @@ export interface RejoinFacts {
  */
 export type ReplicaOutcome = "kept" | "restorable" | "void" | "needed" | "unique";
 
-/** Returns the shards of some replicas by their fates. */
+/** Returns the shards of some replicas grouped by their outcomes. */
 export function sortReplicas(
   replicas: Iterable<Replica>,
-  situation: RejoinFacts,
+  facts: RejoinFacts,
 ): Record<ReplicaOutcome, ShardId[]> {
   const result: Record<ReplicaOutcome, ShardId[]> = {
     kept: [],
@@ -41,20 +45,20 @@ export function sortReplicas(
     needed: [],
     unique: [],
   };
-  const census = new Census(situation.answers);
+  const census = new Census(facts.answers);
   for (const replica of replicas) {
-    result[outcomeOf(replica, situation, census)].push(replica.shard);
+    result[outcomeOf(replica, facts, census)].push(replica.shard);
   }
   return result;
 }
 
 function outcomeOf(
   { shard, raft, terms }: Replica,
-  situation: RejoinFacts,
+  facts: RejoinFacts,
   census: Census,
 ): ReplicaOutcome {
-  const { isOld, isLate, map, copies } = situation;
-  const isVoid = situation.isVoid(shard);
+  const { isOld, isLate, map, copies } = facts;
+  const isVoid = facts.isVoid(shard);
   const record = map?.shards.find(({ id }) => id === shard);
   if (raft.isQuarantined) {
     return isVoid && raft.term > 0 ? "void" : "kept";

@@ -22,13 +22,13 @@ export interface ReplicaReport {
   readonly outline: LogOutline;
 }
 
-/** The contents of a data directory, as its node tells them to one that waits as a copy. */
+/** The contents of a data directory, as its node reports them to a node that is an old copy. */
 export interface DirectoryReport {
   /** Whether the node waits, and an operator has allowed a decision. */
   readonly mayDecide: boolean;
   /** The highest stamp that the node has heard of. */
   readonly highest: number;
-  /** The first stamp for which the node has stood still since it last took part, or 0. */
+  /** The first stamp for which the node has promised to wait since it last took part, or 0. */
   readonly stillSince: number;
   /** Whether the node has made the promise that the request has asked for. */
   readonly hasPromised: boolean;

@@ -32,7 +32,7 @@ export function watermarkOf(stamp: number, instanceId: string): Watermark {
   return { instanceId, rewinds: stamp * rewindsPerStamp, incarnation: 0, turn: 0 };
 }
 
-/** Returns whether a directory has been at a watermark, or has made up for its loss. */
+/** Returns whether a directory has reached a watermark, or has rejoined since it missed it. */
 export function hasPassed(starts: StartHistory, turn: number, seen: Watermark): boolean {
   const { instanceId, rewinds, list } = starts;
   if (seen.instanceId !== instanceId || seen.rewinds !== rewinds) {
