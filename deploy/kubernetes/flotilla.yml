@@ -1024,7 +1024,7 @@ data:
     import type { Api } from "./api.ts";
     import type { PodIdentity } from "./kubernetes.ts";
 
-    /** The surroundings of the hooks of a pod. */
+    /** Everything outside the process that the hooks of a pod use. Tests replace it. */
     export interface World {
       readonly identity: PodIdentity;
       /** The grace period of a deletion that names none. */

@@ -1,6 +1,6 @@
 /**
- * The last step of `restore`, `promote` and `switchover`. They only return what they want to say.
- * This file reads that state from the cluster with which they began, and then says it.
+ * The last step of `restore`, `promote` and `switchover`. A command reports success only after it
+ * has read the state that its message asserts, from the cluster with which it began.
  */
 
 import { type Caller, callJson } from "../../connection/caller.ts";
@@ -13,7 +13,7 @@ import type { Input } from "../base/input.ts";
 import { report } from "../base/output.ts";
 import { readCluster } from "./pin.ts";
 
-/** The states of a cluster, with their words. */
+/** The states of a cluster, with their descriptions in messages. */
 const stateTexts = {
   open: "takes writes",
   closed: "is closed for writes",
@@ -44,10 +44,10 @@ export interface FinalReport {
   readonly facts: readonly [Fact, ...Fact[]];
 }
 
-/** The looks at a node that may not have applied the last change yet. */
+/** The polls of a node that may not have applied the last change yet. */
 const polls = { count: 10, pauseMs: 100 };
 
-/** Reports an outcome. Throws unless its claims hold. */
+/** Prints the report of a command. Throws if one of its facts does not hold. */
 export async function conclude(input: Input, outcome: FinalReport): Promise<void> {
   for (const fact of outcome.facts) {
     await confirm(fact);
@@ -55,7 +55,7 @@ export async function conclude(input: Input, outcome: FinalReport): Promise<void
   report(input, outcome.document, outcome.sentence);
 }
 
-/** Throws unless a claim holds. */
+/** Throws unless a fact holds. */
 export async function confirm(fact: Fact): Promise<void> {
   const contradiction = await contradictionOf(fact).catch((error: unknown) => {
     throw advised(error, "The command has made its requests, but could not read their result.");

@@ -5,7 +5,7 @@ import type { Input } from "../base/input.ts";
 /** The signals that end a restore. */
 export const restoreSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
-/** Returns the words that ask for a repetition. `latest` or `15m ago` would name another moment. */
+/** Returns the advice to repeat a command. It fixes `--at`, because `latest` would move on. */
 export function sameCommand(input: Input, { manifest }: Backup): string {
   const isFixed = [undefined, manifest.taken_at].includes(input.text("at"));
   const moment = isFixed ? "" : `, with ${manifest.taken_at} as its value of --at`;

@@ -13,25 +13,26 @@ import { advised } from "../base/advice.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
 import { minRevisionOf } from "../base/min-revision.ts";
+import type { BackupRecord } from "../../../storage/backup/records/records.ts";
 import type { FinalReport } from "./conclusion.ts";
 import { NamespaceSender } from "./namespace-sender.ts";
 import { noteKeptSettings } from "./namespace-settings.ts";
 import { recordsOf } from "./sender.ts";
 import { explainingInterruption, sameCommand } from "./interruptions.ts";
 
-/** Begins and fills each namespace of a backup for which `senderOf` returns a sender. */
+/** Begins and fills each namespace among some records for which `senderOf` returns a sender. */
 export async function sendNamespaces(
-  backup: Backup,
+  batches: AsyncIterable<readonly BackupRecord[]>,
   senderOf: (head: NamespaceHead) => NamespaceSender | null,
 ): Promise<void> {
   let sender: NamespaceSender | null = null;
-  for await (const records of recordsOf(backup, "Restored")) {
+  for await (const records of batches) {
     for (const record of records) {
       if (record.type === "namespace") {
         await sender?.flush();
         sender = senderOf(record);
         await sender?.begin();
-      } else if (isNamespaceItem(record)) {
+      } else if (record.type === "drop" || isNamespaceItem(record)) {
         await sender?.add(record);
       }
     }
@@ -64,7 +65,8 @@ export async function restoreNamespace(
     await explainingInterruption(
       () => sender.advice(again),
       async () => {
-        await sendNamespaces(backup, (each) => (each.name === original ? sender : null));
+        const records = recordsOf(backup, "Restored");
+        await sendNamespaces(records, (each) => (each.name === original ? sender : null));
         revision = revisionNow();
         await sender.end(revision);
       },

@@ -119,7 +119,10 @@ export class PrefixDifference {
       }
     };
     for await (const entry of this.#client.list({ prefix: this.#prefix, keysOnly: true })) {
-      if (this.#marks.get(entry.keyBytes) === null && waiting.push(entry) >= deletionsMax) {
+      if (this.#marks.get(entry.keyBytes) === null) {
+        waiting.push(entry);
+      }
+      if (waiting.length >= deletionsMax) {
         await flush();
       }
     }

@@ -112,7 +112,9 @@ export async function restoreExactly(
     };
     const samples = { returning: returning.json, changing: changing.json, going: going.json };
     const lines = [...returning.lines("return"), ...changing.lines("change"), ...going.lines("go")];
-    lines.forEach((line) => formatOf(input) !== "json" && print(line));
+    if (formatOf(input) !== "json") {
+      lines.forEach((line) => print(line));
+    }
     const sentence = `As of ${takenAt}, ${counted(returning.count, "key")} would return, ${changing.count} would change and ${going.count} would go; ${unchanged} unchanged.`;
     const document = { ...facts, ...counts, returning_keys: returning.count, ...samples };
     return { document, sentence, facts: [{ caller, states: ["open"] }] };

@@ -14,9 +14,9 @@ import { sizeText } from "../base/output.ts";
 /** Time that a node gets for a request, in addition to the usual limit. */
 const workMs = 8000;
 /** No proxy is expected to refuse a body of this size. */
-const harmlessBytes = 16 * 1024;
-/** A member that a node's answer always has, by the end of the route. A proxy's answer lacks it. */
-const members: Readonly<Record<string, string>> = {
+const safeBodyBytes = 16 * 1024;
+/** A field that a node's answer always has, by the end of the route. A proxy's answer lacks it. */
+const expectedFields: Readonly<Record<string, string>> = {
   restores: "needs_records",
   records: "written_keys",
   prefix: "written_keys",
@@ -38,8 +38,8 @@ export async function post(
   const request = { path, headers, body, waitMs: workMs };
   try {
     const answer = await caller.call({ ...request, method: "POST", kind: "write" });
-    const member = members[path.split("?")[0]?.split("/").at(-1) ?? ""];
-    return member === undefined ? parseDocument(answer.body) : answerWith(answer, member);
+    const field = expectedFields[path.split("?")[0]?.split("/").at(-1) ?? ""];
+    return field === undefined ? parseDocument(answer.body) : answerWith(answer, field);
   } catch (error) {
     throw error instanceof FlotillaError && error.status === 413 && error.code === "bad_answer"
       ? new ProxyLimit(body.length)
@@ -59,7 +59,7 @@ class ProxyLimit extends Error {
 
 /** Throws if a proxy refuses requests of this size. Changes nothing. */
 export async function checkRequestSize(caller: Caller, bytes: number): Promise<void> {
-  if (bytes > harmlessBytes) {
+  if (bytes > safeBodyBytes) {
     // The request names no restore, so a node refuses it, too, but with another status.
     await post(caller, `${paths.restores}/records`, new Uint8Array(bytes)).catch(
       (error: unknown) => {

@@ -12,7 +12,7 @@ import type { Document } from "../../connection/http/wire.ts";
 import { startProgress } from "../base/progress.ts";
 import { SplittingSender, latin1Of, post } from "./requests.ts";
 
-/** The fate of the keys that were sent, with the names that the nodes use. */
+/** The outcomes of the keys that were sent, with the names that the nodes use. */
 export interface KeyCounts {
   written_keys: number;
   unchanged_keys: number;

@@ -1,3 +1,8 @@
+/**
+ * The command's side of a whole restore. It checks every byte of the backup first, and only then
+ * closes the cluster, sends the records, and opens the cluster. Each request can be repeated, so
+ * the same command continues an interrupted restore.
+ */
 import { hash, randomBytes } from "node:crypto";
 import { counted } from "../../../cluster/plural.ts";
 import { contentsOf, storedBytesOf } from "../../../storage/backup/files/manifest.ts";
@@ -78,8 +83,8 @@ async function beginWhole(input: Input, caller: Caller, backup: Backup): Promise
   const run = randomName();
   // Only the last request decides about tokens.
   const restoreQuery = restoreQueryOf(input, run, input.has("recoverAdministrator") ? "" : null);
-  const room = input.has("skipSizeCheck") ? {} : { ...times, disk_bytes: diskBytes };
-  const query = { ...restoreQuery, ...largest, ...room, dry_run: input.has("dryRun") };
+  const capacity = input.has("skipSizeCheck") ? {} : { ...times, disk_bytes: diskBytes };
+  const query = { ...restoreQuery, ...largest, ...capacity, dry_run: input.has("dryRun") };
   const advice = query.dry_run
     ? "Nothing was changed."
     : `If the cluster is closed now, ${sameCommand(input, backup)}.`;
@@ -102,7 +107,8 @@ async function loadWhole(caller: Caller, backup: Backup, run: string): Promise<n
     isWanted: ({ type }) => dataTypes.has(type),
   });
   if (backup.manifest.counts.namespaces > 0) {
-    await sendNamespaces(backup, (head) => new NamespaceSender(caller, head, run));
+    const records = recordsOf(backup, "Restored");
+    await sendNamespaces(records, (head) => new NamespaceSender(caller, head, run));
   }
   return sent.ungrouped_keys;
 }
@@ -160,18 +166,18 @@ export function restoreQueryOf(input: Input, run: string, token: string | null) 
 async function inspectBackup(backup: Backup) {
   const outline: BackupRecord[] = [];
   const needs = new RestoreNeeds();
-  const room = new DiskEstimate();
+  const disk = new DiskEstimate();
   for await (const records of recordsOf(backup, "Verified")) {
     for (const record of records) {
       needs.add(record);
-      room.add(record);
+      disk.add(record);
       if (isOutline(record)) {
         outline.push(record);
       }
     }
   }
   const heads = outline.filter((record) => record.type === "namespace");
-  const diskBytes = room.bytes(storedBytesOf(backup.manifest));
+  const diskBytes = disk.bytes(storedBytesOf(backup.manifest));
   return { needs, outline: bodyOf(outline), heads, diskBytes };
 }
 

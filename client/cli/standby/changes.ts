@@ -1,3 +1,8 @@
+/**
+ * A standby reaches a new state of its source in one of two ways: by the last versions of the keys
+ * in the next segments, or by the difference between its own keys and a backup. Both are read and
+ * checked completely before the standby changes.
+ */
 import { namespaceHeadOf } from "../../../storage/backup/continuous/fold.ts";
 import { KeyMarks } from "../../../storage/backup/continuous/key-marks.ts";
 import { LastChanges } from "../../../storage/backup/continuous/last-changes.ts";
@@ -90,7 +95,10 @@ export async function changeOfSegments(segments: SegmentRange): Promise<StandbyC
   const [needs, disk] = [new RestoreNeeds(), new DiskEstimate()];
   for (const part of ["keys", "namespaces"] as const) {
     for await (const batch of records(part)) {
-      batch.forEach((record) => (needs.add(record), disk.add(record)));
+      for (const record of batch) {
+        needs.add(record);
+        disk.add(record);
+      }
     }
   }
   const names = kept.map(({ name }) => name);
@@ -127,7 +135,7 @@ class ExistingKeys {
     return existing;
   }
 
-  /** Notes a name of the backup. Without a digest, the standby's version cannot stay. */
+  /** Compares a name of the backup with the standby. Without a digest, it counts as replaced. */
   compare(name: Uint8Array, digest: () => number | null): "added" | "replaced" | "untouched" {
     const mark = this.count === 0 ? null : this.#marks.get(name);
     if (mark === null || mark !== digest()) {
@@ -200,11 +208,11 @@ export class StandbyDifference implements StandbyChange {
           // The standby does not tell how much of a time to live or of a delay is left.
           const isTimed =
             record.type === "key" && (record.ttlMs !== null || Boolean(record.job?.delayMs));
-          const fate =
+          const outcome =
             existing?.compare(record.key, () => (isTimed ? null : digestOfRecord(record))) ??
             "added";
-          counts[fate] += 1;
-          if (fate !== "untouched") {
+          counts[outcome] += 1;
+          if (outcome !== "untouched") {
             this.#disk.add(record);
           }
         } else if (record.type === "group") {

@@ -112,7 +112,7 @@ export async function promote(input: Input, { caller }: Connection): Promise<voi
   });
 }
 
-/** Returns the surroundings of a `Replicator` in a real process. */
+/** Returns the dependencies of a `Replicator` in a real process. */
 export function optionsOf(
   input: Input,
   caller: Caller,

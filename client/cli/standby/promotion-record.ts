@@ -25,8 +25,8 @@ const later =
   "The promoted cluster stores it as soon as it can, if it has continuous backup in the target of the source.";
 
 /**
- * Tells the source of a promotion through the target. A failure is only a warning. Resolves to a
- * function that takes the record back.
+ * Stores the record of a promotion in the target, where the source finds it when it returns. A
+ * failure is only a warning. Resolves to a function that takes the record back.
  *
  * @param closing the number of the closure, if a switchover has closed the source
  */

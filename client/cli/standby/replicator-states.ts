@@ -1,4 +1,8 @@
-/** The states of a standby and of its replicator, and the replicator's next action. All is pure. */
+/**
+ * Decides what the replicator does next, as pure functions. One command at a time holds a standby,
+ * and the name of its run says which. A replicator displaces another one only when it starts. Later
+ * it waits until the other command gives up or is silent. It never displaces a running promotion.
+ */
 
 import type { PreparedStep } from "./source.ts";
 import { isWhole, type Standby } from "./standby-client.ts";
@@ -52,7 +56,7 @@ export interface DecodedStandby {
  */
 export type ReplicatorPhase = "starting" | "following" | "failing";
 
-/** The reason for which a replicator leaves a standby alone. With `yield`, it keeps running. */
+/** Why a replicator does not work on a standby. With `yield` it waits, and with `end` it exits. */
 export interface StepAside {
   readonly type: "yield" | "end";
   readonly reason: string;
@@ -108,7 +112,7 @@ export function isOwn({ holder }: DecodedStandby): boolean {
   return holder === "self" || holder === "unconfirmed";
 }
 
-/** Returns null if a replicator may work on the standby. This needs no look at the target. */
+/** Returns null if a replicator may work on the standby. This needs no poll of the target. */
 export function reasonToStepAside(
   { content, holder }: DecodedStandby,
   phase: ReplicatorPhase,

@@ -1,3 +1,9 @@
+/**
+ * The replicator, `flotilla restore --follow`, keeps a standby at the newest point of its target.
+ * Each round reads the standby's position, plans a step from the target, and applies it. The
+ * position is stored in the standby, so the command can be killed at any time. A promotion takes
+ * the standby over, applies the remaining steps in the same way, and then opens it.
+ */
 import { counted } from "../../../cluster/plural.ts";
 import type { RestorePoint } from "../../../storage/backup/continuous/points.ts";
 import { allKeysOf } from "../../../storage/backup/records/counts.ts";
@@ -31,7 +37,7 @@ import { noteUngrouped } from "../restore/ungrouped.ts";
 import { bodyOf } from "../restore/whole.ts";
 import { asExit } from "../backup/arguments.ts";
 
-/** All that the commands of a standby need of the world, so that a simulator can run them. */
+/** The dependencies of `Replicator`, which a simulator can replace. */
 export interface ReplicatorOptions extends StandbyClientOptions {
   /** Calls `use` with a backup of the point. */
   readonly withPoint: <T>(point: RestorePoint, use: (backup: Backup) => Promise<T>) => Promise<T>;
@@ -63,16 +69,16 @@ export interface Promotion<Result> {
 /** Pauses after a round, after one that has failed, and after a difference that has failed. */
 const pausesMs = { poll: pollMs, failure: 3000, difference: 30_000 };
 const heartbeatMs = 5000;
-/** Number of times that a promotion tries to catch a standby between two steps, and its pause. */
+/** How often a promotion tries to take a standby over between two steps, and its pause. */
 const takeOvers = { count: 50, pauseMs: 100 };
 
-/** Ends a replicator, which goes on after all other failures. */
+/** Ends the replicator. After most other errors, it tries again. */
 class FatalError extends Error {}
 
 /** Ends a replicator whose work is done. */
 export class Promoted extends FatalError {}
 
-/** Decides how a standby reaches the newest point of its target, and when it may open. */
+/** Runs the rounds of `flotilla restore --follow`, and the steps of a promotion. */
 export class Replicator {
   readonly #options: ReplicatorOptions;
   readonly #client: StandbyClient;
@@ -96,13 +102,10 @@ export class Replicator {
       let pauseMs = pausesMs.poll;
       const obstacle = await this.#round(source).catch(async (error: unknown) => {
         const { code, text } = describeFailure(asExit(error));
-        const isEarly = code === exitCodes.notFound && !(error instanceof FlotillaError);
+        const lacksBackup = code === exitCodes.notFound && !(error instanceof FlotillaError);
         const isStarting = this.#phase === "starting";
-        if (
-          isEarly &&
-          isStarting &&
-          (this.#options.awaitsBackup || this.#client.switched !== null)
-        ) {
+        const mayWait = this.#options.awaitsBackup || this.#client.switched !== null;
+        if (lacksBackup && isStarting && mayWait) {
           pauseMs = pausesMs.failure;
           return `Waiting: ${text}`;
         }
@@ -112,7 +115,7 @@ export class Replicator {
           );
         }
         if (isStarting || isFinal(error) || caller.closing.aborted) {
-          throw error instanceof FatalError || isStarting ? error : await this.#explained(error);
+          throw error instanceof FatalError || isStarting ? error : await this.#withState(error);
         }
         // The next round finds out who has taken the standby.
         if (hasCode(error, "cluster_refuses") && (await this.#isTaken())) {
@@ -120,7 +123,7 @@ export class Replicator {
         }
         const mayPass = code === exitCodes.unavailable || hasFault(error, "target");
         pauseMs = mayPass ? pausesMs.failure : this.#retryMs;
-        return `Trying again: ${(await this.#explained(error)).message}`;
+        return `Trying again: ${(await this.#withState(error)).message}`;
       });
       if (obstacle !== null && obstacle !== reported) {
         note(obstacle);
@@ -170,7 +173,7 @@ export class Replicator {
           await this.#warnOfAmbiguity(source, standby);
           return null;
         case "apply":
-          standby = await this.#carryOut(source, standby, action.plan);
+          standby = await this.#applyPlan(source, standby, action.plan);
           break;
         case "takeOver":
           if (plan.type === "current") {
@@ -262,7 +265,7 @@ export class Replicator {
     }
   }
 
-  async #carryOut(
+  async #applyPlan(
     source: StandbySource,
     standby: Standby,
     plan: Extract<PreparedStep, { type: "segments" | "gap" }>,
@@ -272,15 +275,8 @@ export class Replicator {
     if (plan.type === "segments") {
       const { last, revision, stamp, change } = plan;
       const during = { ...standby, applying: last, stamp };
-      return this.#withHeartbeats(() =>
-        this.#apply(
-          source,
-          change,
-          during,
-          { ...during, applied: last, revision },
-          isWhole(standby),
-        ),
-      );
+      const end = { ...during, applied: last, revision };
+      return this.#withHeartbeats(() => this.#apply(source, change, during, end, isWhole(standby)));
     }
     const { point, reason } = plan;
     const after = await source.positionOf(point, standby.chain);
@@ -324,13 +320,8 @@ export class Replicator {
     after: StandbyPosition,
     wasWhole: boolean,
   ): Promise<Standby> {
-    const { standby, ungrouped } = await this.#client.apply(
-      change,
-      source.name,
-      during,
-      after,
-      wasWhole,
-    );
+    const client = this.#client;
+    const { standby, ungrouped } = await client.apply(change, source.name, during, after, wasWhole);
     source.remember(after, change.outline);
     noteUngrouped(ungrouped, this.#options.note);
     this.#options.onState(standby);
@@ -350,7 +341,9 @@ export class Replicator {
     return this.#client.confirm(standby, source.name, dated);
   }
 
-  /** Shows the cluster that long work is under way, unless it keeps failing and needs an alert. */
+  /**
+   * Sends heartbeats during long work. Work that keeps failing sends none, so that an alert fires.
+   */
   async #withHeartbeats<T>(work: () => Promise<T>): Promise<T> {
     const state = { isOver: this.#phase === "failing" };
     const heartbeat = async (): Promise<void> => {
@@ -384,7 +377,9 @@ export class Replicator {
       }
       const source =
         found.needs_records || !found.has_users ? await this.#sourceOf(found, promotion) : null;
-      await (source && promotion.onSource?.(source, found));
+      if (source !== null) {
+        await promotion.onSource?.(source, found);
+      }
       let standby = await this.#takeOver((it) => source !== null || isWhole(it), takeOvers.count);
       if (this.#stateOf(standby).holder !== "self") {
         throw new Error(
@@ -399,7 +394,7 @@ export class Replicator {
           source === null || standby.has_users ? null : await source.outlineAt(standby);
         const { run, clusterId } = client;
         const closing = await promotion.confirm?.(run);
-        // The run that has begun to open the standby has left the record before.
+        // A run that has begun to open the standby has already stored the record.
         if (standby.needs_records) {
           const opening = { run, clusterId, standby: { ...standby, target: found.target }, source };
           record.withdraw = await storeRecord(opening, this.#options.note, closing);
@@ -410,7 +405,7 @@ export class Replicator {
     } catch (error) {
       await this.#release(record.withdraw).catch(() => {});
       const isOver = this.#phase !== "starting" && !client.hasSteps;
-      throw await this.#explained(
+      throw await this.#withState(
         error,
         isOver ? "Nothing follows the standby now: run `promote` or `--follow` again." : "",
       );
@@ -458,7 +453,7 @@ export class Replicator {
       if (plan.type === "current") {
         return this.#confirm(source, standby, plan.atMs);
       }
-      standby = await this.#carryOut(source, standby, plan);
+      standby = await this.#applyPlan(source, standby, plan);
       if (plan.type === "gap" && plan.point.chain === null) {
         return standby;
       }
@@ -471,12 +466,14 @@ export class Replicator {
     if (standby?.needs_records && isOwn(this.#stateOf(standby))) {
       const name = this.#options.name.replace(roles.promotion, roles.free);
       const { needs_records: isClosed } = await this.#client.takeOver(standby, name);
-      await (isClosed && onReleased?.());
+      if (isClosed) {
+        await onReleased?.();
+      }
     }
   }
 
   /** Returns a failure that says what the standby has now. */
-  async #explained(error: unknown, advice = ""): Promise<Exit> {
+  async #withState(error: unknown, advice = ""): Promise<Exit> {
     const failure = asExit(error);
     const { code, text } = describeFailure(failure);
     const state = await this.#client

@@ -1,3 +1,8 @@
+/**
+ * Plans the next step of a standby from its target. A standby applies the segments that follow its
+ * position. After a gap it takes the newest point, but only if that is certain to be later than its
+ * own state. It goes back, or to another history, only if an option asks for that.
+ */
 import {
   type Archive,
   chooseHistory,
@@ -56,16 +61,18 @@ export type PreparedStep =
 const heldBytesMax = 16 * 1024 * 1024;
 /** Precedes the chain of a standby that a promotion has brought to a backup without segments. */
 const backupChain = "backup-";
-/** Pause of a replicator between two looks at its target. */
+/** Pause of a replicator between two polls of its target. */
 export const pollMs = 1000;
-/** The most looks between two searches for a gap, and the looks between two searches for rivals. */
+/**
+ * The most polls between two searches for a gap, and the polls between two checks for ambiguity.
+ */
 const searchPolls = { gap: 30, rival: 300 };
 
 /** A standby for which the last search has found nothing to do. */
-interface Idle {
+interface IdleState {
   readonly position: string;
   plan: Extract<PreparedStep, { type: "current" | "blocked" | "diverged" }>;
-  /** The looks since the source was last heard of, and the one that searches again. */
+  /** The polls since the source was last heard of, and the one that searches again. */
   polls: number;
   due: number;
 }
@@ -80,10 +87,10 @@ export class StandbySource {
   readonly #given: string | undefined;
   readonly #discard: string | undefined;
   /** The chain that is known to be in the history that the command means. */
-  #settled = "";
-  /** The outline of the state at a place. */
+  #confirmedChain = "";
+  /** The outline of the state at a position. */
   #known: { readonly position: string; readonly outline: readonly BackupRecord[] } | null = null;
-  #idle: Idle | null = null;
+  #idle: IdleState | null = null;
   #pollsUntilAmbiguityCheck = 0;
   /** The highest revision of a backup, if a survey has found only the standby's history. */
   #backupRevision = Infinity;
@@ -186,8 +193,8 @@ export class StandbySource {
     return plan;
   }
 
-  /** Notes a new sign of life. Resolves to whether the next segment is there. Lists nothing. */
-  async #poll(standby: Standby, idle: Idle): Promise<boolean> {
+  /** Reads the sign of life. Resolves to whether the next segment exists. It lists no folder. */
+  async #poll(standby: Standby, idle: IdleState): Promise<boolean> {
     const chain = this.#chainOf(standby);
     if (chain === null || idle.plan.type !== "current") {
       return false;
@@ -207,7 +214,7 @@ export class StandbySource {
 
   /**
    * Resolves to the reason for which a promotion would ask for a choice, to "" if there is none,
-   * or to null if this look has not found out.
+   * or to null if this poll has not found out.
    */
   async ambiguity(standby: Standby): Promise<string | null> {
     if (this.#pollsUntilAmbiguityCheck-- > 0) {
@@ -215,11 +222,12 @@ export class StandbySource {
     }
     this.#pollsUntilAmbiguityCheck = searchPolls.rival;
     try {
-      await new StandbySource(this.#target, this.name, this.#options.keys, this.#given).#choose(
-        standby,
-        true,
-        false,
-      );
+      await new StandbySource(
+        this.#target,
+        this.name,
+        this.#options.keys,
+        this.#given,
+      ).#chooseHistory(standby, true, false);
       return "";
     } catch (error) {
       return error instanceof ArchiveRefusal ? error.message : null;
@@ -227,22 +235,22 @@ export class StandbySource {
   }
 
   async #search(standby: Standby): Promise<PreparedStep> {
-    const plan = await this.#choose(standby, false, false);
-    return plan ?? this.#planOnward(standby, false, false);
+    const plan = await this.#chooseHistory(standby, false, false);
+    return plan ?? this.#planInHistory(standby, false, false);
   }
 
   /**
    * Returns the step to the history that `--cluster` names, or null if the standby is in it. Throws
    * if a promotion that wants the newest point finds a rival or a successor of its history.
    */
-  async #choose(
+  async #chooseHistory(
     standby: Standby,
     isPromotion: boolean,
     allowsOlder: boolean,
   ): Promise<Extract<PreparedStep, { type: "gap" }> | null> {
     const given = this.#given;
     const wantsLatest = isPromotion && !allowsOlder;
-    if (this.#settled === standby.chain || (given === undefined && !wantsLatest)) {
+    if (this.#confirmedChain === standby.chain || (given === undefined && !wantsLatest)) {
       return null;
     }
     const archive = await this.#survey();
@@ -286,12 +294,12 @@ export class StandbySource {
         return { type: "gap", point, reason: `--cluster names the history ${history.name}` };
       }
     }
-    this.#settled = standby.chain;
+    this.#confirmedChain = standby.chain;
     return null;
   }
 
   /** Finds the next step in the standby's history. It goes back only where that is asked for. */
-  async #planOnward(
+  async #planInHistory(
     standby: Standby,
     isPromotion: boolean,
     allowsOlder: boolean,
@@ -339,7 +347,7 @@ export class StandbySource {
     return chainIn(this.#target, chain.replace(backupChain, ""));
   }
 
-  /** Resolves to the place of a point. `from` is the chain from which a standby comes. */
+  /** Resolves to the position of a point. `from` is the chain from which a standby comes. */
   async positionOf(
     { chain, last, bases: [base] }: RestorePoint,
     from = "",
@@ -360,12 +368,12 @@ export class StandbySource {
     standby: Standby,
     allowsOlder: boolean,
   ): Promise<Exclude<PreparedStep, { type: "diverged" }>> {
-    const chosen = await this.#choose(standby, true, allowsOlder);
+    const chosen = await this.#chooseHistory(standby, true, allowsOlder);
     if (chosen !== null) {
       return chosen;
     }
     const mayStay = allowsOlder && isWhole(standby);
-    const plan = await this.#planOnward(standby, true, allowsOlder).catch(
+    const plan = await this.#planInHistory(standby, true, allowsOlder).catch(
       (error: unknown): PreparedStep => {
         if (mayStay && hasCode(error, "key")) {
           return { type: "blocked", reason: error.message, isNewest: false };
@@ -523,13 +531,13 @@ export class StandbySource {
   }
 }
 
-/** Returns the number of looks within which a living source stores a segment or a sign of life. */
+/** Returns the number of polls within which a living source stores a segment or a sign of life. */
 function quietPolls(end: Manifest | BackupError | null): number {
   const intervalMs = end instanceof BackupError ? 0 : (end?.lineage?.interval_ms ?? 0);
   return Math.max(1, (2 * intervalMs) / pollMs);
 }
 
-/** Returns the things by which a standby recognises a segment. */
+/** Returns the revision and the stamp, by which a standby recognises a segment. */
 function endOf({
   revision,
   lineage,
@@ -537,7 +545,7 @@ function endOf({
   return { revision, stamp: lineage?.stamp || undefined };
 }
 
-/** Returns the ways out for a standby whose source has diverged. */
+/** Returns the operator's choices for a standby whose source has diverged. */
 function choicesOf(standby: Standby): string {
   const keep = isWhole(standby)
     ? "To keep them, stop the source and run `flotilla promote --without-target`. "

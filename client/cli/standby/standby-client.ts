@@ -1,6 +1,10 @@
+/**
+ * The requests that change a standby. A change has three steps: record that the standby is not
+ * whole and delete the old keys, load the new keys, and record the new position. Each step has a
+ * new run, which makes the nodes refuse late requests of the steps before it.
+ */
 import { hasFeature } from "../../../cluster/feature-level.ts";
 import type { StandbyBody } from "../../../cluster/health/cluster-body.ts";
-import { isNamespaceItem } from "../../../storage/backup/records/namespace-records.ts";
 import { type BackupRecord, standbyBackupId } from "../../../storage/backup/records/records.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
@@ -14,6 +18,7 @@ import {
   pathWith,
 } from "../../connection/http/wire.ts";
 import { NamespaceSender } from "../restore/namespace-sender.ts";
+import { sendNamespaces } from "../restore/namespaces.ts";
 import { checkRequestSize, post } from "../restore/requests.ts";
 import { sendRecords } from "../restore/sender.ts";
 import type { RecordBatches, StandbyChange, ListContents } from "./changes.ts";
@@ -75,16 +80,12 @@ export function promotionBehindRefusal(caller: Caller): Promise<string | null> {
   );
 }
 
-/**
- * Makes the requests that change a standby; see server/control/restore/README.md. Each step has a
- * new run. Below feature level 5, it makes the requests of release 0.3.0, all in one run.
- */
+/** Sends these requests. Below feature level 5, all have one run, as in release 0.3.0. */
 export class StandbyClient {
   clusterId = "";
   /** Whether the cluster has feature level 5. */
   hasSteps = false;
-  /** Whether it has feature level 6. */
-  #keepsDescent = false;
+  #hasLevel6 = false;
   /** Whether this command has begun to change keys. */
   hasChanged = false;
   /** Whether the last `read` has found a promoted cluster. Needs feature level 5. */
@@ -97,7 +98,7 @@ export class StandbyClient {
   #count = 0;
   /** The run of the last step, if that has reached all shards. */
   #run = "";
-  /** Below feature level 5, only the command that has the standby knows its present place. */
+  /** Below feature level 5, only the command that has the standby knows its present position. */
   #own: Standby | null = null;
 
   constructor(options: StandbyClientOptions) {
@@ -111,10 +112,10 @@ export class StandbyClient {
   /** Resolves to null if the cluster is no standby. */
   async read(): Promise<Standby | null> {
     const { caller } = this.#options;
-    if (!this.#keepsDescent) {
+    if (!this.#hasLevel6) {
       const { cluster_id: id, feature_level: level, standby } = await askCluster(caller);
       [this.clusterId, this.hasSteps] = [id, this.hasSteps || hasFeature(level, "standby_steps")];
-      this.#keepsDescent = hasFeature(level, "standby_descent");
+      this.#hasLevel6 = hasFeature(level, "standby_descent");
       if (!this.hasSteps) {
         return (
           this.#own ?? (standby ? { ...standby, needs_records: true, has_users: false } : null)
@@ -139,7 +140,7 @@ export class StandbyClient {
     return (this.#own = { ...standby, ...answer, run });
   }
 
-  /** Shows that this command is alive. */
+  /** Tells the cluster that this command is still running. */
   async heartbeat(): Promise<void> {
     if (this.hasSteps && this.#run !== "") {
       await this.#post({ run: this.#run, previous_run: this.#run }, nothing);
@@ -148,7 +149,7 @@ export class StandbyClient {
 
   /** Reports once that the source may lack changes of the standby, which raises a finding. */
   async reportDivergence(standby: Standby): Promise<void> {
-    if (this.#keepsDescent && !standby.has_diverged) {
+    if (this.#hasLevel6 && !standby.has_diverged) {
       await this.#post({ run: this.#run, previous_run: this.#run, has_diverged: true }, nothing);
     }
   }
@@ -189,7 +190,7 @@ export class StandbyClient {
   }
 
   /**
-   * Applies a change, unless the cluster refuses its sizes. `during` is the place until it is
+   * Applies a change, unless the cluster refuses its sizes. `during` is the position until it is
    * complete. Resolves to the standby, and to the number of keys that have lost their TTL group.
    */
   async apply(
@@ -202,7 +203,7 @@ export class StandbyClient {
     const { caller } = this.#options;
     const { outline, kept } = change;
     await checkRequestSize(caller, change.needs.request.bytes);
-    // A change that has begun has filled a part of the room itself.
+    // A change that has begun has already used a part of the space that it needs.
     await this.#step(target, during, withoutUsers(outline, kept), this.#sizesOf(change, wasWhole));
     this.hasChanged = true;
     const admin = new NamespaceAdmin(caller);
@@ -264,7 +265,7 @@ export class StandbyClient {
     this.#own = { ...known, ...position, revision, point_at: pointAt ?? "", run };
     const step = this.hasSteps && { previous_run: this.#run, revision, ...sizes };
     const answer = await this.#post(
-      { run, ...position, ...step, stamp: this.#keepsDescent && stamp },
+      { run, ...position, ...step, stamp: this.#hasLevel6 && stamp },
       bodyOf(outline),
     );
     this.#run = run;
@@ -285,25 +286,14 @@ export class StandbyClient {
     const route = pathWith(`${paths.restores}/records`, { run: this.#run });
     // Below feature level 6, an acknowledged answer stays until it expires.
     const isWanted = (it: BackupRecord): boolean =>
-      this.#keepsDescent || it.type !== "answer" || it.outcome.length > 0;
+      this.#hasLevel6 || it.type !== "answer" || it.outcome.length > 0;
     const pass = { path: route, isWanted };
     return (await sendRecords(this.#options.caller, batches, pass)).ungrouped_keys;
   }
 
-  async #sendNamespaces(batches: RecordBatches): Promise<void> {
-    let sender: NamespaceSender | null = null;
-    for await (const records of batches) {
-      for (const record of records) {
-        if (record.type === "namespace") {
-          await sender?.flush();
-          sender = new NamespaceSender(this.#options.caller, record, this.#run);
-          await sender.begin();
-        } else if (record.type === "drop" || isNamespaceItem(record)) {
-          await sender?.add(record);
-        }
-      }
-    }
-    await sender?.flush();
+  #sendNamespaces(batches: RecordBatches): Promise<void> {
+    const { caller } = this.#options;
+    return sendNamespaces(batches, (head) => new NamespaceSender(caller, head, this.#run));
   }
 }
 

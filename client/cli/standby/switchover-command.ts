@@ -61,7 +61,7 @@ export async function switchover(input: Input, connection: Connection): Promise<
   try {
     const callers = { source: connection.caller, standby: caller };
     const sides = await sidesOf(input, connection, caller);
-    const work = input.has("undo") ? undo : input.has("dryRun") ? rehearse : run;
+    const work = input.has("undo") ? undo : input.has("dryRun") ? dryRun : run;
     await conclude(input, await work(sides, callers));
   } catch (error) {
     throw asExit(error);
@@ -82,7 +82,7 @@ async function sidesOf(
     (id) => standbySideOf(input, caller, id, source.id),
     async (error: unknown) =>
       (hasCode(error, "unauthenticated", "forbidden") && (await promotedSideOf(caller, source))) ||
-      blameStandby(error),
+      throwForStandby(error),
   );
   if (standby.id === source.id) {
     throw refusal(
@@ -109,7 +109,7 @@ async function run(sides: SwitchoverOptions, callers: Callers): Promise<FinalRep
   };
 }
 
-async function rehearse(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
+async function dryRun(sides: SwitchoverOptions, callers: Callers): Promise<FinalReport> {
   const { id } = sides.standby;
   const document = { standby_id: id };
   if (await new Switchover(sides).check(true)) {
@@ -190,7 +190,7 @@ async function promotedSideOf(caller: Caller, source: SourceSide): Promise<Stand
 }
 
 /** The usual advice for these errors names the options for the source. */
-function blameStandby(error: unknown): never {
+function throwForStandby(error: unknown): never {
   if (!(error instanceof FlotillaError)) {
     throw error;
   }

@@ -1,3 +1,11 @@
+/**
+ * A switchover moves the writes from a source to its standby without a loss. It closes the source,
+ * waits for its final segment, and opens the standby only at exactly that segment.
+ *
+ * An undo and a promotion cannot both succeed. The promotion takes the standby over, and then
+ * checks that the source is still closed. The undo marks the source first, and then ends any
+ * promotion. So one of them always sees the other.
+ */
 import { chainName } from "../../../storage/backup/archive/chains.ts";
 import { describeFailure, Exit, refusal } from "../base/failure.ts";
 import { roles } from "./replicator-states.ts";
@@ -28,7 +36,7 @@ export interface StandbySide {
   readonly release: (standby: Standby) => Promise<void>;
 }
 
-/** All that a switchover needs of the world, so that a simulator can run it. */
+/** The dependencies of `Switchover`, which a simulator can replace. */
 export interface SwitchoverOptions {
   readonly source: SourceSide;
   readonly standby: StandbySide;
@@ -36,11 +44,11 @@ export interface SwitchoverOptions {
   readonly note: (text: string) => void;
 }
 
-/** The looks at the source while its final segment is stored, which take about 30 seconds. */
+/** The polls of the source while its final segment is stored, which take about 30 seconds. */
 const polls = { count: 300, pauseMs: 100 };
 const releasesMax = 20;
 
-/** Moves the writes from a cluster to its standby; see server/control/restore/README.md. */
+/** Runs, checks or undoes a switchover. server/control/restore/README.md lists its phases. */
 export class Switchover {
   readonly #options: SwitchoverOptions;
 

@@ -48,12 +48,12 @@ export class Backups implements BackupSource {
   readonly #options: NodeEnv & CutOptions;
   #run: Run | null = null;
   /** Whether a holder has failed to read since the last complete backup of this node. */
-  #hasMetDamage = false;
+  #hasFoundDamage = false;
   /** The id of the last recovery before that backup. A later one may have lost chunks. */
   #checkedRecovery: string | undefined;
 
   constructor(core: NodeCore, isDiskExhausted: () => boolean) {
-    const { env, replicas, majorities, leaderOf } = core;
+    const { env, majorities, leaderOf } = core;
     this.#core = core;
     this.#options = {
       ...env,
@@ -62,13 +62,7 @@ export class Backups implements BackupSource {
       // A halted shard still has its state.
       lossOf: (shard) => (majorities.lacksMajority(shard) ? lossOf(shard, majorities) : null),
     };
-    const onPause = (ms: number): void => env.work?.onBackupPause(ms);
-    this.holder = new ShardHolder({
-      ...env,
-      multiRaft: replicas.multiRaft,
-      isDiskExhausted,
-      onPause,
-    });
+    this.holder = new ShardHolder(core, isDiskExhausted);
     core.peers.serve(backupCall, (request, from) => this.holder.answer(from, request));
   }
 
@@ -90,7 +84,7 @@ export class Backups implements BackupSource {
         }
       }
     } catch (error) {
-      this.#hasMetDamage ||= error instanceof Unreadable || isChunkLoss(error);
+      this.#hasFoundDamage ||= error instanceof Unreadable || isChunkLoss(error);
       ending.abort(error);
       throw error;
     } finally {
@@ -152,7 +146,7 @@ export class Backups implements BackupSource {
     const lost: string[] = [];
     const recovery = this.#core.meta.recovery?.id;
     const expectsDamage =
-      this.#hasMetDamage ||
+      this.#hasFoundDamage ||
       recovery !== this.#checkedRecovery ||
       [...this.#core.replicas.multiRaft.replicas()].some(({ isDamaged }) => isDamaged);
     for await (const block of run.reader.blocks((key) => ring.shardOf(key), expectsDamage)) {
@@ -165,7 +159,7 @@ export class Backups implements BackupSource {
     }
     const { incomplete } = run.reader;
     if (lost.length + incomplete.length > 0) {
-      this.#hasMetDamage ||= incomplete.length > 0;
+      this.#hasFoundDamage ||= incomplete.length > 0;
       // Only a reader that expects this takes the records; see storage/backup/partial.ts.
       const hasHalted = [...cut.holders.keys()].some(
         (shard) => this.#core.majorities.haltOf(shard) !== null,
@@ -179,7 +173,7 @@ export class Backups implements BackupSource {
       yield Buffer.concat([encodeFailure(detail), blockOf({ type: "end", ...counts })]);
       throw new ServiceError(lost.length > 0 ? "damaged" : "value_incomplete", detail);
     }
-    [this.#hasMetDamage, this.#checkedRecovery] = [false, recovery];
+    [this.#hasFoundDamage, this.#checkedRecovery] = [false, recovery];
     this.#end(run, "ok", `backup ${id} has read ${allKeysOf(counts)} keys`);
     yield blockOf({ type: "end", ...counts });
   }

@@ -1,3 +1,8 @@
+/**
+ * A cut is a frozen state of every shard, such that all were current at one moment. The coordinator
+ * asks each leader to hold back writes and freeze its state. When all have answered, it asks each
+ * to confirm that nothing was committed since. If any cannot, it tries again. No clock is compared.
+ */
 import type { ClusterMap } from "../../../cluster/sharding/cluster-map.ts";
 import { isUnfilled } from "../../../cluster/sharding/shard-changes.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
@@ -69,7 +74,7 @@ export async function makeCut(
 ): Promise<Cut> {
   const { clock, lossOf, random, timers } = options;
   const deadlineMs = clock() + giveUpMs;
-  for (let attempt = 0, lates = 0; ; attempt++) {
+  for (let attempt = 0, lateAttempts = 0; ; attempt++) {
     signal.throwIfAborted();
     const map = newestMap();
     const loss = shardsOf(map)
@@ -78,7 +83,7 @@ export async function makeCut(
     if (loss !== undefined) {
       throw loss;
     }
-    const holdMs = holdsMs[lates] ?? holdMsMax;
+    const holdMs = holdsMs[lateAttempts] ?? holdMsMax;
     const result = await tryCut(options, `${backupId}/${attempt}`, map, holdMs);
     if (!("reason" in result)) {
       return result;
@@ -86,7 +91,7 @@ export async function makeCut(
     if (result.reason === "disk_full" || result.reason === "restoring" || clock() >= deadlineMs) {
       throw errorOf(result);
     }
-    lates += result.reason === "late" ? 1 : 0;
+    lateAttempts += result.reason === "late" ? 1 : 0;
     await pause(timers, Math.max(retryPauseMs, holdMs) * (1 + random()));
   }
 }
@@ -98,7 +103,7 @@ export function closeCut({ ask }: CutOptions, { id, holders }: Pick<Cut, "id" | 
   }
 }
 
-/** Returns the setback that an unexpected answer of a node means. */
+/** Returns the failure that an unexpected answer of a node means. */
 export function failureOf(node: NodeId, answer: BackupAnswer | null): CutFailure {
   return answer?.type === "refused" ? { ...answer, node } : { reason: "silent", node, shard: null };
 }
@@ -167,7 +172,7 @@ async function tryCut(
   return { id, takenAtMs, map, shards: cuts.sort((a, b) => a.shard - b.shard), holders, decisions };
 }
 
-/** Resolves to the first setback at once, or to null when all steps have succeeded. */
+/** Resolves to the first failure at once, or to null when all steps have succeeded. */
 function firstFailure(steps: readonly Promise<CutFailure | null>[]): Promise<CutFailure | null> {
   const all = Promise.all(steps).then((results) => results.find((each) => each !== null) ?? null);
   return Promise.race([all, ...steps.map(async (step) => (await step) ?? all)]);

@@ -43,7 +43,7 @@ export function isChunkLoss(error: unknown): boolean {
   return error instanceof ServiceError && error.code === "value_incomplete";
 }
 
-/** Returns the error of a backup that has given up after this setback. */
+/** Returns the error of a backup that has given up after this failure. */
 export function errorOf({ reason, node, shard }: CutFailure): ServiceError {
   const options = { retryAfterMs, ...(shard === null ? {} : { shard }) };
   const failed = (detail: string) => new ServiceError("backup_failed", detail, options);

@@ -57,7 +57,7 @@ export class HeldShard {
   async freeze(namespaces: readonly IncludedNamespace[]): Promise<ShardCut | HolderRefusal> {
     const { raft, proposals } = this.#replica;
     this.#replica.applyCommitted();
-    if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#standsStill) {
+    if (this.#replica.machine.appliedIndex < raft.lastIndex && !this.#appliesNoMore) {
       await new Promise((applied) => proposals.wait(this.#term, raft.lastIndex, [applied]));
     }
     this.#replica.flush();
@@ -110,7 +110,7 @@ export class HeldShard {
    */
   async confirm(): Promise<HolderRefusal | null> {
     if (
-      this.#standsStill &&
+      this.#appliesNoMore &&
       this.#replica.machine.appliedIndex === this.#frozen?.cut.appliedIndex
     ) {
       return null;
@@ -171,7 +171,7 @@ export class HeldShard {
   }
 
   /** Whether this replica applies no further entry. */
-  get #standsStill(): boolean {
+  get #appliesNoMore(): boolean {
     return this.#isTornOnlyCopy || this.#replica.halt !== null;
   }
 

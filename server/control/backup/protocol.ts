@@ -102,7 +102,7 @@ export type BackupAnswer =
   | { readonly type: "chunk"; readonly bytes: Uint8Array | null }
   | HolderRefusal;
 
-/** Returns the answer for a reason. */
+/** Returns the answer of a holder that refuses a request. */
 export function refused(
   reason: HolderRefusal["reason"],
   shard: ShardId | null = null,

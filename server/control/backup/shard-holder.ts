@@ -1,8 +1,7 @@
-import type { MultiRaft } from "../../../cluster/multiraft/multi-raft.ts";
 import type { NodeId, ShardId } from "../../../cluster/types.ts";
 import type { ShardCut } from "../../../storage/backup/records/begin-record.ts";
-import type { Log } from "../../base/runtime/log.ts";
-import type { Timer, Timers } from "../../base/runtime/timers.ts";
+import type { Timer } from "../../base/runtime/timers.ts";
+import type { NodeCore } from "../../routing/node-core.ts";
 import { HeldShard } from "./held-shard.ts";
 import {
   type BackupAnswer,
@@ -12,18 +11,6 @@ import {
   refused,
   travelMs,
 } from "./protocol.ts";
-
-/** The dependencies of `ShardHolder`. */
-export interface ShardHolderOptions {
-  readonly multiRaft: MultiRaft;
-  /** Returns whether the disk is so full that frozen states could make a write fail. */
-  readonly isDiskExhausted: () => boolean;
-  /** Called with the time for which this node has held back writes. */
-  readonly onPause: (durationMs: number) => void;
-  readonly log: Log;
-  readonly clock: () => number;
-  readonly timers: Timers;
-}
 
 /** The shards that this node has frozen for one attempt of a coordinator. */
 interface Holding {
@@ -47,7 +34,9 @@ const ok: BackupAnswer = { type: "ok" };
 
 /** Answers the coordinators of backups for the shards that this node leads. */
 export class ShardHolder {
-  readonly #options: ShardHolderOptions;
+  readonly #core: NodeCore;
+  /** Returns whether the disk is so full that frozen states could make a write fail. */
+  readonly #isDiskExhausted: () => boolean;
   /** By coordinator. Each takes one backup at a time, so a new attempt replaces the old one. */
   readonly #holdings = new Map<NodeId, Holding>();
   /** The id of the last attempt of each coordinator that was given up for lack of space. */
@@ -57,8 +46,9 @@ export class ShardHolder {
   #closed: Promise<unknown> = Promise.resolve();
   #isStopped = false;
 
-  constructor(options: ShardHolderOptions) {
-    this.#options = options;
+  constructor(core: NodeCore, isDiskExhausted: () => boolean) {
+    this.#core = core;
+    this.#isDiskExhausted = isDiskExhausted;
   }
 
   /** Number of backups for which this node keeps frozen states. */
@@ -68,7 +58,7 @@ export class ShardHolder {
 
   /** Frees all frozen states if the disk needs their space. Must be called with each tick. */
   tick(): void {
-    if (this.#holdings.size > 0 && this.#options.isDiskExhausted()) {
+    if (this.#holdings.size > 0 && this.#isDiskExhausted()) {
       for (const [coordinator, { id }] of this.#holdings) {
         this.#evicted.set(coordinator, id);
         this.#close(coordinator);
@@ -112,8 +102,8 @@ export class ShardHolder {
     from: NodeId,
     { id, shards, holdMs, namespaces }: Extract<BackupRequest, { type: "hold" }>,
   ): Promise<BackupAnswer> {
-    const { multiRaft, isDiskExhausted } = this.#options;
-    if (isDiskExhausted()) {
+    const { multiRaft } = this.#core.replicas;
+    if (this.#isDiskExhausted()) {
       return refused("disk_full");
     }
     if (this.#isStopped || this.#pause !== null || this.#holdings.size >= holdingsMax) {
@@ -144,14 +134,14 @@ export class ShardHolder {
   }
 
   #beginPause(holding: Holding, holdMs: number): Pause {
-    const { timers, clock, onPause } = this.#options;
+    const { timers, clock, work } = this.#core.env;
     const { promise: ended, resolve } = Promise.withResolvers<void>();
     const startedMs = clock();
     const end = (): void => {
       timer.cancel();
       this.#pause = null;
       holding.shards.forEach((held) => held.release());
-      onPause(clock() - startedMs);
+      work?.onBackupPause(clock() - startedMs);
       resolve();
     };
     const timer = timers.after(holdMs, end);
@@ -167,7 +157,7 @@ export class ShardHolder {
 
   async #confirm(holding: Holding): Promise<BackupAnswer> {
     const { promise: overdue, resolve } = Promise.withResolvers<void>();
-    const timer = this.#options.timers.after(confirmMs, resolve);
+    const timer = this.#core.env.timers.after(confirmMs, resolve);
     const confirmations = [...holding.shards.values()].map((held) =>
       Promise.race([held.confirm(), overdue.then(() => refused("not_leader", held.shard))]),
     );
@@ -191,7 +181,7 @@ export class ShardHolder {
         ? await this.#pull(held, request)
         : { type: "chunk", bytes: await held.chunk(request.chunkKey) };
     } catch (error) {
-      this.#options.log.error({ shard, error }, "a backup could not read a shard");
+      this.#core.env.log.error({ shard, error }, "a backup could not read a shard");
       return refused("unreadable", shard);
     }
   }
@@ -214,7 +204,7 @@ export class ShardHolder {
   }
 
   #lease(coordinator: NodeId, durationMs: number): Timer {
-    return this.#options.timers.after(durationMs, () => this.#close(coordinator));
+    return this.#core.env.timers.after(durationMs, () => this.#close(coordinator));
   }
 
   #close(coordinator: NodeId): void {

@@ -10,10 +10,10 @@ import {
   type RestoreMark,
 } from "../../../storage/commands/restore-commands.ts";
 import { ServiceError } from "../../base/api/errors.ts";
-import type { WritingContext } from "../../base/api/writes.ts";
+import type { WriteTracker, WritingContext } from "../../base/api/writes.ts";
 import { pause } from "../../base/runtime/timers.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
-import { changeMark, readMark } from "./marks.ts";
+import { type BesideMark, changeMark, type MarkChange, readMark } from "./marks.ts";
 import { ownOf } from "./next-mark.ts";
 import { mustSettle, type Settlement } from "./settlement.ts";
 import { superseded } from "./shard-work.ts";
@@ -24,10 +24,7 @@ const heartbeatMs = 1000;
 const silenceMs = 3000;
 const pollMs = 250;
 
-type ChangeArguments =
-  Parameters<typeof changeMark> extends [NodeCore, ...infer Rest] ? Rest : never;
-
-/** The access of requests to the mark, under that rule. */
+/** Reads and changes the mark for the requests of a restore. */
 export class RestoreAttempts {
   readonly #core: NodeCore;
   readonly #settlement: Settlement;
@@ -69,13 +66,13 @@ export class RestoreAttempts {
   }
 
   /** Like `changeMark`, but throws if only the settlement may act on the mark. */
-  change(...[decide, ...rest]: ChangeArguments): Promise<RestoreMark> {
-    return changeMark(this.#core, (now) => decide(this.#settled(now)), ...rest);
+  change(decide: MarkChange, beside: BesideMark = {}, writes?: WriteTracker): Promise<RestoreMark> {
+    return changeMark(this.#core, (now) => decide(this.#settled(now)), beside, writes);
   }
 
   /**
-   * Gives another attempt time to change the mark. Returns the mark that must not have changed since,
-   * and a context whose deadline does not count the wait.
+   * Gives another attempt time to change the mark. Returns the mark that must not have changed
+   * since, and a context whose deadline does not count the wait.
    */
   async takeOver(found: RestoreMark | null, run: string, context: WritingContext) {
     const { clock } = this.#core.env;

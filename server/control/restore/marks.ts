@@ -13,6 +13,11 @@ import type { ClusterEvent } from "../../base/api/events.ts";
 import type { NodeCore } from "../../routing/node-core.ts";
 import { WriteTracker } from "../../base/api/writes.ts";
 
+/** Returns the next mark, or its argument to change nothing. */
+export type MarkChange = (mark: RestoreMark | null) => Omit<RestoreMark, "step">;
+/** The users that the meta shard stores in the same entry as the mark. */
+export type BesideMark = Partial<Pick<RestoreMarkCommand, "access" | "users">>;
+
 /** Number of times that a change is tried while other requests change the mark. */
 const triesMax = 20;
 
@@ -29,14 +34,11 @@ export async function readMark({ access, meta }: NodeCore): Promise<RestoreMark 
   return meta.restore;
 }
 
-/**
- * Replaces the mark with the result of `decide`, and returns the new mark. `decide` is called
- * again if the mark has changed in the meantime. It returns its argument to change nothing.
- */
+/** Replaces the mark, and returns the new one. Calls `decide` again after a concurrent change. */
 export async function changeMark(
   core: NodeCore,
-  decide: (mark: RestoreMark | null) => Omit<RestoreMark, "step">,
-  beside: Partial<Pick<RestoreMarkCommand, "access" | "users">> = {},
+  decide: MarkChange,
+  beside: BesideMark = {},
   writes: WriteTracker = new WriteTracker(),
 ): Promise<RestoreMark> {
   for (let tries = 0; tries < triesMax; tries++) {

@@ -1,3 +1,9 @@
+/**
+ * Several clusters with one id can write to a target: the original, and copies of its directories.
+ * A cluster's state descends from a segment only if its ledger has reserved that segment's stamp.
+ * If its branch has a later segment that it has not reserved, the cluster is a copy, and must begin
+ * a new branch.
+ */
 import { isArchived } from "../../../../storage/backup/targets/backup-error.ts";
 import { comparePositions, firstBranch } from "../../../../storage/backup/files/lineage.ts";
 import type {
@@ -7,7 +13,7 @@ import type {
 import type { Work } from "../schedule/store.ts";
 import type { ChainEnd, StoredSegment, TargetArchive } from "./target-archive.ts";
 
-/** The place of a cluster among the chains that have its id. */
+/** The position of a cluster among the chains that have its id. */
 export interface Ancestry {
   /** The last segment that the cluster's state descends from. Null if it knows none. */
   readonly ancestor: SegmentReservation | null;

@@ -3,18 +3,18 @@ import type { ArchiveMarks } from "../../../base/api/backups.ts";
 import { bytesForm, formOf, type PeerCall } from "../../../routing/peer-calls.ts";
 import type { ContactReport } from "./target-contact.ts";
 
-/** The knowledge of a node about the chain. An age is null if it knows no such moment. */
+/** A node's report on the chain. An age is null if the node knows no such moment. */
 export interface ArchiveReport extends ArchiveMarks {
   /** Age of the moment up to which the chain has all changes. */
   readonly storedAgeMs: number | null;
   /** The same for a chain that has been seen to restore its end. */
   readonly pointAgeMs: number | null;
   readonly obstacle: string | null;
-  /** Only if the request wishes it, because release 0.5.0 refuses further bytes. */
+  /** Sent only on request, because release 0.5.0 refuses further bytes. */
   readonly contact?: ContactReport;
 }
 
-/** The bytes that a request for the report can have. A release ignores those that it lacks. */
+/** The flags of a request for the report, one byte each. A release ignores unknown ones. */
 export const requestFlags = { expedite: 0, appoint: 1, contact: 2 };
 
 const { bool, list, nullable, optional, struct, text, uint } = field;

@@ -1,3 +1,8 @@
+/**
+ * Runs continuous backup. At any time one node is the writer: the leader of the meta shard, or its
+ * deputy. The writer runs a round at each interval. Every other node asks it for a report every
+ * second, and so learns which changes are stored, and whether a promotion may close the cluster.
+ */
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import type { ArchiverRecord } from "../../../../cluster/sharding/cluster-map.ts";
 import { metaShard, type NodeId } from "../../../../cluster/types.ts";
@@ -26,7 +31,7 @@ import {
 } from "./promotion-checker.ts";
 import type { TargetArchive } from "./target-archive.ts";
 
-/** The surroundings of an `Archiver`. */
+/** The dependencies of `Archiver`. */
 export interface ArchiverOptions extends Pick<PromotionCheckerOptions, "close"> {
   /** Null if this node has no target. */
   readonly storeOf: ((clusterId: string) => TargetArchive) | null;
@@ -37,12 +42,12 @@ export interface ArchiverOptions extends Pick<PromotionCheckerOptions, "close"> 
 const askMs = 1000;
 /** Each new chain costs a base, so gaps that follow each other cause growing pauses. */
 const gapPauseMsMax = 10 * 60_000;
-/** Time for which a replaced large value waits to be stored. */
+/** The longest time for which a replaced large value is kept so that a segment can store it. */
 const holdMsMax = 3_600_000;
-/** The longest wait of a node that stops for its last segment, and the pause between two looks. */
-const finishMs = { max: 5000, look: 20 };
+/** The longest wait of a stopping node for its last segment, and the pause between two polls. */
+const finishMs = { max: 5000, poll: 20 };
 
-/** Runs continuous backup on the leader of the meta shard or its deputy; other nodes follow it. */
+/** The part of one node in continuous backup, as the writer or as a node that asks the writer. */
 export class Archiver implements ContinuousBackup {
   readonly #core: NodeCore;
   readonly #options: ArchiverOptions;
@@ -57,7 +62,7 @@ export class Archiver implements ContinuousBackup {
   #round: Task<void> | null = null;
   /** No round begins while one hangs, because a dead mount would use up the database's threads. */
   #isBusy = false;
-  /** Whether the next question asks for a round at once. */
+  /** Whether the next request to the writer asks for a round at once. */
   #wantsRound = false;
   #dueMs = -Infinity;
   #marks: ArchiveMarks = { revision: 0, namespaces: [] };
@@ -170,13 +175,13 @@ export class Archiver implements ContinuousBackup {
     if (this.#writer !== null && awaitsFinal(meta.closure)) {
       this.expedite();
     }
-    // The moments between a jump of the clock and the next round have no time.
+    // Changes between a jump of the clock and the next round cannot be dated.
     const hasJumped = Math.abs(env.wallClock() - env.clock() - this.#offsetMs) > jumpMs;
     const isDue = env.clock() >= this.#dueMs || (this.#writer === null && this.hold !== null);
     if (isDue && this.#writer === null) {
-      void this.#ask();
+      void this.#askWriter();
     } else if ((isDue || hasJumped) && this.#writer !== null && !this.#isBusy) {
-      this.#begin(this.#writer);
+      this.#startRound(this.#writer);
     }
   }
 
@@ -212,7 +217,10 @@ export class Archiver implements ContinuousBackup {
     this.#dueMs = -Infinity;
   }
 
-  /** A node that has become the writer right after its start has not heard of the last look. */
+  /**
+   * Asks the other nodes when the target was last reached. A node that has just started cannot
+   * know.
+   */
   async #askOthers(): Promise<void> {
     const { env, meta, peers, replicas } = this.#core;
     const askedMs = env.clock();
@@ -239,7 +247,7 @@ export class Archiver implements ContinuousBackup {
         return log.warn({ reason }, "this node stops before continuous backup has its last writes");
       }
       this.expedite();
-      await pause(timers, finishMs.look);
+      await pause(timers, finishMs.poll);
     }
   }
 
@@ -255,7 +263,7 @@ export class Archiver implements ContinuousBackup {
         return this.#obstacle ?? "the target is slow";
       }
       this.expedite();
-      await pause(timers, finishMs.look);
+      await pause(timers, finishMs.poll);
     }
     return null;
   }
@@ -289,7 +297,7 @@ export class Archiver implements ContinuousBackup {
     );
   }
 
-  /** Makes the next round or question due, but keeps the pause after a failure or a gap. */
+  /** Makes the next round or request due now, but keeps the pause after a failure or a gap. */
   expedite(): void {
     this.#wantsRound = this.#writer === null;
     if (this.#writer === null || this.#obstacle === null) {
@@ -304,7 +312,7 @@ export class Archiver implements ContinuousBackup {
     this.#checker?.stop();
   }
 
-  #begin(writer: ChainWriter): void {
+  #startRound(writer: ChainWriter): void {
     const { clock, wallClock, config } = this.#core.env;
     const startedMs = clock();
     this.#dueMs = startedMs + config.backupSegmentInterval;
@@ -329,12 +337,12 @@ export class Archiver implements ContinuousBackup {
         }
         const cause = writer.damage === null ? "" : `, because ${writer.damage}`;
         this.#obstacle = writer.isRestorable ? null : `a base is being taken${cause}`;
-        // A chain without a base restores nothing, so the next look for one comes soon.
+        // A chain without a base restores nothing, so the next round checks for one soon.
         this.#dueMs = writer.isRestorable ? this.#dueMs : Math.min(this.#dueMs, clock() + askMs);
       } catch (error) {
         // A chain that has ended is no longer inspected.
         this.#hasPoint &&= !(error instanceof Gap);
-        return error instanceof Gap ? this.#gap(error) : Promise.reject(error);
+        return error instanceof Gap ? this.#afterGap(error) : Promise.reject(error);
       }
     });
     void this.#round.returned.then(() => (this.#isBusy = false));
@@ -342,14 +350,17 @@ export class Archiver implements ContinuousBackup {
 
   #afterSuccess({ last, isRestorable }: ChainWriter, atMs: number): void {
     if (last !== null) {
-      this.#learn({ revision: last.manifest.revision, namespaces: last.state.namespaces }, atMs);
+      this.#recordStored(
+        { revision: last.manifest.revision, namespaces: last.state.namespaces },
+        atMs,
+      );
     }
     this.#hasPoint = isRestorable;
     this.#pointMs = isRestorable ? atMs : this.#pointMs;
   }
 
-  /** Keeps only the marks of a report. Its other parts are not for every node that asks. */
-  #learn({ revision, namespaces }: ArchiveMarks, storedMs: number): void {
+  /** Records how far the chain has stored the changes, which lets the feeds drop them. */
+  #recordStored({ revision, namespaces }: ArchiveMarks, storedMs: number): void {
     this.#marks = { revision, namespaces };
     this.#options.onArchived(this.#marks);
     this.#storedMs = Math.max(this.#storedMs, storedMs);
@@ -373,7 +384,7 @@ export class Archiver implements ContinuousBackup {
     this.#obstacle = reason;
   }
 
-  #gap({ message: reason, isFork }: Gap): void {
+  #afterGap({ message: reason, isFork }: Gap): void {
     const { clock, config, log, onEvent, nodeId } = this.#core.env;
     const { count, pauseMs, atMs } = this.#gaps;
     const intervalMs = config.backupSegmentInterval;
@@ -407,7 +418,7 @@ export class Archiver implements ContinuousBackup {
     };
   }
 
-  async #ask(): Promise<void> {
+  async #askWriter(): Promise<void> {
     const { env, meta, peers, leaderOf } = this.#core;
     const appoints = meta.isLedHere();
     const askedMs = env.clock();
@@ -426,7 +437,7 @@ export class Archiver implements ContinuousBackup {
         : "the leader of shard 0 does not answer";
       this.#obstacle = report ? report.obstacle : silence;
     }
-    // The look may have closed the cluster, which this node must know before it lets clients in.
+    // The check may have closed the cluster, which this node must know before it lets clients in.
     const mayRelease = this.#contact.hold !== null && report?.contact?.isChecking === false;
     if (node && report && (!mayRelease || (await meta.confirm()))) {
       this.#deputy.heard(node);
@@ -434,7 +445,7 @@ export class Archiver implements ContinuousBackup {
       if (this.#writer === null) {
         this.#contact.adopt(report.contact, askedMs);
       }
-      this.#learn(report, askedMs - (storedAgeMs ?? Infinity));
+      this.#recordStored(report, askedMs - (storedAgeMs ?? Infinity));
       this.#hasPoint = pointAgeMs !== null;
       this.#pointMs = pointAgeMs === null ? this.#pointMs : askedMs - pointAgeMs;
     }

@@ -1,3 +1,10 @@
+/**
+ * One round of continuous backup. The writer finds the end of the chain in the target, observes all
+ * shards, and stores a segment with the changes since that end. If nothing has changed, it stores
+ * only a sign of life. It continues a chain only if the cluster has reserved the last segment
+ * itself, and if no change since is lost. Otherwise it throws a `Gap`, and the next round begins a
+ * new chain.
+ */
 import { basename } from "node:path";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { chainName, isSameSegment } from "../../../../storage/backup/archive/chains.ts";
@@ -53,10 +60,10 @@ const idleReads = { first: 600, perRound: 0.235 };
 const namedBases = { tidy: 32, max: 400 };
 const marksMax = 32;
 
-/** The backups in the ledger, as far as the target has them. The cluster descends from them. */
+/** The backups in the ledger that the target has. The cluster's state descends from them. */
 interface OwnBackups {
-  /** Names the entries of the ledger. */
-  readonly subject: string;
+  /** Identifies these entries of the ledger, so that a change of them is noticed. */
+  readonly ledgerKey: string;
   readonly scheduled: BaseBackup | null;
   readonly manual: BaseBackup | null;
 }
@@ -129,7 +136,7 @@ export class ChainWriter {
     const changes = state?.baseRevision === base?.revision ? state?.changesSinceBase : 0;
     const keys = base ? allKeysOf(base.counts) : 0;
     const isOutgrown = (changes ?? 0) > Math.max(changesPerBaseMin, keys);
-    const isCurrent = this.#backups?.subject === this.#subject;
+    const isCurrent = this.#backups?.ledgerKey === this.#ledgerKey;
     return state !== undefined && isCurrent && (base === undefined || isOutgrown);
   }
 
@@ -143,7 +150,7 @@ export class ChainWriter {
     return (base?.manifest.lowest_revision ?? -1) >= (this.#last?.state.firstRevision ?? Infinity);
   }
 
-  get #subject(): string {
+  get #ledgerKey(): string {
     const { scheduled, manual } = this.#core.meta.backups;
     return JSON.stringify([scheduled?.target, manual?.target, manual?.atMs]);
   }
@@ -173,7 +180,9 @@ export class ChainWriter {
         await this.#findEnd(work);
         await this.#findBackups(work);
         const isIdle = await this.#extend(work, closure !== null);
-        await (closure && isIdle && this.#noteFinal(closure));
+        if (closure !== null && isIdle) {
+          await this.#recordFinal(closure);
+        }
         await this.#inspect(work);
         const left = Math.max(-idleReads.first, this.#readBudget - (this.#store.reads - reads - 1));
         this.#readBudget = isIdle ? left : idleReads.first;
@@ -191,10 +200,10 @@ export class ChainWriter {
     }
   }
 
-  /** Makes a round of two requests, if nothing has happened. Resolves to whether it has. */
+  /** Runs a round with only two requests if nothing has changed. Resolves to false otherwise. */
   async #tryIdleRound(work: Work): Promise<boolean> {
     const last = this.#last;
-    const isCurrent = this.#confirmed !== null && this.#backups?.subject === this.#subject;
+    const isCurrent = this.#confirmed !== null && this.#backups?.ledgerKey === this.#ledgerKey;
     if (last === null || !isCurrent || !this.#maySign(last)) {
       return false;
     }
@@ -234,7 +243,9 @@ export class ChainWriter {
     const lineage = before && this.#afterRound(before, last.number, observed);
     this.#last = { ...last, manifest: { ...last.manifest, ...(lineage && { lineage }) } };
     this.#spanEndMs = observed.clockMs;
-    await (lineage && this.#signs.sign(this.#last, work));
+    if (lineage !== undefined) {
+      await this.#signs.sign(this.#last, work);
+    }
   }
 
   /** Finds the segment that the next one must follow. Throws a `Gap` if none can. */
@@ -269,7 +280,7 @@ export class ChainWriter {
   async #findBackups(work: Work): Promise<void> {
     const store = this.#store;
     const before = this.#backups;
-    const subject = this.#subject;
+    const ledgerKey = this.#ledgerKey;
     const { scheduled, manual } = this.#core.meta.backups;
     const base = scheduled && (await store.base(basename(scheduled.target), work));
     if (base?.manifest.backup_id !== before?.scheduled?.manifest.backup_id) {
@@ -277,12 +288,12 @@ export class ChainWriter {
       this.#confirmed = null;
     }
     const reported =
-      before?.subject === subject
+      before?.ledgerKey === ledgerKey
         ? before.manual
         : manual && (await store.base(basename(manual.target), work));
     // The folder of a manual backup may be elsewhere, and share only its name with this one.
     const isReported = Date.parse(reported?.manifest.taken_at ?? "") === manual?.atMs;
-    this.#backups = { subject, scheduled: base, manual: isReported ? reported : null };
+    this.#backups = { ledgerKey, scheduled: base, manual: isReported ? reported : null };
   }
 
   /**
@@ -300,7 +311,9 @@ export class ChainWriter {
     const { closure } = this.#core.meta;
     // A standby opens only at the final segment, because a later one may be that of a clone.
     if (last !== null && closure?.phase === "closed" && closure.final !== null) {
-      await (this.#maySign(last) && this.#storeSignOfLife(last, observed, work));
+      if (this.#maySign(last)) {
+        await this.#storeSignOfLife(last, observed, work);
+      }
       return true;
     }
     const { scheduled = null, manual = null } = this.#backups ?? {};
@@ -326,7 +339,9 @@ export class ChainWriter {
     await this.#write(content, bases, work);
     this.#spanEndMs = observed.clockMs;
     // A new segment says all that the sign would say.
-    await (lineage && this.#last && this.#signs.sign(this.#last, work).catch(() => {}));
+    if (lineage !== null && this.#last !== null) {
+      await this.#signs.sign(this.#last, work).catch(() => {});
+    }
     return isIdle;
   }
 
@@ -392,7 +407,7 @@ export class ChainWriter {
     };
   }
 
-  /** Gives the lineage of a look what a new segment needs. */
+  /** Adds the stamp and the bases of a new segment to the lineage of this round. */
   async #forSegment(
     before: Lineage,
     lineage: Lineage,
@@ -436,15 +451,17 @@ export class ChainWriter {
     const writer = new SegmentWriter(this.#core, this.#feeds, plan, work);
     await writer.close();
     // The reservation follows the close, so a copy that has it has all changes of the segment.
-    await (lineage && this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp }));
+    if (lineage !== null) {
+      await this.#reserve({ ...place, branch: lineage.branch, stamp: lineage.stamp });
+    }
     this.#last = await writer.write(this.#store);
     this.#newestChain = Math.max(this.#newestChain ?? 0, place.chain);
     this.damage = last && this.damage;
     this.#gap = null;
   }
 
-  /** Names the last segment, after a survey has found no later change in the closed shards. */
-  async #noteFinal(closure: Closure): Promise<void> {
+  /** Records the final segment of a switchover. The closed shards must have no later change. */
+  async #recordFinal(closure: Closure): Promise<void> {
     const { meta } = this.#core;
     const last = this.#last;
     if (last !== null && meta.map !== null) {

@@ -32,7 +32,7 @@ export class Deputy {
     this.#appointment = { by, atMs: this.#core.env.clock() };
   }
 
-  /** Returns the node to appoint now. Another one follows only when its term has run out. */
+  /** Returns the node to appoint now. It changes only after the last appointment has expired. */
   choose(): NodeId | null {
     const { env, meta, replicas } = this.#core;
     const chosen = this.#chosen;

@@ -69,7 +69,7 @@ const feedCall: PeerCall<FeedRequest, FeedPage | null> = {
 };
 
 const askMs = 2000;
-/** Time for which a shard without an answer is asked again, so that an election ends nothing. */
+/** Time for which a silent shard is asked again, so that an election does not fail the round. */
 const giveUpMs = 4000;
 const retryPauseMs = 100;
 

@@ -18,7 +18,7 @@ import type { NodeCore } from "../../../routing/node-core.ts";
 import { type FeedSource, type FeedState, Gap, gapIn } from "./feed-reader.ts";
 import type { StoredSegment } from "./target-archive.ts";
 
-/** The cluster at the end of the next segment. */
+/** The state of the cluster that a round has observed. The next segment ends with it. */
 export interface ObservedCluster {
   /** The time of day, and the monotonic time, before the shards were asked. */
   readonly takenAtMs: number;
@@ -87,7 +87,9 @@ export function stateOf(
   } satisfies Partial<SegmentRecord>;
 }
 
-/** Counts also those that have come and gone between two segments. Ids are given out in order. */
+/**
+ * Returns the number of deleted namespaces, also of those that existed only between two segments.
+ */
 export function deletedNamespaces(map: ClusterMap): number {
   const created = (map.lastNamespaceId ?? firstNamespaceShard - 1) - firstNamespaceShard + 1;
   return created - namespacesOf(map).length;

@@ -1,3 +1,8 @@
+/**
+ * The writer checks the target for the record of a promotion at each interval, and before the first
+ * round after an absence. It judges each record once, stores the verdict in the ledger, and only
+ * then closes the cluster. So another writer completes the work if this one dies.
+ */
 import { messageOf } from "../../../../cluster/errors.ts";
 import { hasFeature } from "../../../../cluster/feature-level.ts";
 import { BackupError } from "../../../../storage/backup/targets/backup-error.ts";
@@ -22,7 +27,7 @@ import { holdMs, type TargetContact } from "./target-contact.ts";
 import type { FoundPromotion, TargetPromotions } from "./target-promotions.ts";
 import { judgePromotion } from "./promotion-verdict.ts";
 
-/** The surroundings of a `PromotionChecker`. */
+/** The dependencies of `PromotionChecker`. */
 export interface PromotionCheckerOptions {
   readonly store: TargetPromotions;
   readonly contact: TargetContact;
@@ -33,12 +38,12 @@ export interface PromotionCheckerOptions {
   readonly close: (promotion: KnownPromotion) => Promise<unknown>;
 }
 
-/** The intervals between two looks of a cluster that rests. Its rounds show that it is present. */
+/** Number of intervals between two checks of an idle cluster. Its rounds keep the contact. */
 const idleIntervals = 30;
-/** The time by which such a round may be late, and the pause after a failed look. */
+/** The time by which such a round may be late, and the pause after a failed check. */
 const lateMs = 1500;
 const retryMs = 500;
-/** The time for which a promoted cluster tries to leave its record, and its longest pause. */
+/** The time for which a promoted cluster tries to store its record, and its longest pause. */
 const ownRecordMs = { max: 30 * 86_400_000, pauseMax: 3_600_000 };
 
 /** Returns the promotions of this cluster's standbys, without those before its own last restore. */
@@ -47,19 +52,19 @@ export function promotionsOf({ meta }: Pick<NodeCore, "meta">): readonly KnownPr
   return known.filter(({ revision }) => revision >= restoredRevisionOf(meta.restore));
 }
 
-/** Looks for the record of a promotion, while this node holds the chain; see README.md. */
+/** Runs these checks. It exists only while this node is the writer. */
 export class PromotionChecker {
   readonly #core: NodeCore;
   readonly #options: PromotionCheckerOptions;
   #task: Task<void> | null = null;
-  /** No look begins while one hangs, because a dead mount would use up the database's threads. */
+  /** No check begins while one hangs, because a dead mount would use up the database's threads. */
   #check: Promise<void> | null = null;
   #checkedMs = -Infinity;
-  /** The start of the first look, and whether one has ended. */
+  /** The start of the first check, and whether one has ended. */
   #first = { sinceMs: Infinity, isOver: false };
   #retry = { atMs: -Infinity, failures: 0 };
   #hasAsked = false;
-  /** The last sign of life that this node has given while the cluster was present. */
+  /** The last sign of life that this node has stored while the cluster was not away. */
   #ownSign: SignOfLife | null = null;
   #warned = "";
   #ownRecord = { run: "", dueMs: -Infinity, pauseMs: 0 };
@@ -69,7 +74,7 @@ export class PromotionChecker {
     this.#options = options;
   }
 
-  /** Whether the cluster is back, and a look that has just begun may still close it. */
+  /** Whether the cluster is back, and a check that has just begun may still close it. */
   get isChecking(): boolean {
     const { sinceMs, isOver } = this.#first;
     const isSlow = this.#core.env.clock() - sinceMs >= holdMs;
@@ -91,7 +96,7 @@ export class PromotionChecker {
     }
   }
 
-  /** Makes the next look due, so that a cluster which stops knows of a drill. */
+  /** Makes the next check due now, so that a stopping cluster records a drill as such. */
   expedite(): void {
     this.#checkedMs = -Infinity;
   }
@@ -102,10 +107,12 @@ export class PromotionChecker {
 
   /** Must precede each round, because a new sign of life would hide an absence. */
   async beforeRound(): Promise<void> {
-    await (this.#options.contact.isAway || this.#isClosingDue ? this.#begin() : null);
+    if (this.#options.contact.isAway || this.#isClosingDue) {
+      await this.#begin();
+    }
   }
 
-  /** Notes a round that has begun at this time, and has succeeded. */
+  /** Records the contact and the sign of life of a successful round. */
   afterRound(startedMs: number): void {
     const { contact, writer } = this.#options;
     const atMs = writer.last?.manifest.lineage?.spans.at(-1)?.until_ms;
@@ -170,7 +177,7 @@ export class PromotionChecker {
       this.#warn(`the record of a promotion is unusable, and closes nothing: ${problem.message}`),
     );
     if (record !== null) {
-      // The look has also asked for a further file.
+      // The read has also probed for a further record.
       writer.spendRead();
     }
     const { isAway, isServing } = contact;
@@ -178,10 +185,12 @@ export class PromotionChecker {
       if (!(await meta.confirm())) {
         throw new Error("shard 0 has no majority");
       }
-      await this.#record(record, { isAway, isBack: isServing }, work);
+      await this.#storeFindings(record, { isAway, isBack: isServing }, work);
     }
     const due = this.#closingDue();
-    await (due && close(due));
+    if (due !== undefined) {
+      await close(due);
+    }
     if (isServing) {
       contact.markReached(startedMs);
     }
@@ -200,7 +209,7 @@ export class PromotionChecker {
   }
 
   /** Stores the verdict on a new record, and the absence that has ended. */
-  async #record(
+  async #storeFindings(
     record: FoundPromotion | null,
     { isAway, isBack }: Readonly<Record<"isAway" | "isBack", boolean>>,
     work: Work,
@@ -212,8 +221,10 @@ export class PromotionChecker {
     }
     if (!hasFeature(meta.map?.featureLevel ?? 0, "promotion_records")) {
       const advice = "Below feature level 7, this one stays open: stop it, unless that was a drill";
-      const isNews = this.#isNew(record) && !isShut(meta.closure) && record.closing === 0;
-      return isNews ? this.#warn(`${promotedText(record)}. ${advice}`) : undefined;
+      if (this.#isNew(record) && !isShut(meta.closure) && record.closing === 0) {
+        this.#warn(`${promotedText(record)}. ${advice}`);
+      }
+      return;
     }
     const signs = await this.#options.store.lastSigns(work);
     const branch = branchIn(meta.backups);
@@ -236,7 +247,9 @@ export class PromotionChecker {
         this.#warn(`${promotedText(record)}. ${result}${doubt}`);
       }
     }
-    await (absence && isBack && this.#change({ type: "absence", absence }));
+    if (absence !== null && isBack) {
+      await this.#change({ type: "absence", absence });
+    }
   }
 
   async #change(change: PromotionChange): Promise<void> {
@@ -265,13 +278,8 @@ export class PromotionChecker {
     const pauseMs = Math.min(ownRecordMs.pauseMax, Math.max(retryMs, 1.1 * retry.pauseMs));
     this.#ownRecord = { run: mark.run, dueMs: env.clock() + pauseMs, pauseMs };
     const names = { id: mark.run, successor_id: map.clusterId, closing: 0 };
-    const facts = { ...names, late_ms: ageMs };
-    if (
-      await this.#options.store.storeUnlessKnown(
-        { ...facts, chain, applied, revision, pointMs },
-        work,
-      )
-    ) {
+    const facts = { ...names, late_ms: ageMs, chain, applied, revision, pointMs };
+    if (await this.#options.store.storeUnlessKnown(facts, work)) {
       this.#ownRecord.dueMs = Infinity;
     }
   }

@@ -1,3 +1,7 @@
+/**
+ * A sign of life is a small file in the target. It says that the cluster still had the state of its
+ * last segment at some time, so that an idle cluster needs no empty segments.
+ */
 import type { NodeCore } from "../../../routing/node-core.ts";
 import type { Work } from "../schedule/store.ts";
 import type { StoredSegment, TargetArchive } from "./target-archive.ts";

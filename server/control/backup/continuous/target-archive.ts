@@ -53,7 +53,7 @@ export interface ChainEnd extends SegmentPosition, ChainHead {
   readonly branch: number;
 }
 
-/** The result of a look at a chain and its base. */
+/** The result of a check of a chain and its base. */
 export interface Inspection {
   /** Why the end of the chain cannot be restored from the base, or null. */
   readonly problem: string | null;
@@ -81,7 +81,7 @@ export class TargetArchive {
   readonly #clusterId: string;
   /** The next segment to read, or 0 for the base, and the next one after which to list. */
   #scrub = { subject: "", next: 0, listed: 0, creditBytes: 0 };
-  /** The large segments, and the base as 0, that wait to be read. The first one has its turn. */
+  /** The large segments that wait to be read in parts, in order. The number 0 is the base. */
   readonly #large = new Map<number, { readonly check: GradualCheck; readonly bytes: number }>();
 
   constructor(parent: Target, key: BackupKey | null, clusterId: string) {

@@ -1,3 +1,8 @@
+/**
+ * A cluster is away if it has not reached its target for one interval and six seconds, or has lost
+ * the majority of a shard. Its standby may have been promoted meanwhile. So when it returns,
+ * clients wait until the writer has checked the target for a promotion, for three seconds at most.
+ */
 import { isDataShard } from "../../../../cluster/sharding/shard-changes.ts";
 import { metaShard } from "../../../../cluster/types.ts";
 import type { NodeCore } from "../../../routing/node-core.ts";
@@ -6,30 +11,32 @@ import type { NodeCore } from "../../../routing/node-core.ts";
 export interface ContactReport {
   /** Time since the cluster last reached its target. Null if it has been away since. */
   readonly contactAgeMs: number | null;
-  /** Whether it is back, and its first look at the target may still close it. */
+  /** Whether the cluster has returned, and its first check of the target may still close it. */
   readonly isChecking: boolean;
 }
 
-/** Time by which a look may be late. It covers an election, and the appointment of a deputy. */
+/** Time by which a check may be late. It covers an election, and the appointment of a deputy. */
 const lateMs = 6000;
-/** The longest time for which clients wait for the first look. */
+/** The longest time for which clients wait for the first check. */
 export const holdMs = 3000;
-/** Time without news of the writer after which a node counts as one that has just started. */
+/** Time without a report of the writer after which a node acts as if it had just started. */
 const staleMs = 5000;
 
 /**
- * Knows whether the cluster has run and reached its target without a break. Each node keeps this in
- * its memory, so it outlasts a rolling restart, but no restart of all nodes.
+ * Tracks when the cluster last reached its target, and makes clients wait after an absence. The
+ * time is kept in memory and passed between nodes, so only a restart of all nodes loses it.
  */
 export class TargetContact {
   readonly #core: NodeCore;
   #contactMs = -Infinity;
-  /** The last time at which no first look was known to be under way. */
+  /** The last time at which this node knew that no first check was running. */
   #admittedMs = -Infinity;
   #tickMs = -Infinity;
   #suspendedMs = Infinity;
-  /** Each change of the state of the meta shard begins a new time for which clients may wait. */
-  #stage = { name: "", sinceMs: -Infinity };
+  /**
+   * The state of the meta shard. Each change of it restarts the time for which clients may wait.
+   */
+  #metaState = { name: "", sinceMs: -Infinity };
   #hold: PromiseWithResolvers<void> | null;
 
   constructor(core: NodeCore, isOn: boolean) {
@@ -42,7 +49,7 @@ export class TargetContact {
     return this.#hold?.promise ?? null;
   }
 
-  /** Whether clients are let in without recent news, so that the last tick may be out of date. */
+  /** Whether clients are admitted without a recent report, as after a pause of the process. */
   get isStale(): boolean {
     return this.#hold === null && this.#core.env.clock() - this.#admittedMs > staleMs;
   }
@@ -62,26 +69,24 @@ export class TargetContact {
     return !majorities.isLost(metaShard) && !shards.some(({ id }) => majorities.isLost(id));
   }
 
-  /** Notes that the cluster has reached its target at a time. */
   markReached(atMs: number): void {
     this.#contactMs = Math.max(this.#contactMs, atMs);
   }
 
-  /** Notes a break. Only a look at the target ends it. */
+  /** Marks the cluster as away until a check of the target succeeds. */
   markUnreachable(): void {
     this.#contactMs = -Infinity;
   }
 
-  /** Takes over what the writer knows. A writer of release 0.5.0 tells nothing. */
+  /** Adopts the writer's time of the last contact. A writer of release 0.5.0 reports none. */
   adopt(report: ContactReport | undefined, askedMs: number): void {
-    // A new writer may be about to ask what this node knows.
+    // A writer that is still checking may need this node's time, so it is not overwritten yet.
     if (report?.isChecking !== true) {
       this.#contactMs = askedMs - (report?.contactAgeMs ?? Infinity);
       this.admitClients();
     }
   }
 
-  /** Lets clients in. */
   admitClients(): void {
     this.#admittedMs = this.#core.env.clock();
     this.#release();
@@ -94,10 +99,11 @@ export class TargetContact {
     const nowMs = env.clock();
     const isLost = majorities.isLost(metaShard);
     const name = isLost ? "lost" : leaderOf(metaShard) === null ? "electing" : "led";
-    // Without a majority in contact, a request would wait in the router, and then precede the look.
+    // Without a majority in contact, a request would wait in the router, and then precede the
+    // check.
     const lacksContact = !majorities.isInContact(metaShard);
-    if (lacksContact || name !== this.#stage.name || nowMs - this.#tickMs > staleMs) {
-      this.#stage = { name, sinceMs: nowMs };
+    if (lacksContact || name !== this.#metaState.name || nowMs - this.#tickMs > staleMs) {
+      this.#metaState = { name, sinceMs: nowMs };
     }
     this.#tickMs = nowMs;
     if (!this.isServing) {
@@ -105,14 +111,14 @@ export class TargetContact {
     }
     this.#admittedMs = isLost ? -Infinity : this.#admittedMs;
     // Without the meta shard nothing can close the cluster, and its other shards must work.
-    if (!isLost && nowMs - this.#admittedMs > staleMs && nowMs - this.#stage.sinceMs < holdMs) {
+    if (!isLost && nowMs - this.#admittedMs > staleMs && nowMs - this.#metaState.sinceMs < holdMs) {
       this.#hold ??= Promise.withResolvers();
     } else {
       this.#release();
     }
   }
 
-  /** Lets a suspension of the machine count like a pause of the process. */
+  /** Counts a suspension of the machine, which stops the clock, like a pause of the process. */
   #countSuspension(): void {
     const suspendedMs = this.#core.env.suspendedMs();
     const missedMs = suspendedMs - this.#suspendedMs;

@@ -64,8 +64,7 @@ export class TargetPromotions {
 
   /**
    * Stores the record of this cluster's promotion, unless the target has it or that of a later
-   * state.
-   * Resolves to false if the target has no chain of the source.
+   * state. Resolves to false if the target has no chain of the source.
    */
   async storeUnlessKnown(facts: PromotionFacts, work: Work): Promise<boolean> {
     const found = await this.read(work, () => {}, sourceIn(facts.chain).cluster);

@@ -20,7 +20,7 @@ const emptyMs = 30_000;
 
 /**
  * Decides whether a backup is due before its interval has passed. After its start and after a
- * restore, a node looks whether its target has the last backup, with the present data. Each reason
+ * restore, a node checks whether its target has the last backup, with the present data. Each reason
  * gives a node one attempt, so nodes with different or broken targets cannot take turns for ever.
  */
 export class EarlyBackups {
@@ -59,7 +59,7 @@ export class EarlyBackups {
     return result !== null;
   }
 
-  /** Returns why the look at the target has been given up, once. Call it while work runs. */
+  /** Returns why the check of the target has been given up, once. Call it while work runs. */
   stall(): string | null {
     const result = this.#check?.task.poll(this.#options.timeoutMs);
     if (result?.type !== "failed") {

@@ -43,7 +43,7 @@ export class LedgerObserver {
     this.#options = options;
   }
 
-  /** Time for which this node has followed the meta shard without a break. */
+  /** Time for which this node has followed the meta shard without interruption. */
   get inContactMs(): number {
     return this.#tickMs - this.#contactMs;
   }

@@ -87,7 +87,7 @@ export class Schedule {
     if (this.#isStopped) {
       return;
     }
-    this.#follow(ledger);
+    this.#syncTasks(ledger);
     const change = this.#nextChange(ledger);
     const nowMs = this.#options.clock();
     const isRepeat = this.#proposed.step === ledger.step && nowMs - this.#proposed.atMs < repeatMs;
@@ -111,7 +111,7 @@ export class Schedule {
   }
 
   /** Starts and ends the work that the ledger asks of this node. */
-  #follow(ledger: BackupLedger): void {
+  #syncTasks(ledger: BackupLedger): void {
     const { running, scheduled } = ledger;
     const { store } = this.#options;
     if (this.#taking !== null && this.#taking.attempt.name !== running?.name) {
@@ -250,7 +250,9 @@ export class Schedule {
       .write(name, this.#options.take(work.signal), work)
       .catch(async (error: unknown) => {
         // Each further attempt stores the intact keys again, which would fill the target.
-        await (error instanceof PartlyStored && this.#deleteFailed(ledger, work));
+        if (error instanceof PartlyStored) {
+          await this.#deleteFailed(ledger, work);
+        }
         throw error;
       });
     try {
@@ -274,7 +276,9 @@ export class Schedule {
     const { store, log } = this.#options;
     try {
       for (const { name, state } of await store.list((it) => failedNames.includes(it), work)) {
-        await (state === "incomplete" && store.delete(name, work));
+        if (state === "incomplete") {
+          await store.delete(name, work);
+        }
       }
     } catch (error) {
       log.warn({ error }, "a failed backup was not deleted");

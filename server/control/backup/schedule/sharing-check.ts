@@ -1,20 +1,16 @@
 import { basename } from "node:path";
 import type { RecordedBackup } from "../../../../storage/commands/backup-ledger.ts";
-import type { BackupStore, Work } from "./store.ts";
+import type { EarlyBackupsOptions } from "./early-backups.ts";
+import type { Work } from "./store.ts";
 import type { Task } from "./task.ts";
 
-/** The dependencies of `SharingCheck`. */
-export interface SharingOptions {
-  readonly timeoutMs: number;
-  readonly store: BackupStore;
-  readonly clock: () => number;
-}
+type SharingOptions = Pick<EarlyBackupsOptions, "timeoutMs" | "store"> & { clock: () => number };
 
 const pollMs = 10_000;
 /** Network file systems may show a new folder only after a minute. */
 const giveUpMs = 65_000;
 
-/** Looks whether the target of this node has the backups that other nodes take. */
+/** Checks whether the target of this node has the backups that other nodes take. */
 export class SharingCheck {
   readonly #options: SharingOptions;
   readonly #start: (run: (work: Work) => Promise<boolean>) => Task<boolean>;
@@ -22,7 +18,7 @@ export class SharingCheck {
   /** The last backup that this node has found, or has reported as missing. */
   #settled = "";
   #dueMs = -Infinity;
-  /** The time since which every look has missed its backup. */
+  /** The time since which every check has missed its backup. */
   #missedMs = Infinity;
 
   /** `start` runs work on the target. */

@@ -30,7 +30,7 @@ export class PartlyStored extends Error {
   override readonly name = "PartlyStored";
 }
 
-/** Connects an operation of the store to the attempt that waits for it. */
+/** Lets the task that runs an operation on the target cancel it, and see its progress. */
 export interface Work {
   readonly signal: AbortSignal;
   /** Must be called whenever data has moved. An attempt without progress is given up. */
