@@ -1,9 +1,10 @@
-import type { Endpoint, Endpoints } from "./nodes/endpoints.ts";
+import type { Endpoints } from "./nodes/endpoints.ts";
 import { hasCode, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 import { TlsError } from "./transport/transport.ts";
 import { pause } from "../base/cancellation.ts";
 import type { Miss } from "./failed-attempt.ts";
+import type { Endpoint } from "./nodes/endpoint.ts";
 
 const pauseMsMin = 10;
 const pauseMsMax = 500;

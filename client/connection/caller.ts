@@ -1,20 +1,12 @@
-import { headerText } from "./http/header-text.ts";
-import { NoticingTransport } from "./cluster-transport.ts";
-import {
-  failureOf,
-  notJoined,
-  problemOf,
-  reasonOf,
-  unanswered,
-  type Miss,
-} from "./failed-attempt.ts";
+import { ClusterTransport } from "./cluster-transport.ts";
+import { failureOf, notJoined, unanswered, type Miss } from "./failed-attempt.ts";
 import { Rounds } from "./backoff.ts";
 import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/combined-request.ts";
 import { Gates, type Applicant, type Place } from "./combining/gate.ts";
 import { randomName } from "../base/encoding.ts";
 import { pause } from "../base/cancellation.ts";
-import { type AskNode, Endpoints, type Endpoint } from "./nodes/endpoints.ts";
+import { Endpoints } from "./nodes/endpoints.ts";
 import {
   isFinal,
   moreInformative,
@@ -22,18 +14,14 @@ import {
   OutcomeUnknownError,
   type FailureDetails,
 } from "../base/errors.ts";
-import { limit, milliseconds, now, unlessAborted, type Duration } from "../base/time.ts";
+import { milliseconds, now, type Duration } from "../base/time.ts";
 import type { HttpAnswer, Transport } from "./transport/transport.ts";
-import {
-  answerNames,
-  currentNamesOnly,
-  type Document,
-  headerNames,
-  jsonBody,
-  parseDocument,
-  paths,
-  text,
-} from "./http/wire.ts";
+import { answerNames, type Document, headerNames, jsonBody, parseDocument } from "./http/wire.ts";
+import type { AskNode } from "./nodes/cluster-identity.ts";
+import type { Endpoint } from "./nodes/endpoint.ts";
+import { DirectRequests } from "./direct-requests.ts";
+import { Credentials } from "./credentials.ts";
+import { SessionRevisions } from "./session.ts";
 
 /** Options of a client. */
 export interface FlotillaOptions {
@@ -83,7 +71,7 @@ export interface ApiRequest {
   readonly body?: Uint8Array;
   /** The key that the request is about. It decides which node is asked first. */
   readonly key?: Uint8Array;
-  /** Whether a reader can answer by itself. */
+  /** Whether any replica can answer by itself, without the leader. */
   readonly isLocal?: boolean;
   /**
    * Whether the request needs an idempotency key so that it can be repeated safely. A `write` does,
@@ -99,17 +87,17 @@ export interface ApiRequest {
   readonly waitMs?: number;
   /** Time limit of the first attempt, if it must be shorter than usual. */
   readonly attemptMs?: number;
-  /** Whether the request is sent even after `close`. See `Caller.beforeClose`. */
-  readonly isCleanUp?: boolean;
-  /** Whether the request may be combined with others: it is for one key, and never waits. */
-  readonly mayCombine?: boolean;
-  /** Whether such requests come in bursts, so that even the first one should wait for others. */
-  readonly isInBurst?: boolean;
   /**
-   * Whether the request passes the calls that wait in the client, because a delay could cost a lock
-   * or a time to live. A request with a `waitMs` above 0 always does.
+   * Lets a request for one key, which never waits, share an HTTP request with others. With
+   * `if-busy`, it is sent at once if its node has no other. With `always`, it waits for its burst.
    */
-  readonly isUrgent?: boolean;
+  readonly combine?: "if-busy" | "always" | undefined;
+  /**
+   * An `urgent` request passes those that wait in the client, because a delay could cost a lock or
+   * a time to live. So does every request with a `waitMs`. A `clean-up` is urgent, and is sent even
+   * after `close`; see `Caller.beforeClose`.
+   */
+  readonly priority?: "urgent" | "clean-up" | undefined;
   /**
    * Whether the program does not wait for the answer yet. It may be too busy to receive it, or
    * never want it. So the request has one attempt, whose failure says nothing about the node.
@@ -131,15 +119,6 @@ export interface ApiAnswer {
   header(name: string): string | null;
 }
 
-type Head = Pick<HttpAnswer, "header">;
-
-/** The answer of one node, with any status. */
-export interface NodeAnswer {
-  readonly url: string;
-  readonly status: number;
-  readonly body: Uint8Array;
-}
-
 /**
  * Time limit of the first attempt. Then the client asks another node. Each further attempt has
  * twice the limit of the previous attempt.
@@ -157,7 +136,7 @@ const answerShareMax = 0.25;
  * idempotency keys for this time.
  */
 const keylessMs = 30_000;
-const askMs = 1000;
+/** An answer that takes this long tells the client that the cluster is busy. */
 const slowAnswerMs = 250;
 const closed: FailureDetails = { code: "closed", message: "the client was closed" };
 const unsent: FailureDetails = {
@@ -172,7 +151,11 @@ const unsent: FailureDetails = {
  */
 export class Caller {
   readonly endpoints: Endpoints;
-  readonly transport: NoticingTransport;
+  readonly transport: ClusterTransport;
+  readonly credentials: Credentials;
+  /** Sends requests to particular nodes, without retries. */
+  readonly direct: DirectRequests;
+  readonly session = new SessionRevisions();
   readonly largeBytesMax: number;
   /** Whether concurrent calls may share requests. */
   readonly combines: boolean;
@@ -181,37 +164,30 @@ export class Caller {
   /** If set, the nodes of any other cluster refuse the requests with `wrong_cluster`. */
   clusterId: string | null = null;
   readonly #timeout: Duration;
-  readonly #token: FlotillaOptions["token"];
   readonly #closing = new AbortController();
   readonly #combiner: Combiner;
   readonly #gates = new Gates();
-  readonly #session = new Session();
   /** Work that `close` waits for. */
   readonly #unfinished = new Set<Promise<unknown>>();
-  /** The running check of each node. All watches share it. */
-  readonly #checks = new Map<string, Promise<boolean>>();
   #keylessUntilMs = 0;
-  /** Whether any request was answered without a refusal of its token. */
-  #wasAccepted = false;
 
   constructor(transport: Transport, options: FlotillaOptions) {
     const { endpoints, token, timeout = "10s", combine = true } = options;
     this.largeBytesMax = options.largeBytesMax ?? 256 * 1024 * 1024;
     this.#timeout = timeout;
-    this.#token = token;
     this.combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    // `endpoints` must hear any cluster, to notice that an address has passed to another one.
-    const ask: AskNode = async (url, path) =>
-      this.#documentOf(url, path, await this.#ask(url, path, askMs, "sendToAny"));
+    const ask: AskNode = (url, path) => this.direct.askAnyCluster(url, path);
     this.endpoints = new Endpoints(urls, ask, options.zone);
-    this.transport = new NoticingTransport(transport, this.endpoints);
+    this.transport = new ClusterTransport(transport, this.endpoints);
+    this.credentials = new Credentials(token, () => this.clusterId);
+    this.direct = new DirectRequests(
+      this.transport,
+      this.endpoints,
+      this.credentials,
+      this.closing,
+    );
     this.#combiner = new Combiner(this.transport, this.closing);
-  }
-
-  /** Token for reads with `consistency: "session"`. */
-  get session(): string | null {
-    return this.#session.token;
   }
 
   /** Aborted when the client is closed. */
@@ -222,11 +198,6 @@ export class Caller {
   /** Time limit of a call that has none of its own. */
   get timeoutMs(): number {
     return milliseconds(this.#timeout);
-  }
-
-  /** Whether the token comes from a function that has returned an accepted one before. */
-  get mayGetValidToken(): boolean {
-    return typeof this.#token === "function" && this.#wasAccepted;
   }
 
   /** Ends all calls and closes all connections. */
@@ -251,13 +222,13 @@ export class Caller {
     const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
     const idempotencyKey = isWrite ? nameOf(request, options) : null;
-    const closing = request.isCleanUp === true ? new AbortController().signal : this.closing;
+    const closing = request.priority === "clean-up" ? new AbortController().signal : this.closing;
     const signal = options.signal ?? undefined;
     const signals = signal === undefined ? [closing] : [signal, closing];
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
     const rounds = new Rounds(this.endpoints, waitEndMs);
     const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
-    let mayCombine = this.combines && request.mayCombine === true;
+    let mayCombine = this.combines && request.combine !== undefined;
     let hasKey = false;
     let isUnknown = false;
     let failure: FailureDetails | null = null;
@@ -318,14 +289,6 @@ export class Caller {
     }
   }
 
-  /** Asks all nodes that can be reached, and returns the answers of those that answer soon. */
-  async askAll(path: string, limitMs = askMs): Promise<readonly NodeAnswer[]> {
-    const asked = await Promise.allSettled(
-      this.endpoints.urls.map(async (url) => ({ url, ...(await this.#ask(url, path, limitMs)) })),
-    );
-    return asked.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
-  }
-
   /**
    * Waits until another stream may be opened on the node that `choose` returns. The caller must
    * leave the place when the node has answered. Resolves to null if `signal` is aborted first.
@@ -333,64 +296,6 @@ export class Caller {
   placeToOpen(choose: () => Endpoint, signal: AbortSignal): Promise<Place | null> {
     const applicant = { bytes: 0, isAlone: true, lastStartMs: () => Infinity, signals: [signal] };
     return this.#gates.enter(choose, { kind: "opening", ...applicant });
-  }
-
-  /**
-   * Opens a stream of data from the given node. Rejects if the node does not accept the request.
-   * `signal` ends the stream.
-   */
-  async open(
-    endpoint: Endpoint,
-    path: string,
-    headers: Readonly<Record<string, string>>,
-    signal: AbortSignal,
-    method: "GET" | "POST" = "GET",
-  ): Promise<HttpAnswer> {
-    const request = { method, url: `${endpoint.url}${path}`, body: null, isPatient: true };
-    for (let isFirst = true; ; isFirst = false) {
-      const identity = await this.identity([signal]);
-      const answer = await this.transport.send(
-        { ...request, headers: { ...currentNamesOnly, ...identity, ...headers } },
-        signal,
-      );
-      if (answer.status < 300) {
-        this.#wasAccepted = true;
-        return answer;
-      }
-      const refusal = failureOf(answer, await answer.bytes());
-      const { failure, isRetryable } = await this.reconsider(refusal, identity, [signal]);
-      if (!(isFirst && isRetryable && failure.code === "unauthenticated")) {
-        throw new NotDoneError(failure);
-      }
-    }
-  }
-
-  /** Makes the refusal of a token retryable if the client has another one by now. */
-  async reconsider(
-    miss: Miss,
-    sent: Readonly<Record<string, string>>,
-    signals: readonly AbortSignal[],
-    deadlineMs = Infinity,
-  ): Promise<Miss> {
-    if (miss.failure.code !== "unauthenticated") {
-      return miss;
-    }
-    const current = await this.identity(signals, deadlineMs).catch(() => sent);
-    const name = headerNames.authorization;
-    return { ...miss, isRetryable: current[name] !== sent[name] };
-  }
-
-  /** Returns whether a node answers soon, and does not say that it cannot serve requests. */
-  isReady(url: string): Promise<boolean> {
-    const check =
-      this.#checks.get(url) ??
-      this.#ask(url, paths.ready)
-        // A proxy may refuse this path although the node works.
-        .then(({ status }) => status < 500 && !this.endpoints.isClosed(url))
-        .catch(() => false)
-        .finally(() => this.#checks.delete(url));
-    this.#checks.set(url, check);
-    return check;
   }
 
   /**
@@ -425,7 +330,7 @@ export class Caller {
     try {
       const { signal, closing } = how;
       const signals = signal ? [signal, closing] : [closing];
-      const identity = await this.identity(signals, how.deadlineMs);
+      const identity = await this.credentials.headers(signals, how.deadlineMs);
       const startMs = now();
       const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
       const isPatient = (request.waitMs ?? 0) > 0;
@@ -436,7 +341,7 @@ export class Caller {
         deadlineMs,
         signal,
         isPatient,
-        isInBurst: request.isInBurst,
+        isInBurst: request.combine === "always",
       };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
@@ -450,7 +355,7 @@ export class Caller {
         this.endpoints.answeredSlowly();
       }
       this.note(endpoint, request, answer);
-      this.#wasAccepted ||= answer.status !== 401;
+      this.credentials.wasAccepted ||= answer.status !== 401;
       if (answer.status < 300 && request.isTooEarly?.(answer.body) === true) {
         return this.#refused(endpoint, notJoined(url));
       }
@@ -458,7 +363,7 @@ export class Caller {
         return { url, body: answer.body, header: (name) => answer.header(name) };
       }
       const miss = this.#refused(endpoint, failureOf(answer, answer.body));
-      return await this.reconsider(miss, identity, signals, how.deadlineMs);
+      return await this.credentials.retryIfRenewed(miss, identity, signals, how.deadlineMs);
     } catch (error) {
       // The reason of `closing` ends requests that were sent.
       if (error instanceof NotDoneError && error !== how.closing.reason) {
@@ -490,11 +395,15 @@ export class Caller {
   }
 
   /** Learns the session and the leader from an answer. */
-  note(endpoint: Endpoint, { key, kind }: Pick<ApiRequest, "key" | "kind">, answer: Head): void {
+  note(
+    endpoint: Endpoint,
+    { key, kind }: Pick<ApiRequest, "key" | "kind">,
+    answer: Pick<HttpAnswer, "header">,
+  ): void {
     const session = answer.header(answerNames.session);
     const shard = answer.header(answerNames.shard);
     if (session !== null) {
-      this.#session.add(session);
+      this.session.add(session);
     }
     this.endpoints.answered(endpoint, {
       key: key ?? null,
@@ -502,93 +411,6 @@ export class Caller {
       shard: shard === null ? null : Number(shard),
       servedBy: answer.header(answerNames.servedBy),
     });
-  }
-
-  /** Returns the headers that name the client and its cluster. The arguments limit the wait. */
-  async identity(
-    signals: readonly AbortSignal[] = [],
-    deadlineMs = Infinity,
-  ): Promise<Readonly<Record<string, string>>> {
-    const cluster = this.clusterId === null ? {} : { [headerNames.clusterId]: this.clusterId };
-    if (this.#token === undefined) {
-      return cluster;
-    }
-    let token: string;
-    try {
-      const given = typeof this.#token === "string" ? this.#token : this.#token();
-      token = (typeof given === "string" ? given : await inTime(given, signals, deadlineMs)).trim();
-    } catch (cause) {
-      const message = `the function for the token has failed: ${reasonOf(cause)}`;
-      throw new NotDoneError({ code: "no_token", message, problem: { retryable: false }, cause });
-    }
-    return { ...cluster, [headerNames.authorization]: `Bearer ${headerText("the token", token)}` };
-  }
-
-  async #ask(
-    url: string,
-    path: string,
-    limitMs = askMs,
-    send: "send" | "sendToAny" = "send",
-  ): Promise<Omit<NodeAnswer, "url">> {
-    await this.transport.prepare(url, this.closing);
-    const time = limit(limitMs, [this.closing]);
-    try {
-      const headers = { ...currentNamesOnly, ...(await this.identity([time.signal])) };
-      const request = { method: "GET", url: `${url}${path}`, headers, body: null };
-      const answer = await this.transport[send](request, time.signal);
-      return { status: answer.status, body: await answer.bytes() };
-    } catch (error) {
-      throw time.hasPassed() ? new Error(`${url} has not answered in time`) : error;
-    } finally {
-      time.end();
-    }
-  }
-
-  /** Asks one node once for a JSON document. Rejects if it does not send one within `limitMs`. */
-  async askDocument(url: string, path: string, limitMs = askMs): Promise<Document> {
-    return this.#documentOf(url, path, await this.#ask(url, path, limitMs));
-  }
-
-  #documentOf(url: string, path: string, { status, body }: Omit<NodeAnswer, "url">): Document {
-    if (status !== 200) {
-      const detail = problemOf(body)?.["detail"] ?? `${path} returned status ${status}`;
-      throw new Error(`${url}: ${text(detail)}`);
-    }
-    this.#wasAccepted = true;
-    return parseDocument(body);
-  }
-}
-
-/** Maximum length of a token. With the name of its header, it fits the usual limit of a proxy. */
-const sessionCharactersMax = 8000;
-
-/**
- * The newest revision of each shard that this client has seen. A read with `consistency: "session"`
- * sends these revisions. Any node can then return an answer that is at least as new.
- */
-class Session {
-  readonly #revisions = new Map<string, number>();
-
-  /** The token for the next request, or null if nothing was seen yet. */
-  get token(): string | null {
-    const pairs = [...this.#revisions].map(
-      ([shard, revision]) => `${shard}-${revision.toString(36)}`,
-    );
-    const token = pairs.join(".");
-    // No node knows this arc move, so each answers linearizably.
-    const everything = `0-${Number.MAX_SAFE_INTEGER.toString(36)}`;
-    return token.length > sessionCharactersMax ? everything : token || null;
-  }
-
-  /** Adds the token of an answer. Answers can arrive in any order. */
-  add(token: string): void {
-    for (const pair of token.split(".")) {
-      const [shard = "", revision = ""] = pair.split("-");
-      const seen = parseInt(revision, 36);
-      if (seen > (this.#revisions.get(shard) ?? -1)) {
-        this.#revisions.set(shard, seen);
-      }
-    }
   }
 }
 
@@ -607,11 +429,6 @@ function restOf(request: ApiRequest, waitEndMs: number): ApiRequest {
   return { ...request, path: request.path.replace(/(?<=[?&]wait=)\d+(?=ms)/, String(leftMs)) };
 }
 
-async function inTime<T>(work: Promise<T>, signals: readonly AbortSignal[], deadlineMs: number) {
-  const time = limit(deadlineMs - now(), signals);
-  return unlessAborted(Promise.resolve(work), [time.signal]).finally(() => time.end());
-}
-
 function nameOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
   return idempotencyKey ?? name ?? randomName();
 }
@@ -620,8 +437,8 @@ function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt
   return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
 }
 
-function kindOf({ isUrgent = false, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
-  if (isUrgent || waitMs > 0) {
+function kindOf({ priority, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
+  if (priority !== undefined || waitMs > 0) {
     return "urgent";
   }
   return attempt === 0 ? "first" : "repeated";
@@ -642,4 +459,9 @@ export async function callJson(
   const kind = method === "GET" ? "repeatable" : "write";
   const request = { method, path, kind, ...(sent && jsonBody(sent)) } as const;
   return parseDocument((await caller.call(request, options)).body);
+}
+
+/** Returns the signals that end a call. */
+export function signalsOf(caller: Caller, { signal }: CallOptions): readonly AbortSignal[] {
+  return signal ? [signal, caller.closing] : [caller.closing];
 }

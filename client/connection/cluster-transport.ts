@@ -1,19 +1,21 @@
 import type { Endpoints } from "./nodes/endpoints.ts";
-import type {
-  Hash,
-  HttpAnswer,
-  HttpRequest,
-  Transport,
-  UploadBody,
+import {
+  type Hash,
+  type HttpAnswer,
+  type HttpRequest,
+  type Transport,
+  type UploadBody,
+  answerWithBody,
+  ConnectError,
 } from "./transport/transport.ts";
 import { answerNames, headerNames } from "./http/wire.ts";
-import { sendToMeantCluster } from "./meant-cluster.ts";
+import { problemOf } from "./failed-attempt.ts";
 
 /**
- * Passes requests on to the cluster that is meant, and records for each address whether its cluster
- * is closed.
+ * Wraps a transport, so that only the intended cluster serves a request. It also records for each
+ * address whether its cluster is closed.
  */
-export class NoticingTransport implements Transport {
+export class ClusterTransport implements Transport {
   /** Whether reads accept the last state of a closed cluster. */
   allowsClosed = false;
   readonly #inner: Transport;
@@ -25,7 +27,7 @@ export class NoticingTransport implements Transport {
   }
 
   send(request: HttpRequest, signal: AbortSignal): Promise<HttpAnswer> {
-    return sendToMeantCluster(this.#endpoints, request, (named) => this.sendToAny(named, signal));
+    return this.#toIntendedCluster(request, (named) => this.sendToAny(named, signal));
   }
 
   /** Like `send`, for a question about a node itself, whatever its cluster is. */
@@ -33,7 +35,7 @@ export class NoticingTransport implements Transport {
     const sent = this.allowsClosed
       ? { ...request, headers: { ...request.headers, [headerNames.allowClosed]: "true" } }
       : request;
-    return this.#noticed(request.url, await this.#inner.send(sent, signal));
+    return this.#recordClosed(request.url, await this.#inner.send(sent, signal));
   }
 
   async upload(
@@ -41,10 +43,10 @@ export class NoticingTransport implements Transport {
     body: UploadBody,
     signal: AbortSignal,
   ): Promise<HttpAnswer> {
-    const answer = await sendToMeantCluster(this.#endpoints, request, (named) =>
+    const answer = await this.#toIntendedCluster(request, (named) =>
       this.#inner.upload(named, body, signal),
     );
-    return this.#noticed(request.url, answer);
+    return this.#recordClosed(request.url, answer);
   }
 
   sha256(): Hash {
@@ -59,11 +61,37 @@ export class NoticingTransport implements Transport {
     this.#inner.close();
   }
 
-  #noticed(url: string, answer: HttpAnswer): HttpAnswer {
+  /**
+   * Sends a request so that only the intended cluster can serve it. The node of another cluster
+   * counts like a closed port, and the call tries the next address.
+   */
+  #toIntendedCluster<Request extends Pick<HttpRequest, "url" | "headers">>(
+    request: Request,
+    send: (request: Request) => Promise<HttpAnswer>,
+  ): Promise<HttpAnswer> {
+    const clusterId = this.#endpoints.clusterFor(request.url);
+    if (clusterId === null || headerNames.clusterId in request.headers) {
+      return send(request);
+    }
+    const headers = { ...request.headers, [headerNames.clusterId]: clusterId };
+    return send({ ...request, headers }).then(async (answer) => {
+      if (answer.status !== 409) {
+        return answer;
+      }
+      const body = await answer.bytes();
+      if (problemOf(body)?.["code"] !== "wrong_cluster") {
+        return answerWithBody(answer, body);
+      }
+      this.#endpoints.discoverSoon();
+      throw new ConnectError("another cluster has taken this address");
+    });
+  }
+
+  #recordClosed(url: string, answer: HttpAnswer): HttpAnswer {
     const isClosed = answer.header(answerNames.closed) === "true";
     // The error of a proxy says nothing about the cluster.
     if (isClosed || answer.status < 500) {
-      this.#endpoints.heard(url, isClosed);
+      this.#endpoints.recordClosed(url, isClosed);
     }
     return answer;
   }

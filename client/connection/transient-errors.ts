@@ -38,7 +38,7 @@ export function isTransient(caller: Caller, error: unknown): error is FlotillaEr
     return false;
   }
   if (error.code === "unauthenticated") {
-    return caller.mayGetValidToken;
+    return caller.credentials.mayGetValidToken;
   }
   if (error.code === "unreachable" || error.code === "timeout") {
     // Until something has answered, the address may be wrong.

@@ -105,7 +105,7 @@ export async function announce(
   // A renewal stores the value of this call again, even if the program has changed it.
   const fixed = isStreamed(value) ? null : encodeValue(value);
   const options = { ttl: ttlMs, ...(fixed && { contentType: fixed.contentType }) };
-  const urgent = { isUrgent: true };
+  const urgent = { priority: "urgent" } as const;
   const store = () => putValue(caller, key, fixed?.bytes ?? value, options, urgent);
   await store();
   return new Announcement({
@@ -138,7 +138,7 @@ export async function announceAll(
     // A renewal with an idempotency key is refused when the kept answers fill their space.
     const kind = method === "PUT" ? "repeatable" : "write";
     const request = { method, path, kind, key: keyBytes(group) } as const;
-    return caller.call({ ...request, isUrgent: true }, { timeout });
+    return caller.call({ ...request, priority: "urgent" }, { timeout });
   };
   /** Earliest time at which the group can expire. */
   let aliveUntilMs = -Infinity;

@@ -6,6 +6,7 @@ import {
   callJson,
   type CallOptions,
   type WriteOptions,
+  signalsOf,
 } from "../../connection/caller.ts";
 import { usageSchema } from "../../../cluster/documents/usage.ts";
 import { checkOptions } from "../shared/checks.ts";
@@ -15,7 +16,6 @@ import { type ClusterHealth, healthOf, healthPath } from "./health.ts";
 import { pause } from "../../base/cancellation.ts";
 import type { NotDoneError } from "../../base/errors.ts";
 import { hasCode, lacksRoute, upgradePending } from "../../base/errors.ts";
-import { signalsOf } from "../large/attempts.ts";
 import { callOptionsOf } from "../shared/options.ts";
 import * as wire from "../../connection/http/wire.ts";
 

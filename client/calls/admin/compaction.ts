@@ -1,13 +1,11 @@
 import { compactionSchema } from "../../../cluster/documents/operations.ts";
 import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
 import { messageOf } from "../../../cluster/errors.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { type Caller, signalsOf } from "../../connection/caller.ts";
 import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
 import { askCluster } from "./cluster-view.ts";
 import { pause } from "../../base/cancellation.ts";
-import { endpointAt } from "../../connection/nodes/endpoints.ts";
 import { FlotillaError, NotDoneError, lacksRoute, upgradePending } from "../../base/errors.ts";
-import { signalsOf } from "../large/attempts.ts";
 import { limit, milliseconds, now, unlessAborted } from "../../base/time.ts";
 import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
 import type { CompactOptions } from "../shared/options.ts";
@@ -134,8 +132,7 @@ class NodeCompaction {
     const { closing } = this.#caller;
     const time = limit(this.#timeoutMs, [this.#options.signal ?? closing, closing]);
     try {
-      const endpoint = endpointAt(url, false);
-      const answer = await this.#caller.open(endpoint, path, {}, time.signal, method);
+      const answer = await this.#caller.direct.open(url, path, {}, time.signal, method);
       return parseDocument(await answer.bytes());
     } catch (cause) {
       if (cause instanceof FlotillaError) {

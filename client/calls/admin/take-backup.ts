@@ -1,12 +1,11 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { type Caller, signalsOf } from "../../connection/caller.ts";
 import { askCluster } from "./cluster-view.ts";
 import { stoppable } from "../../base/cancellation.ts";
-import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import { moreInformative, NotDoneError } from "../../base/errors.ts";
-import { signalsOf } from "../large/attempts.ts";
 import { after } from "../../base/time.ts";
 import { paths } from "../../connection/http/wire.ts";
+import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** Time without bytes after which a node counts as dead. A working node gives up earlier. */
 const silenceMs = 60_000;
@@ -62,7 +61,7 @@ async function* chunksOf(
   const end = (): void => connection.abort(new Error(`no answer for ${silenceMs / 1000} s`));
   let silence = after(silenceMs, end);
   try {
-    const answer = await caller.open(endpoint, paths.backups, {}, signal, "POST");
+    const answer = await caller.direct.open(endpoint.url, paths.backups, {}, signal, "POST");
     for await (const chunk of answer.chunks()) {
       silence.cancel();
       yield chunk;

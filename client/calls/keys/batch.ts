@@ -96,7 +96,7 @@ export function postJson(
   document: object,
   options: KeyOptions,
   key: Key | undefined,
-  how: Pick<ApiRequest, "kind" | "isUrgent" | "headers"> = { kind: "write" },
+  how: Pick<ApiRequest, "kind" | "priority" | "headers"> = { kind: "write" },
 ): Promise<ApiAnswer> {
   const { body, headers } = wire.jsonBody(document);
   return caller.call(

@@ -1,5 +1,10 @@
-import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
-import { withTransferSlot, signalsOf } from "../large/attempts.ts";
+import {
+  type ApiAnswer,
+  type ApiRequest,
+  type Caller,
+  signalsOf,
+} from "../../connection/caller.ts";
+import { withTransferSlot } from "../large/attempts.ts";
 import { digestHeaders } from "../../connection/http/large-headers.ts";
 import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
 import type { StreamedValue } from "../large/source.ts";
@@ -12,7 +17,7 @@ import type { PutOptions } from "../shared/options.ts";
 import { warnOnce } from "../../base/warnings.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
-export type PutExtras = Pick<ApiRequest, "headers" | "name" | "isUrgent"> & {
+export type PutExtras = Pick<ApiRequest, "headers" | "name" | "priority"> & {
   readonly query?: wire.QueryParameters;
 };
 
@@ -63,8 +68,8 @@ export async function putValue(
       return upload(caller, { ...request, headers: checked }, source, options);
     });
   } else {
-    const mayCombine = sha256 === undefined;
-    const whole = { method: "PUT", kind: "write", mayCombine, body: bytes, ...request } as const;
+    const combine = sha256 === undefined ? "if-busy" : undefined;
+    const whole = { method: "PUT", kind: "write", combine, body: bytes, ...request } as const;
     answer = await caller.call(whole, options);
     options.onProgress?.({ doneBytes: bytes.length, totalBytes: bytes.length });
   }

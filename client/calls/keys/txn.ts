@@ -23,7 +23,8 @@ export async function runTransaction(
   const isRead =
     typeof options.idempotencyKey !== "string" &&
     [...json.success, ...json.failure].every((each) => wire.operationOf(each).op === "get");
-  const how = { kind: isRead ? "read" : "write", isUrgent } as const;
+  const priority = isUrgent ? "urgent" : undefined;
+  const how = { kind: isRead ? "read" : "write", priority } as const;
   const { body } = await keepingDelaysOf(caller, json.success, json.compare, options, (success) =>
     postJson(caller, wire.paths.transaction, { ...json, success }, options, key, how),
   );

@@ -1,5 +1,5 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { type Caller, signalsOf } from "../../connection/caller.ts";
 import type { WatchOptions } from "../shared/options.ts";
 import type { Place } from "../../connection/combining/gate.ts";
 import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
@@ -11,7 +11,6 @@ import {
   pauseWhileFullMs,
   withJitter,
 } from "../../connection/backoff.ts";
-import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import {
   FlotillaError,
   hasCode,
@@ -19,7 +18,6 @@ import {
   NotDoneError,
   type FailureDetails,
 } from "../../base/errors.ts";
-import { signalsOf } from "../large/attempts.ts";
 import { loadWithRetries } from "../large/load.ts";
 import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
@@ -37,6 +35,7 @@ import {
   transactionIdOf,
   watchPath,
 } from "../../connection/http/wire.ts";
+import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** Something that a watch reports. */
 export type WatchEvent = {
@@ -297,7 +296,7 @@ async function* receive(state: WatchState, { endpoint, leave }: Place) {
         }
       }
     } else if (silentMs >= checkMs / 2) {
-      state.isSuspect = !(await caller.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
+      state.isSuspect = !(await caller.direct.isReady(endpoint.url)) && waitingSinceMs === sinceMs;
       if (state.isSuspect) {
         connection.abort(new Error("the node does not answer, or is not ready"));
       } else if (isOpen && !connection.signal.aborted) {
@@ -326,7 +325,7 @@ async function* receive(state: WatchState, { endpoint, leave }: Place) {
     }
     hasLiveness = answer.header(answerNames.liveness) === "true";
     // A node that is cut off from the others accepts a watch, but has no changes to send.
-    if (!hasLiveness && (!state.isSuspect || (await caller.isReady(endpoint.url)))) {
+    if (!hasLiveness && (!state.isSuspect || (await caller.direct.isReady(endpoint.url)))) {
       recordWorking(state);
     }
     yield* parseEvents(timed(answer.chunks()));
@@ -344,7 +343,12 @@ async function open(state: WatchState, endpoint: Endpoint, connection: AbortSign
   signal.throwIfAborted();
   const resumed = position === undefined ? {} : { [headerNames.lastEventId]: position };
   const headers = { ...resumed, [headerNames.liveness]: "true" };
-  return caller.open(endpoint, watchPath(options, position === undefined), headers, connection);
+  return caller.direct.open(
+    endpoint.url,
+    watchPath(options, position === undefined),
+    headers,
+    connection,
+  );
 }
 
 function recordWorking(state: WatchState): void {

@@ -1,6 +1,5 @@
 /** The writes to one key, other than a put. */
-import type { Caller } from "../../connection/caller.ts";
-import { type ApiRequest, type ApiAnswer } from "../../connection/caller.ts";
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { keyBytes, type Key, fixedKey } from "../../base/values.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import type { KeyOptions, DeleteOptions } from "../shared/options.ts";
@@ -55,7 +54,7 @@ export async function touch(
   key: Key,
   ttl: Duration | "none",
   options: KeyOptions,
-  more: Pick<ApiRequest, "isUrgent"> = {},
+  more: Pick<ApiRequest, "priority"> = {},
 ): Promise<boolean> {
   const query = { op: "touch", ...wire.ttlQuery(ttl) };
   const answer = await orNull(write(caller, key, query, more, options));
@@ -77,7 +76,7 @@ function write(
       method: "POST",
       path,
       kind: "write",
-      mayCombine: true,
+      combine: "if-busy",
       key: keyBytes(key),
       ...parts,
       headers,

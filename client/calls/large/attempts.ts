@@ -1,9 +1,8 @@
-import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { type Caller, type CallOptions, signalsOf } from "../../connection/caller.ts";
 import { unanswered, type Miss } from "../../connection/failed-attempt.ts";
 import { Rounds } from "../../connection/backoff.ts";
 import { AttemptTimeout } from "../../connection/combining/combined-request.ts";
 import { pause } from "../../base/cancellation.ts";
-import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import { moreInformative, NotDoneError, type FailureDetails } from "../../base/errors.ts";
 import {
   after,
@@ -14,6 +13,7 @@ import {
   unlessAborted,
   type Timer,
 } from "../../base/time.ts";
+import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** One request of a transfer. It is aborted if its node stays silent, or if the call ends. */
 export class TransferAttempt {
@@ -134,11 +134,6 @@ export class TransferAttempts {
     await pause(pauseMs, this.signals);
     return true;
   }
-}
-
-/** Returns the signals that end a call. */
-export function signalsOf(caller: Caller, { signal }: CallOptions): readonly AbortSignal[] {
-  return signal ? [signal, caller.closing] : [caller.closing];
 }
 
 /** Number of transfers from and to memory that one client runs at a time. */

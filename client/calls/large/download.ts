@@ -274,7 +274,7 @@ class DownloadReader {
       consistency: this.#consistency,
     });
     const session = sessionHeaders(caller, this.#options);
-    const identity = await caller.identity(
+    const identity = await caller.credentials.headers(
       this.#attempts.signals,
       now() + this.#attempts.timeoutMs,
     );
@@ -287,7 +287,7 @@ class DownloadReader {
     caller.note(attempt.endpoint, { key: keyBytes(this.#key), kind: "read" }, answer);
     if (answer.status >= 300) {
       const miss = failureOf(answer, await answer.bytes());
-      return caller.reconsider(miss, identity, [attempt.signal]);
+      return caller.credentials.retryIfRenewed(miss, identity, [attempt.signal]);
     }
     const extent = extentOf(header);
     if (extent === null) {

@@ -88,7 +88,7 @@ async function send(
   const { endpoint, signal } = attempt;
   const { url } = endpoint;
   try {
-    const identity = await caller.identity([signal]);
+    const identity = await caller.credentials.headers([signal]);
     const headers = { ...own, ...identity };
     const answer = await caller.transport.upload({ url: `${url}${path}`, headers }, body, signal);
     attempt.startSilenceTimer();
@@ -96,7 +96,7 @@ async function send(
     caller.note(endpoint, { key, kind: "write" }, answer);
     return answer.status < 300
       ? { url, body: bytes, header: (name) => answer.header(name) }
-      : await caller.reconsider(failureOf(answer, bytes), identity, [signal]);
+      : await caller.credentials.retryIfRenewed(failureOf(answer, bytes), identity, [signal]);
   } catch (error) {
     return attempt.missOf(error);
   } finally {

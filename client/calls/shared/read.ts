@@ -1,4 +1,4 @@
-import type { Caller } from "../../connection/caller.ts";
+import type { Caller, ApiRequest } from "../../connection/caller.ts";
 import { hasCode } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry, type Key } from "../../base/values.ts";
@@ -16,12 +16,12 @@ export async function peekEntry(
   const path = wire.keyPath(key, { ...consistencyQuery(options), ...wire.waitQuery(waitMs) });
   const headers = sessionHeaders(caller, options);
   const request = { path, key: keyBytes(key), headers, waitMs, isLocal: isLocalRead(options) };
-  const send = (mayCombine: boolean) =>
-    orNull(caller.call({ method: "GET", kind: "repeatable", mayCombine, ...request }, options));
-  const answer = await send(waitMs === 0).catch((error: unknown) => {
+  const send = (combine: ApiRequest["combine"]) =>
+    orNull(caller.call({ method: "GET", kind: "repeatable", combine, ...request }, options));
+  const answer = await send(waitMs === 0 ? "if-busy" : undefined).catch((error: unknown) => {
     // The answer to a combined request cannot carry a large value.
     if (hasCode(error, "value_too_large")) {
-      return send(false);
+      return send(undefined);
     }
     throw error;
   });
@@ -49,7 +49,7 @@ export function sessionHeaders(
   caller: Caller,
   { consistency }: ReadOptions,
 ): Readonly<Record<string, string>> {
-  const token = consistency === "session" ? caller.session : null;
+  const token = consistency === "session" ? caller.session.token : null;
   return token === null ? {} : { [wire.headerNames.session]: token };
 }
 

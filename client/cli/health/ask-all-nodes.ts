@@ -73,7 +73,7 @@ class NodeQueries {
   async ask(url: string, expected: { clusterId: string; nodeId: string } | null): Promise<void> {
     let document: ClusterBody;
     try {
-      document = clusterBodyOf(await this.#caller.askDocument(url, paths.cluster, answerMs));
+      document = clusterBodyOf(await this.#caller.direct.askDocument(url, paths.cluster, answerMs));
     } catch (error) {
       this.silences.set(url, messageOf(error));
       return;
@@ -108,7 +108,9 @@ class NodeQueries {
   /** Renews the views, which have aged while other nodes were silent. */
   async refresh(): Promise<void> {
     const asked = [...this.views.keys()].map(async (url) => {
-      const document = clusterBodyOf(await this.#caller.askDocument(url, paths.cluster, answerMs));
+      const document = clusterBodyOf(
+        await this.#caller.direct.askDocument(url, paths.cluster, answerMs),
+      );
       // Behind a load balancer, another node may answer.
       this.views.set(url, { url, nodeId: document.node_id, document });
     });

@@ -57,7 +57,7 @@ export async function doctor(input: Input, { caller }: Connection): Promise<void
  * Returns the answers of all nodes by their addresses: JSON as a document, anything else as text.
  */
 async function answersTo(caller: Caller, path: string): Promise<Record<string, unknown>> {
-  const answers = await caller.askAll(path, answerMs);
+  const answers = await caller.direct.askAll(path, answerMs);
   return Object.fromEntries(
     answers.map(({ url, body }) => [url, documentOrText(decodeUtf8(body))]),
   );

@@ -29,7 +29,7 @@ export async function readEvidence(
   const [reconfigurations, backups, metrics] = await Promise.all([
     supports(state, "jobs") ? new ClusterAdmin(caller).jobs(options) : [],
     readBackups(caller, options),
-    caller.askAll(paths.metrics, answerMs),
+    caller.direct.askAll(paths.metrics, answerMs),
   ]);
   const facts = views.flatMap(({ nodeId, url }) => {
     const found = metrics.find((each) => each.url === url && each.status === 200);

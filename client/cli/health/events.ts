@@ -1,5 +1,4 @@
 import type { Caller } from "../../connection/caller.ts";
-import type { Endpoint } from "../../connection/nodes/endpoints.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import { after, sleep } from "../../base/time.ts";
@@ -8,6 +7,7 @@ import { headerNames, parseDocument, paths, text } from "../../connection/http/w
 import { reasonOf, type Input } from "../base/input.ts";
 import { formatOf, note, write } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** Time without a byte after which a connection counts as lost. Heartbeats come every 15 s. */
 const silenceMs = 35_000;
@@ -55,7 +55,12 @@ async function* follow(caller: Caller): AsyncGenerator<ServerSentEvent> {
     };
     let reason = "the node has ended the stream";
     try {
-      const answer = await caller.open(endpoint, paths.events, headers, connection.signal);
+      const answer = await caller.direct.open(
+        endpoint.url,
+        paths.events,
+        headers,
+        connection.signal,
+      );
       if (!isConnected) {
         note(`connected to ${endpoint.url}; the events that this node has seen follow`);
       }

@@ -64,7 +64,7 @@ async function askBest(
   const ranks = views.map(({ document, nodeId }) => `${document.epoch} ${faults.get(nodeId)}`);
   const best = views.filter((_, at) => ranks[at] === ranks[0]);
   const ask = ({ url }: ReportedView): Promise<ClusterHealth | null> =>
-    caller.askDocument(url, healthPath, answerMs).then(healthOf, () => null);
+    caller.direct.askDocument(url, healthPath, answerMs).then(healthOf, () => null);
   for (const [at, view] of best.entries()) {
     const first = await ask(view);
     if (first !== null) {

@@ -1,9 +1,10 @@
 import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
-import type { Caller, NodeAnswer } from "../../connection/caller.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
 import { now, sleep } from "../../base/time.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { exitCodes, refusal } from "../base/failure.ts";
+import type { NodeAnswer } from "../../connection/direct-requests.ts";
 
 const pollMs = 200;
 
@@ -13,7 +14,7 @@ const pollMs = 200;
  */
 export async function pin(caller: Caller): Promise<ClusterBody> {
   if (caller.endpoints.urls.length > 1) {
-    refuseMixed(await caller.askAll(paths.cluster));
+    refuseMixed(await caller.direct.askAll(paths.cluster));
   }
   const endMs = now() + caller.timeoutMs;
   let cluster = await readCluster(caller);

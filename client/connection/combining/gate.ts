@@ -1,5 +1,5 @@
-import type { Endpoint } from "../nodes/endpoints.ts";
 import { after, now, onAbort } from "../../base/time.ts";
+import type { Endpoint } from "../nodes/endpoint.ts";
 
 /** An amount of work in progress on a node. */
 interface Load {

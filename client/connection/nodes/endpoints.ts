@@ -5,58 +5,27 @@ import {
 } from "../../../cluster/health/cluster-body.ts";
 import type { Ring } from "../../../cluster/sharding/ring.ts";
 import { now } from "../../base/time.ts";
-import { ConnectError } from "../transport/transport.ts";
-import { paths, ringOf, type Document } from "../http/wire.ts";
+import { paths, ringOf } from "../http/wire.ts";
+import {
+  chooseCluster,
+  type ClusterAnswer,
+  answersIn,
+  identify,
+  type AskNode,
+} from "./cluster-identity.ts";
+import { type Endpoint, normalUrl, endpointAt } from "./endpoint.ts";
+import { DiscoveryPace } from "./discovery-pace.ts";
+import { Zone } from "./zone.ts";
 
 /** Time for which a node is avoided after it did not answer. */
 const avoidMs = 2000;
-/** Minimum time between two requests for the state of the cluster. */
-const learnMsMin = 500;
-/**
- * After such a request, the next one waits up to this multiple of the time until the first answer.
- * Otherwise every timeout would add load to a cluster that is slow because of its load.
- */
-const learnPauseFactor = 16;
-/**
- * Number of answers after which the client learns the state of the cluster. A program that makes
- * only one call, such as a command, does not need to know the state.
- */
-const answersBeforeLearning = 2;
-/**
- * That number after a slow answer, if the client has no zone and enough addresses to fail over. The
- * cluster is then probably busy with a crowd, and learning would cost it more than a few calls.
- */
-const answersBeforeLearningIfSlow = 16;
-/** Interval at which a client with a watch or a claim looks for nodes that it does not know. */
+/** Interval at which a client with a watch or a lock looks for nodes that it does not know. */
 const discoverMs = 30_000;
 /**
  * Time for which a reader, or a node in the client's zone, is avoided after a timeout. Unlike a
  * leader, it gets no successor.
  */
 const avoidNearMs = 30_000;
-
-/** An address of a node that the client can reach. */
-export interface Endpoint {
-  readonly url: string;
-  /** Id of the node at this address. Null until it is known. */
-  nodeId: string | null;
-  avoidUntilMs: number;
-  /** Whether the program has named this address. The client has learned the others. */
-  readonly isGiven: boolean;
-  /** Id of the cluster at this address. Null until it is known. */
-  clusterId: string | null;
-  /** Whether that cluster is closed, because another one takes over. */
-  isClosed: boolean;
-}
-
-/** The description of a cluster, with the address that it came from. */
-interface Sighting {
-  readonly view: ClusterBody;
-  readonly endpoint: Endpoint;
-}
-
-/** Asks the node at an address for a JSON document. Rejects if the node does not answer soon. */
-export type AskNode = (url: string, path: string) => Promise<Document>;
 
 /**
  * The addresses of the cluster's nodes, and the leaders of its shards. Requests go to the leader of
@@ -65,10 +34,6 @@ export type AskNode = (url: string, path: string) => Promise<Document>;
  *
  * Nodes advertise their addresses, but these may be out of reach, for example inside a container
  * network. An advertised address is used only after the right node has answered there.
- *
- * The given addresses decide which cluster is meant, because their names may move to another one.
- * When they do, the client forgets the addresses that it has learned. An address that the program
- * has not named may pass to a stranger, so it serves only the cluster that is meant.
  */
 export class Endpoints {
   readonly #ask: AskNode;
@@ -85,32 +50,23 @@ export class Endpoints {
   #guesses: readonly string[] = [];
   /** Ids of the nodes with the role `reader`. */
   #readers: ReadonlySet<string | null> = new Set();
-  readonly #zone: string | undefined;
-  /** Decides which node of the zone this client uses first, so that clients spread over them. */
-  readonly #share = Math.random();
-  /** Ids of the working nodes in `#zone`, in the order in which this client uses them. */
-  #neighbors: readonly string[] = [];
-  /** Ids of those with a replica, for each shard. */
-  #nearReplicas: ReadonlyMap<number, readonly string[]> = new Map();
+  readonly #zone: Zone | null;
   #current: Endpoint;
   #ring: Ring | null = null;
-  #answers = 0;
-  #answersBeforeLearning = answersBeforeLearning;
-  /** Earliest time of the next `learn` in the background. Null before the first one. */
-  #nextLearnMs: number | null = null;
-  #isLearning = false;
+  readonly #pace = new DiscoveryPace();
   /** Whether the clusters at the addresses may have changed since the last `learn` has begun. */
   #isOutdated = false;
   /** The latest description of the cluster, with the address that it came from. */
-  #seen: { readonly view: ClusterBody; readonly url: string; readonly atMs: number } | null = null;
+  #latest: { readonly view: ClusterBody; readonly url: string; readonly atMs: number } | null =
+    null;
   /** Resolves when the latest `learn` has the description of the cluster, or has failed. */
-  #seeing: Promise<unknown> = Promise.resolve();
+  #firstAnswer: Promise<unknown> = Promise.resolve();
 
   /** With a zone, resolves when the `learn` that first saw the cluster has ended. */
   #firstLearning: Promise<unknown> | null = null;
 
   constructor(urls: readonly string[], ask: AskNode, zone?: string) {
-    this.#zone = zone || undefined;
+    this.#zone = zone ? new Zone(zone) : null;
     this.#ask = ask;
     const given = urls.filter((url) => url.trim() !== "");
     this.#endpoints = [...new Set(given.map(normalUrl))].map((url) => endpointAt(url, true));
@@ -138,7 +94,7 @@ export class Endpoints {
 
   /** Whether any node has answered this client. */
   get hasAnswered(): boolean {
-    return this.#answers > 0 || this.#seen !== null;
+    return this.#pace.answers > 0 || this.#latest !== null;
   }
 
   /** The addresses that are known to work, the given ones first. */
@@ -185,19 +141,14 @@ export class Endpoints {
 
   /** Returns the id of the only cluster that may serve a URL, or null if any cluster may. */
   clusterFor(requestUrl: string): string | null {
-    const endpoint = this.#at(requestUrl);
+    const endpoint = this.#ofUrl(requestUrl);
     if (endpoint?.isGiven === true) {
       return (this.#isFound && this.#clusterId) || null;
     }
     return endpoint?.clusterId || null;
   }
 
-  /** Records that another cluster than that of `clusterFor` has refused a request. */
-  metStranger(): void {
-    this.#learn();
-  }
-
-  #at(requestUrl: string): Endpoint | undefined {
+  #ofUrl(requestUrl: string): Endpoint | undefined {
     const matching = this.#endpoints.filter(
       ({ url }) => requestUrl[url.length] === "/" && requestUrl.startsWith(url),
     );
@@ -206,11 +157,11 @@ export class Endpoints {
   }
 
   /** Records whether the answer to the request for a URL has come from a closed cluster. */
-  heard(requestUrl: string, isClosed: boolean): void {
+  recordClosed(requestUrl: string, isClosed: boolean): void {
     if (!isClosed && !this.#hasClosed) {
       return;
     }
-    const endpoint = this.#at(requestUrl);
+    const endpoint = this.#ofUrl(requestUrl);
     if (endpoint === undefined) {
       return;
     }
@@ -218,16 +169,16 @@ export class Endpoints {
     endpoint.isClosed = isClosed;
     if (isClosed) {
       // Its other nodes may not know yet.
-      this.#markLearned(endpoint.clusterId, true);
+      this.#setLearnedClosed(endpoint.clusterId, true);
     } else if (wasClosed) {
       // Either an undo has opened the cluster, or a name leads to another one.
       this.#isOutdated = true;
-      this.#learn();
+      this.discoverSoon();
     }
     this.#hasClosed = this.#endpoints.some((each) => each.isClosed);
   }
 
-  #markLearned(clusterId: string | null, isClosed: boolean): void {
+  #setLearnedClosed(clusterId: string | null, isClosed: boolean): void {
     const learned = this.#endpoints.filter((each) => !each.isGiven && each.clusterId === clusterId);
     learned.forEach((each) => (each.isClosed = isClosed));
   }
@@ -255,23 +206,22 @@ export class Endpoints {
     if (shard !== null && servedBy !== null && isWrite) {
       this.#leaders.set(shard, servedBy);
     }
-    this.#answers++;
+    const isDue = this.#pace.countAnswer();
     const isOutdated =
       (key !== null &&
         shard !== null &&
         this.#ring !== null &&
         this.#ring.shardOf(key) !== shard) ||
-      (servedBy !== null && this.#nextLearnMs !== null && this.#of(servedBy) === null);
-    if (this.#answers === this.#answersBeforeLearning || isOutdated || this.#isOutdated) {
-      this.#learn();
+      (servedBy !== null && this.#pace.hasBegun && this.#ofNode(servedBy) === null);
+    if (isDue || isOutdated || this.#isOutdated) {
+      this.discoverSoon();
     }
   }
 
   /** Records that the answer to a short request has taken long. Call it before `answered`. */
   answeredSlowly(): void {
-    const canWait = this.#endpoints.length >= 3 && this.#zone === undefined;
-    if (canWait && this.#answers < answersBeforeLearning) {
-      this.#answersBeforeLearning = answersBeforeLearningIfSlow;
+    if (this.#endpoints.length >= 3 && this.#zone === null) {
+      this.#pace.postponeFirst();
     }
   }
 
@@ -294,26 +244,26 @@ export class Endpoints {
    */
   failed(endpoint: Endpoint, isTimeout = false): void {
     const { nodeId } = endpoint;
-    const isNear = this.#readers.has(nodeId) || this.#neighbors.some((id) => id === nodeId);
+    const isNear = this.#readers.has(nodeId) || this.#zone?.has(nodeId) === true;
     endpoint.avoidUntilMs = now() + (isTimeout && isNear ? avoidNearMs : avoidMs);
-    if (isTimeout || this.#answers >= answersBeforeLearning || this.#seen !== null) {
-      this.#learn();
+    if (isTimeout || this.#pace.isWorthwhile || this.#latest !== null) {
+      this.discoverSoon();
     }
   }
 
   /**
-   * Learns the addresses of the other nodes unless it has done so recently. Watches and claims call
+   * Learns the addresses of the other nodes unless it has done so recently. Watches and locks call
    * this at their start and from time to time, because they must outlive the node that they use.
    * Resolves when a node has named the others, or when none has answered. Never rejects.
    */
   async discover(): Promise<void> {
     // A node that is starting does not know the others yet.
-    const seen = this.#seen?.view.nodes.length === 0 ? null : this.#seen;
+    const seen = this.#latest?.view.nodes.length === 0 ? null : this.#latest;
     if (seen === null || this.#isOutdated || now() - seen.atMs > discoverMs) {
-      this.#learn();
+      this.discoverSoon();
     }
-    if (this.#seen === null) {
-      await this.#seeing;
+    if (this.#latest === null) {
+      await this.#firstAnswer;
     }
     // A watch stays on its node, so it needs the addresses of the zone before it starts.
     await this.#firstLearning;
@@ -321,63 +271,42 @@ export class Endpoints {
 
   /** Returns the addresses in the client's zone that have a replica of the key, or all of them. */
   #inZone(key: Uint8Array | null): readonly Endpoint[] {
-    if (this.#zone === undefined) {
+    if (this.#zone === null) {
       return [];
     }
     // Nodes of the zone may have joined or returned, and no answer from elsewhere would show that.
-    if (this.#seen !== null && now() - this.#seen.atMs > discoverMs) {
-      this.#learn();
+    if (this.#latest !== null && now() - this.#latest.atMs > discoverMs) {
+      this.discoverSoon();
     }
     const shard = key === null ? undefined : this.#ring?.shardOf(key);
-    const ids = shard === undefined ? this.#neighbors : this.#nearReplicas.get(shard);
-    return (ids ?? []).flatMap((id) => this.#of(id) ?? []);
-  }
-
-  #learnZone({ nodes, shards }: ClusterBody): void {
-    const ids = nodes
-      .filter(({ zone, state }) => zone === this.#zone && state === "active")
-      .map((node) => node.node_id);
-    const start = Math.floor(this.#share * ids.length);
-    this.#neighbors = [...ids.slice(start), ...ids.slice(0, start)];
-    this.#nearReplicas = new Map(
-      shards.map(({ shard, voters, learners }) => [
-        shard,
-        this.#neighbors.filter((id) => voters.includes(id) || learners.includes(id)),
-      ]),
-    );
+    return this.#zone.nodesFor(shard).flatMap((id) => this.#ofNode(id) ?? []);
   }
 
   #leaderOf(key: Uint8Array): Endpoint | null {
     const nodeId = this.#ring === null ? undefined : this.#leaders.get(this.#ring.shardOf(key));
-    return nodeId === undefined ? null : this.#of(nodeId);
+    return nodeId === undefined ? null : this.#ofNode(nodeId);
   }
 
-  #of(nodeId: string): Endpoint | null {
+  #ofNode(nodeId: string): Endpoint | null {
     // The nodes of two clusters may have the same ids.
-    const clusterId = this.#seen?.view.cluster_id;
+    const clusterId = this.#latest?.view.cluster_id;
     const isOwn = (each: Endpoint): boolean => (each.clusterId ?? clusterId) === clusterId;
     return this.#endpoints.find((each) => each.nodeId === nodeId && isOwn(each)) ?? null;
   }
 
-  /** Calls `learn` in the background, at most once per `learnMsMin`. */
-  #learn(): void {
-    const timeMs = now();
-    if (this.#isLearning || timeMs < (this.#nextLearnMs ?? timeMs)) {
+  /** Calls `learn` in the background, unless `DiscoveryPace` says that it is too early. */
+  discoverSoon(): void {
+    if (!this.#pace.tryBegin()) {
       return;
     }
-    this.#isLearning = true;
     this.#isOutdated = false;
-    this.#nextLearnMs = timeMs + learnMsMin;
     // Without an answer, the client keeps the known addresses. The next failure starts another
     // attempt.
     const learning = this.learn()
       .catch(() => {})
-      .finally(() => (this.#isLearning = false));
-    void this.#seeing.then(() => {
-      const pauseMs = (now() - timeMs) * learnPauseFactor * Math.random();
-      this.#nextLearnMs = timeMs + Math.max(learnMsMin, pauseMs);
-    });
-    if (this.#zone !== undefined && this.#seen === null) {
+      .finally(() => this.#pace.end());
+    void this.#firstAnswer.then(() => this.#pace.recordFirstAnswer());
+    if (this.#zone !== null && this.#latest === null) {
       this.#firstLearning = learning;
     }
   }
@@ -387,80 +316,38 @@ export class Endpoints {
    * when addresses may be missing or outdated.
    */
   async learn(): Promise<void> {
-    const asked = this.#endpoints.map(async (endpoint) => {
-      const view = clusterBodyOf(await this.#ask(endpoint.url, paths.cluster));
-      if (!endpoint.isGiven && endpoint.clusterId && endpoint.clusterId !== view.cluster_id) {
-        // The node may have moved, so `#add` must look for it again.
-        endpoint.nodeId = null;
-        throw view.cluster_id === ""
-          ? new Error(`${endpoint.url} does not know its cluster yet`)
-          : new ConnectError(`another cluster has taken ${endpoint.url}`);
-      }
-      // On a shared port, the next connection may reach another node.
-      endpoint.nodeId = view.is_shared_port === true ? null : view.node_id;
-      endpoint.clusterId = view.cluster_id;
-      return { view, endpoint };
-    });
+    const asked = this.#endpoints.map((endpoint) => identify(endpoint, this.#ask));
     const first = Promise.any(asked);
-    this.#seeing = first.catch(() => {});
+    this.#firstAnswer = first.catch(() => {});
     const earliest = await first.catch(async (error: unknown) => {
       // Nodes that could not be reached when they were named may work now.
-      await this.#addNamed();
+      await this.#addAdvertised();
       throw error;
     });
     // Another cluster counts only after all addresses have answered or failed.
     if (this.#clusterId === null || this.#clusterId === earliest.view.cluster_id) {
       this.#adopt(earliest);
     }
-    const answers = await Promise.allSettled(asked);
-    const sightings = answers.flatMap((each) => (each.status === "fulfilled" ? [each.value] : []));
-    const rankOf = (sighting: Sighting): number => this.#rankOf(sighting, sightings);
-    const best = sightings.reduce((a, b) => (rankOf(b) > rankOf(a) ? b : a), earliest);
-    const isSilent = answers.some(
-      (each) => each.status === "rejected" && !(each.reason instanceof ConnectError),
-    );
-    if (this.#isFound && isSilent && !sightings.some((each) => this.#isPresent(each))) {
-      throw new Error("the present cluster may only be slow");
-    }
-    if (best.view.cluster_id !== this.#seen?.view.cluster_id) {
-      this.#leave(best);
+    const results = await Promise.allSettled(asked);
+    const best = chooseCluster(earliest, results, this.#clusterId, this.#isFound);
+    if (best.view.cluster_id !== this.#latest?.view.cluster_id) {
+      this.#switchTo(best);
       this.#adopt(best);
     }
-    if (
-      !sightings.some((it) => it.endpoint.isClosed && it.view.cluster_id === best.view.cluster_id)
-    ) {
+    const own = answersIn(results).filter(({ view }) => view.cluster_id === best.view.cluster_id);
+    if (!own.some(({ endpoint }) => endpoint.isClosed)) {
       // This includes the nodes that have not answered.
-      this.#markLearned(best.view.cluster_id, false);
+      this.#setLearnedClosed(best.view.cluster_id, false);
     }
     this.#hasClosed = this.#endpoints.some((each) => each.isClosed);
-    await this.#addNamed();
+    await this.#addAdvertised();
     const { Ring } = await import("../../../cluster/sharding/ring.ts");
-    const url = this.#seen?.url ?? best.endpoint.url;
+    const url = this.#latest?.url ?? best.endpoint.url;
     this.#ring = new Ring(ringOf(await this.#ask(url, paths.tokens)));
   }
 
-  /** Prefers a cluster that serves clients, then a named address, and then the present cluster. */
-  #rankOf(sighting: Sighting, all: readonly Sighting[]): number {
-    const { view, endpoint } = sighting;
-    const isActive =
-      view.cluster_id !== "" &&
-      view.switchover === undefined &&
-      view.restoring_backup_id === undefined;
-    const isPresent = this.#isPresent(sighting);
-    const isNamed = endpoint.isGiven && !this.#isFound;
-    const isSuccessor = all.some(
-      (each) => this.#isPresent(each) && each.view.switchover?.standby_id === view.cluster_id,
-    );
-    const isMeant = isNamed || isPresent || isSuccessor;
-    return 4 * Number(isActive && isMeant) + 2 * Number(isNamed) + Number(isPresent);
-  }
-
-  #isPresent({ view }: Sighting): boolean {
-    return view.cluster_id === this.#clusterId;
-  }
-
   /** Forgets what was learned about other clusters than this one. */
-  #leave({ view, endpoint }: Sighting): void {
+  #switchTo({ view, endpoint }: ClusterAnswer): void {
     const stays = (each: Endpoint): boolean => each.isGiven || each.clusterId === view.cluster_id;
     this.#endpoints = this.#endpoints.filter(stays);
     this.#current = endpoint;
@@ -468,12 +355,12 @@ export class Endpoints {
     this.#ring = null;
   }
 
-  #adopt({ view, endpoint }: Sighting): void {
+  #adopt({ view, endpoint }: ClusterAnswer): void {
     this.#clusterId = view.cluster_id;
-    this.#seen = { view, url: endpoint.url, atMs: now() };
+    this.#latest = { view, url: endpoint.url, atMs: now() };
     const readers = view.nodes.filter((node) => node.role === "reader");
     this.#readers = new Set(readers.map((node) => node.node_id));
-    this.#learnZone(view);
+    this.#zone?.update(view);
     if (this.#current.avoidUntilMs > 0 && endpoint.avoidUntilMs === 0) {
       this.#current = endpoint;
     }
@@ -484,9 +371,9 @@ export class Endpoints {
     }
   }
 
-  async #addNamed(): Promise<void> {
-    if (this.#seen !== null) {
-      const { view, url } = this.#seen;
+  async #addAdvertised(): Promise<void> {
+    if (this.#latest !== null) {
+      const { view, url } = this.#latest;
       const { protocol } = new URL(url);
       const added = view.nodes.flatMap((node) =>
         [`${protocol}//${node.http_address}`, ...this.#guesses].map((address) =>
@@ -500,13 +387,13 @@ export class Endpoints {
   /** Adds an address if that node answers there. `view` has come from `knownUrl`. */
   async #add(address: string, knownUrl: string, view: ClusterBody, node: NodeBody): Promise<void> {
     const nodeId = node.node_id;
-    if (this.#of(nodeId) !== null) {
+    if (this.#ofNode(nodeId) !== null) {
       return;
     }
     const url = normalUrl(address);
     const seen = clusterBodyOf(await this.#ask(url, paths.cluster));
     const isSame = seen.cluster_id === view.cluster_id && seen.node_id === nodeId;
-    if (isSame && this.#of(nodeId) === null) {
+    if (isSame && this.#ofNode(nodeId) === null) {
       const isClosed = this.isClosed(knownUrl);
       this.#endpoints.push({
         ...endpointAt(url, false),
@@ -516,28 +403,4 @@ export class Endpoints {
       });
     }
   }
-}
-
-/** Returns an address of which nothing is known yet. */
-export function endpointAt(url: string, isGiven: boolean): Endpoint {
-  return { url, nodeId: null, avoidUntilMs: 0, isGiven, clusterId: null, isClosed: false };
-}
-
-/** The Python client has the same pattern. The group is the port. */
-const urlPattern = /^https?:\/\/(?:[^/]*@)?(?:\[[^\]]+\]|[^\s"'/:@[\]]+)(?::(\d+))?(?:\/.*)?$/i;
-
-/** Accepts `host:port` as well as complete URLs, also with a path prefix. */
-function normalUrl(url: string): string {
-  const trimmed = url.trim();
-  if (/[?#]/.test(trimmed)) {
-    // The path of every request would become part of the query or the fragment.
-    throw new TypeError(`the address of a node cannot contain ? or #: ${trimmed}`);
-  }
-  const whole = trimmed.includes("://") ? trimmed : `http://${trimmed}`;
-  const match = urlPattern.exec(whole);
-  if (match === null || Number(match[1] ?? 0) > 65_535) {
-    const shown = trimmed.replace(/(:\/\/|^)[^/]*@/, "$1");
-    throw new TypeError(`${shown} is not the address of a node: write [https://]host:port[/path]`);
-  }
-  return whole.replace(/^https?/i, (scheme) => scheme.toLowerCase()).replace(/\/+$/, "");
 }

@@ -1,4 +1,4 @@
-import type { Caller } from "../../connection/caller.ts";
+import { type Caller, signalsOf } from "../../connection/caller.ts";
 import { lockKey } from "../../base/binary-keys.ts";
 import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
 import { answerWith } from "../../connection/failed-attempt.ts";
@@ -12,7 +12,6 @@ import {
   moreInformative,
   NotDoneError,
 } from "../../base/errors.ts";
-import { signalsOf } from "../../calls/large/attempts.ts";
 import type { Fence } from "../../base/operations.ts";
 import {
   isTransient,
@@ -36,7 +35,7 @@ import {
   parseDocument,
   paths,
   pathWith,
-  text,
+  nextCursorOf,
 } from "../../connection/http/wire.ts";
 import type { ClaimOptions } from "../../calls/shared/options.ts";
 
@@ -153,7 +152,7 @@ function checkNodes(caller: Caller, reporter: ConnectionReporter | null): Timer 
     void caller.endpoints.discover();
     if (reporter !== null) {
       const { urls } = caller.endpoints;
-      if ((await Promise.all(urls.map((url) => caller.isReady(url)))).includes(true)) {
+      if ((await Promise.all(urls.map((url) => caller.direct.isReady(url)))).includes(true)) {
         reporter.connected();
       } else {
         reporter.failed(`no node is ready at ${urls.join(", ")}`);
@@ -263,7 +262,7 @@ export async function renew(
   // A node that does not answer must not use up the time that the claim has left.
   const attemptMs = Math.max(renewalAttemptMsMin, ttlMs / 10);
   void caller.endpoints.discover();
-  const how = { key: keyBytes(name), attemptMs, isUrgent: true };
+  const how = { key: keyBytes(name), attemptMs, priority: "urgent" } as const;
   answerWith(await caller.call({ ...request, ...how }, { timeout }), "token");
   return sentMs + ttlMs;
 }
@@ -277,7 +276,10 @@ export async function leave(
   claim: Omit<Claim, "token"> & { readonly token?: string },
   timeout: number,
 ): Promise<boolean> {
-  const leaving = caller.call({ ...leaveRequest(claim, timeout), isCleanUp: true }, { timeout });
+  const leaving = caller.call(
+    { ...leaveRequest(claim, timeout), priority: "clean-up" },
+    { timeout },
+  );
   return caller.beforeClose(leaving).then(
     () => true,
     (error: unknown) => hasCode(error, "lock_lost"),
@@ -309,7 +311,7 @@ function leaveRequest(claim: Omit<Claim, "token"> & { readonly token?: string },
   const path = lockPath(name, { owner, token });
   // A token names one hold of the lock, so a repetition cannot end a later one.
   const kind = token === undefined ? "write" : "repeatable";
-  const how = { key: keyBytes(name), attemptMs: timeout / 4, isUrgent: true };
+  const how = { key: keyBytes(name), attemptMs: timeout / 4, priority: "urgent" } as const;
   return { method: "DELETE", path, kind, ...how } as const;
 }
 
@@ -323,12 +325,7 @@ export async function leaveAll(
   owners: ReadonlySet<string>,
 ): Promise<boolean> {
   const endMs = now() + leaveMsMin;
-  const how = {
-    kind: "repeatable",
-    attemptMs: leaveMsMin / 4,
-    isCleanUp: true,
-    isUrgent: true,
-  } as const;
+  const how = { kind: "repeatable", attemptMs: leaveMsMin / 4, priority: "clean-up" } as const;
   let cursor: string | undefined;
   let isConfirmed = true;
   do {
@@ -346,7 +343,7 @@ export async function leaveAll(
       }),
     );
     isConfirmed &&= page !== null && left.every(Boolean);
-    cursor = page?.["more"] === true ? text(page["next_cursor"]) : undefined;
+    cursor = nextCursorOf(page ?? {});
   } while (cursor !== undefined && now() < endMs);
   return isConfirmed && cursor === undefined;
 }

@@ -199,7 +199,7 @@ async function acquireOrLeave(caller: Caller, name: string, options: LockOptions
       // `stay` keeps the place in the queue until the next request.
       const path = lockPath(name, { wait: `${waitMs}ms`, stay: !isLast });
       const request = { method: "POST", path, kind: "write", key, waitMs, ...body } as const;
-      const send = () => caller.call({ ...request, isUrgent: true }, call);
+      const send = () => caller.call({ ...request, priority: "urgent" }, call);
       // An attempt whose answer was lost has got the lock, and the lock has expired since.
       const answer = await send().catch((error: unknown) =>
         hasCode(error, "lock_lost") ? send() : Promise.reject(error),

@@ -246,7 +246,7 @@ export class Job extends Lock {
   async #sendFailure(report: object): Promise<FailResult> {
     const path = queuePath(lockKey(this), { token: this.token });
     const request = { method: "PATCH", path, kind: "write", key: keyBytes(lockKey(this)) } as const;
-    const answer = await this.#caller.call({ ...request, ...jsonBody(report), isUrgent: true });
+    const answer = await this.#caller.call({ ...request, ...jsonBody(report), priority: "urgent" });
     const { state, delay_ms: delayMs } = answerWith(answer, "state");
     return { state, delayMs } as FailResult;
   }

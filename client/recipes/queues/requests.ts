@@ -113,8 +113,8 @@ export class QueueRequests {
     const path = queuePath(lockKey(claim), { token: claim.token });
     const key = keyBytes(lockKey(claim));
     // A finish that left ahead of its neighbours would also split the next take.
-    const combining = { mayCombine: this.#combinesFinishes, isInBurst: true };
-    const how = { kind, isUrgent: true, ...combining } as const;
+    const combine = this.#combinesFinishes ? "always" : undefined;
+    const how = { kind, priority: "urgent", combine } as const;
     answerWith(await this.#caller.call({ method: "DELETE", path, key, ...how }), "key");
   }
 
@@ -194,7 +194,7 @@ function requestOf(take: TakeParameters, owner: string, count: number, waitMs: n
   const query = { ttl: `${ttlMs}ms`, wait: `${waitMs}ms`, owner, ...policy };
   const path = queuePath(prefix, count > 1 ? { ...query, count } : query);
   const key = keyBytes(prefix);
-  return { method: "POST", path, kind: "repeatable", key, waitMs, isUrgent: true };
+  return { method: "POST", path, kind: "repeatable", key, waitMs, priority: "urgent" };
 }
 
 function jobsIn(answer: ApiAnswer, count: number): readonly Document[] {

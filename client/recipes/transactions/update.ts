@@ -1,7 +1,6 @@
-import type { Caller } from "../../connection/caller.ts";
+import { type Caller, signalsOf } from "../../connection/caller.ts";
 import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
 import { NotDoneError } from "../../base/errors.ts";
-import { signalsOf } from "../../calls/large/attempts.ts";
 import type { PutResult } from "../../base/operations.ts";
 import { milliseconds, now, unlessAborted } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";

@@ -70,7 +70,7 @@ async function resultOf(trial: Trial): Promise<Result> {
     const caller = await callerOf(trial);
     await using client = new FlotillaClient(caller);
     const { timeoutMs, endpoints } = caller;
-    const [header = ""] = Object.values(await caller.identity());
+    const [header = ""] = Object.values(await caller.credentials.headers());
     if (trial.sends) {
       await client.get(trial.id, { timeout: limits.stepMs });
     }

@@ -1,0 +1,76 @@
+import { now } from "../../base/time.ts";
+
+/** Minimum time between two requests for the state of the cluster. */
+const learnMsMin = 500;
+
+/**
+ * After such a request, the next one waits up to this multiple of the time until the first answer.
+ * Otherwise every timeout would add load to a cluster that is slow because of its load.
+ */
+const learnPauseFactor = 16;
+
+/**
+ * Number of answers after which the client learns the state of the cluster. A program that makes
+ * only one call, such as a command, does not need to know the state.
+ */
+const answersBeforeLearning = 2;
+
+/**
+ * That number after a slow answer, if the client has no zone and enough addresses to fail over. The
+ * cluster is then probably busy with a crowd, and learning would cost it more than a few calls.
+ */
+const answersBeforeLearningIfSlow = 16;
+
+/** Decides when a client may ask the nodes for the state of the cluster. */
+export class DiscoveryPace {
+  /** Number of answers to calls so far. */
+  answers = 0;
+  #firstAfter = answersBeforeLearning;
+  #isRunning = false;
+  #startMs = 0;
+  /** Earliest start of the next discovery. Null before the first one. */
+  #nextMs: number | null = null;
+
+  get hasBegun(): boolean {
+    return this.#nextMs !== null;
+  }
+
+  /** Whether the program makes more than a single call. */
+  get isWorthwhile(): boolean {
+    return this.answers >= answersBeforeLearning;
+  }
+
+  /** Counts the answer to a call. Returns whether the first discovery is due with it. */
+  countAnswer(): boolean {
+    return ++this.answers === this.#firstAfter;
+  }
+
+  /** Lets the first discovery wait for more answers, unless it has been due already. */
+  postponeFirst(): void {
+    if (!this.isWorthwhile) {
+      this.#firstAfter = answersBeforeLearningIfSlow;
+    }
+  }
+
+  /** Returns whether a discovery may begin now. If so, the caller must call `end` after it. */
+  tryBegin(): boolean {
+    const timeMs = now();
+    if (this.#isRunning || timeMs < (this.#nextMs ?? timeMs)) {
+      return false;
+    }
+    this.#isRunning = true;
+    this.#startMs = timeMs;
+    this.#nextMs = timeMs + learnMsMin;
+    return true;
+  }
+
+  /** Records that a node has answered the discovery, or that all have failed. */
+  recordFirstAnswer(): void {
+    const pauseMs = (now() - this.#startMs) * learnPauseFactor * Math.random();
+    this.#nextMs = this.#startMs + Math.max(learnMsMin, pauseMs);
+  }
+
+  end(): void {
+    this.#isRunning = false;
+  }
+}
