@@ -3,7 +3,7 @@ import { hasCode, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
 import { TlsError } from "./transport/transport.ts";
 import { pause } from "../base/cancellation.ts";
-import type { Miss } from "./failed-attempt.ts";
+import type { FailedAttempt } from "./failed-attempt.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
 
 const pauseMsMin = 10;
@@ -84,7 +84,7 @@ export async function retryWhileRateLimited(
 }
 
 /** The failed attempts of one call. Decides when the next one begins, and whether it can help. */
-export class Rounds {
+export class Backoff {
   /** The nodes that have failed in this round. */
   readonly tried = new Set<Endpoint>();
   readonly #endpoints: Endpoints;
@@ -110,7 +110,11 @@ export class Rounds {
    * cannot help. There is no pause while some nodes have not been asked. After all nodes have
    * failed, the pause grows with each round. A node that refuses the user has not failed.
    */
-  pauseAfter(endpoint: Endpoint, attempt: number, { failure, retryAfterMs }: Miss): number {
+  pauseAfter(
+    endpoint: Endpoint,
+    attempt: number,
+    { failure, retryAfterMs }: FailedAttempt,
+  ): number {
     if (failure.code === "rate_limited") {
       return rateLimitPauseMs(retryAfterMs, this.#rateLimitCount++);
     }

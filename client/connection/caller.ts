@@ -1,9 +1,9 @@
 import { ClusterTransport } from "./cluster-transport.ts";
-import { failureOf, notJoined, unanswered, type Miss } from "./failed-attempt.ts";
-import { Rounds } from "./backoff.ts";
+import { failureOf, notJoined, unanswered, type FailedAttempt } from "./failed-attempt.ts";
+import { Backoff } from "./backoff.ts";
 import { Combiner } from "./combining/combiner.ts";
 import { AttemptTimeout } from "./combining/combined-request.ts";
-import { Gates, type Applicant, type Place } from "./combining/gate.ts";
+import { NodeLimiters, type PermitRequest, type Permit } from "./combining/limiter.ts";
 import { randomName } from "../base/encoding.ts";
 import { pause } from "../base/cancellation.ts";
 import { Endpoints } from "./nodes/endpoints.ts";
@@ -17,7 +17,6 @@ import {
 import { milliseconds, now, type Duration } from "../base/time.ts";
 import type { HttpAnswer, Transport } from "./transport/transport.ts";
 import { answerNames, type Document, headerNames, jsonBody, parseDocument } from "./http/wire.ts";
-import type { AskNode } from "./nodes/cluster-identity.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
 import { DirectRequests } from "./direct-requests.ts";
 import { Credentials } from "./credentials.ts";
@@ -166,7 +165,7 @@ export class Caller {
   readonly #timeout: Duration;
   readonly #closing = new AbortController();
   readonly #combiner: Combiner;
-  readonly #gates = new Gates();
+  readonly #limiters = new NodeLimiters();
   /** Work that `close` waits for. */
   readonly #unfinished = new Set<Promise<unknown>>();
   #keylessUntilMs = 0;
@@ -177,17 +176,13 @@ export class Caller {
     this.#timeout = timeout;
     this.combines = combine;
     const urls = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-    const ask: AskNode = (url, path) => this.direct.askAnyCluster(url, path);
+    const ask = (url: string, path: string) => this.direct.askAnyCluster(url, path);
     this.endpoints = new Endpoints(urls, ask, options.zone);
     this.transport = new ClusterTransport(transport, this.endpoints);
     this.credentials = new Credentials(token, () => this.clusterId);
-    this.direct = new DirectRequests(
-      this.transport,
-      this.endpoints,
-      this.credentials,
-      this.closing,
-    );
-    this.#combiner = new Combiner(this.transport, this.closing);
+    const { closing } = this;
+    this.direct = new DirectRequests(this.transport, this.endpoints, this.credentials, closing);
+    this.#combiner = new Combiner(this.transport, closing);
   }
 
   /** Aborted when the client is closed. */
@@ -221,13 +216,13 @@ export class Caller {
   async call(request: ApiRequest, options: WriteOptions = {}): Promise<ApiAnswer> {
     const { deadlineMs, lastStartMs } = timesOf(request, options.timeout ?? this.#timeout);
     const isWrite = request.kind === "write";
-    const idempotencyKey = isWrite ? nameOf(request, options) : null;
+    const idempotencyKey = isWrite ? idempotencyKeyOf(request, options) : null;
     const closing = request.priority === "clean-up" ? new AbortController().signal : this.closing;
     const signal = options.signal ?? undefined;
     const signals = signal === undefined ? [closing] : [signal, closing];
     const waitEndMs = request.waitMs ? now() + request.waitMs : null;
-    const rounds = new Rounds(this.endpoints, waitEndMs);
-    const choose = () => this.endpoints.choose(request.key ?? null, rounds.tried, request.isLocal);
+    const backoff = new Backoff(this.endpoints, waitEndMs);
+    const choose = () => this.endpoints.choose(request.key ?? null, backoff.tried, request.isLocal);
     let mayCombine = this.combines && request.combine !== undefined;
     let hasKey = false;
     let isUnknown = false;
@@ -244,14 +239,14 @@ export class Caller {
       }
     };
     for (let attempt = 0; ;) {
-      const place = await this.#gates.enter(choose, {
-        kind: kindOf(request, attempt),
+      const permit = await this.#limiters.acquire(choose, {
+        kind: permitKindOf(request, attempt),
         bytes: request.body?.length ?? 0,
         isAlone: !mayCombine,
         lastStartMs,
         signals,
       });
-      if (place === null) {
+      if (permit === null) {
         throwIfEnded();
         throw errorOf(failure ?? unsent);
       }
@@ -259,7 +254,7 @@ export class Caller {
       const name = hasKey ? idempotencyKey : null;
       const how = { signal, closing, mayCombine, idempotencyKey: name, deadlineMs, attempt };
       const rest = failure === null || waitEndMs === null ? request : restOf(request, waitEndMs);
-      const outcome = await this.#attempt(place, rest, how);
+      const outcome = await this.#attempt(permit, rest, how);
       if (outcome === null) {
         mayCombine = false;
         continue;
@@ -272,7 +267,7 @@ export class Caller {
       throwIfEnded();
       // A proxy may have kept the answer until a slower part of the request was answered.
       mayCombine &&= outcome.failure.code !== "timeout";
-      const pauseMs = rounds.pauseAfter(place.endpoint, attempt, outcome);
+      const pauseMs = backoff.pauseAfter(permit.endpoint, attempt, outcome);
       attempt += Number(outcome.failure.code !== "rate_limited");
       failure = outcome.isRetryable ? moreInformative(failure, outcome.failure) : outcome.failure;
       const mayRetry = !request.isAhead && (!isWrite || hasKey || !isUnknown);
@@ -291,11 +286,11 @@ export class Caller {
 
   /**
    * Waits until another stream may be opened on the node that `choose` returns. The caller must
-   * leave the place when the node has answered. Resolves to null if `signal` is aborted first.
+   * release the permit when the node has answered. Resolves to null if `signal` is aborted first.
    */
-  placeToOpen(choose: () => Endpoint, signal: AbortSignal): Promise<Place | null> {
-    const applicant = { bytes: 0, isAlone: true, lastStartMs: () => Infinity, signals: [signal] };
-    return this.#gates.enter(choose, { kind: "opening", ...applicant });
+  permitToOpen(choose: () => Endpoint, signal: AbortSignal): Promise<Permit | null> {
+    const wanted = { bytes: 0, isAlone: true, lastStartMs: () => Infinity, signals: [signal] };
+    return this.#limiters.acquire(choose, { kind: "opening", ...wanted });
   }
 
   /**
@@ -307,9 +302,9 @@ export class Caller {
     return options.idempotencyKey !== undefined || isUnknown || now() >= this.#keylessUntilMs;
   }
 
-  /** Makes one attempt, and leaves its place. Resolves to null like `Combiner.send`. */
+  /** Makes one attempt, and releases its permit. Resolves to null like `Combiner.send`. */
   async #attempt(
-    { endpoint, gate, leave }: Place,
+    { endpoint, limiter, release }: Permit,
     request: ApiRequest,
     how: {
       readonly signal: AbortSignal | undefined;
@@ -321,7 +316,7 @@ export class Caller {
       readonly attempt: number;
       readonly mayCombine: boolean;
     },
-  ): Promise<ApiAnswer | Miss | null> {
+  ): Promise<ApiAnswer | FailedAttempt | null> {
     const { url } = endpoint;
     const headers: Record<string, string> = { ...request.headers };
     if (how.idempotencyKey !== null) {
@@ -333,37 +328,37 @@ export class Caller {
       const identity = await this.credentials.headers(signals, how.deadlineMs);
       const startMs = now();
       const deadlineMs = Math.min(how.deadlineMs, startMs + limitMsOf(request, how.attempt));
-      const isPatient = (request.waitMs ?? 0) > 0;
+      const mayTakeLong = (request.waitMs ?? 0) > 0;
       const attempt = {
         url,
         identity,
-        gate,
+        limiter,
         deadlineMs,
         signal,
-        isPatient,
+        mayTakeLong,
         isInBurst: request.combine === "always",
       };
       const { method, path, body = null } = request;
       const sent = { method, path, headers, body };
-      const answer = await (how.mayCombine
-        ? this.#combiner.send(sent, attempt)
-        : this.#combiner.sendAlone(sent, attempt, how.closing));
+      const answer = how.mayCombine
+        ? await this.#combiner.send(sent, attempt)
+        : await this.#combiner.sendAlone(sent, attempt, how.closing);
       if (answer === null) {
         return null;
       }
-      if (!isPatient && now() - startMs >= slowAnswerMs) {
+      if (!mayTakeLong && now() - startMs >= slowAnswerMs) {
         this.endpoints.answeredSlowly();
       }
-      this.note(endpoint, request, answer);
+      this.recordAnswer(endpoint, request, answer);
       this.credentials.wasAccepted ||= answer.status !== 401;
       if (answer.status < 300 && request.isTooEarly?.(answer.body) === true) {
-        return this.#refused(endpoint, notJoined(url));
+        return this.#recordRefusal(endpoint, notJoined(url));
       }
       if (answer.status < 300) {
         return { url, body: answer.body, header: (name) => answer.header(name) };
       }
-      const miss = this.#refused(endpoint, failureOf(answer, answer.body));
-      return await this.credentials.retryIfRenewed(miss, identity, signals, how.deadlineMs);
+      const failed = this.#recordRefusal(endpoint, failureOf(answer, answer.body));
+      return await this.credentials.retryIfRenewed(failed, identity, signals, how.deadlineMs);
     } catch (error) {
       // The reason of `closing` ends requests that were sent.
       if (error instanceof NotDoneError && error !== how.closing.reason) {
@@ -374,28 +369,26 @@ export class Caller {
       }
       return unanswered(url, error);
     } finally {
-      leave();
+      release();
     }
   }
 
-  #refused(endpoint: Endpoint, miss: Miss): Miss {
-    if (miss.failure.code === "too_many_idempotency_keys") {
+  #recordRefusal(endpoint: Endpoint, failed: FailedAttempt): FailedAttempt {
+    const { code, status } = failed.failure;
+    if (code === "too_many_idempotency_keys") {
       this.#keylessUntilMs = now() + keylessMs;
-      return { ...miss, retryAfterMs: 0 };
+      return { ...failed, retryAfterMs: 0 };
     }
     // Do not avoid this node if the cause is in the shard: the other nodes cannot serve the
     // request, either.
-    if (
-      miss.failure.status === 503 &&
-      !["no_leader", "key_locked", "key_moving"].includes(miss.failure.code)
-    ) {
+    if (status === 503 && !["no_leader", "key_locked", "key_moving"].includes(code)) {
       this.endpoints.failed(endpoint);
     }
-    return miss;
+    return failed;
   }
 
   /** Learns the session and the leader from an answer. */
-  note(
+  recordAnswer(
     endpoint: Endpoint,
     { key, kind }: Pick<ApiRequest, "key" | "kind">,
     answer: Pick<HttpAnswer, "header">,
@@ -429,7 +422,7 @@ function restOf(request: ApiRequest, waitEndMs: number): ApiRequest {
   return { ...request, path: request.path.replace(/(?<=[?&]wait=)\d+(?=ms)/, String(leftMs)) };
 }
 
-function nameOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
+function idempotencyKeyOf({ name }: ApiRequest, { idempotencyKey }: WriteOptions): string {
   return idempotencyKey ?? name ?? randomName();
 }
 
@@ -437,7 +430,10 @@ function limitMsOf({ waitMs = 0, attemptMs = attemptMsMin }: ApiRequest, attempt
   return Math.min(attemptMs, attemptMsMin) * 2 ** attempt + waitMs;
 }
 
-function kindOf({ priority, waitMs = 0 }: ApiRequest, attempt: number): Applicant["kind"] {
+function permitKindOf(
+  { priority, waitMs = 0 }: ApiRequest,
+  attempt: number,
+): PermitRequest["kind"] {
   if (priority !== undefined || waitMs > 0) {
     return "urgent";
   }

@@ -1,5 +1,5 @@
 import { limit, now, unlessAborted } from "../base/time.ts";
-import { type Miss, reasonOf } from "./failed-attempt.ts";
+import { type FailedAttempt, reasonOf } from "./failed-attempt.ts";
 import { headerText } from "./http/header-text.ts";
 import { headerNames } from "./http/wire.ts";
 import { NotDoneError } from "../base/errors.ts";
@@ -47,17 +47,17 @@ export class Credentials {
 
   /** Makes the refusal of a token retryable if the client has another one by now. */
   async retryIfRenewed(
-    miss: Miss,
+    failed: FailedAttempt,
     sent: Readonly<Record<string, string>>,
     signals: readonly AbortSignal[],
     deadlineMs = Infinity,
-  ): Promise<Miss> {
-    if (miss.failure.code !== "unauthenticated") {
-      return miss;
+  ): Promise<FailedAttempt> {
+    if (failed.failure.code !== "unauthenticated") {
+      return failed;
     }
     const current = await this.headers(signals, deadlineMs).catch(() => sent);
     const name = headerNames.authorization;
-    return { ...miss, isRetryable: current[name] !== sent[name] };
+    return { ...failed, isRetryable: current[name] !== sent[name] };
   }
 }
 

@@ -79,7 +79,7 @@ export class DirectRequests {
     signal: AbortSignal,
     method: "GET" | "POST" = "GET",
   ): Promise<HttpAnswer> {
-    const request = { method, url: `${url}${path}`, body: null, isPatient: true };
+    const request = { method, url: `${url}${path}`, body: null, mayTakeLong: true };
     for (let isFirst = true; ; isFirst = false) {
       const identity = await this.#credentials.headers([signal]);
       const answer = await this.#transport.send(

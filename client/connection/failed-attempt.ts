@@ -6,7 +6,7 @@ import { decodeUtf8 } from "../base/values.ts";
 import { answerNames, parseDocument, text, type Document } from "./http/wire.ts";
 
 /** The result of one attempt that did not succeed. */
-export interface Miss {
+export interface FailedAttempt {
   readonly failure: FailureDetails;
   readonly applied: "no" | "unknown";
   /** Whether the same request may succeed later, or on another node. */
@@ -33,7 +33,7 @@ export function isWorthRepeating(problem: Document): boolean {
 }
 
 /** Describes an attempt that has ended with an error instead of an answer. */
-export function unanswered(url: string, thrown: unknown): Miss {
+export function unanswered(url: string, thrown: unknown): FailedAttempt {
   const isTimeout = thrown instanceof AttemptTimeout;
   const error = isTimeout ? thrown.cause : thrown;
   return {
@@ -49,14 +49,17 @@ export function unanswered(url: string, thrown: unknown): Miss {
 }
 
 /** Describes the answer of a node that does not know its cluster yet. */
-export function notJoined(url: string): Miss {
+export function notJoined(url: string): FailedAttempt {
   const message = `${url} has not joined a cluster yet`;
   const failure = { code: "starting", status: 503, message };
   return { applied: "no", isRetryable: true, retryAfterMs: 0, failure };
 }
 
 /** Reads an error answer. Proxies send errors without the document of the API. */
-export function failureOf(answer: Pick<HttpAnswer, "status" | "header">, bytes: Uint8Array): Miss {
+export function failureOf(
+  answer: Pick<HttpAnswer, "status" | "header">,
+  bytes: Uint8Array,
+): FailedAttempt {
   const { status } = answer;
   const problem = problemOf(bytes);
   const isServerError = status >= 500 && !unsupportedStatuses.includes(status);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { request, type ServerResponse } from "node:http";
 import { test, type TestContext } from "node:test";
 import { Flotilla } from "../../client/index.ts";
-import { Rounds } from "../../client/connection/backoff.ts";
+import { Backoff } from "../../client/connection/backoff.ts";
 import { Endpoints } from "../../client/connection/nodes/endpoints.ts";
 import { now } from "../../client/base/time.ts";
 import { clientOf } from "../../server/base/api/client-name.ts";
@@ -144,11 +144,11 @@ test("the pauses of a refused wait grow, and those of a short request do not", (
   const endpoints = new Endpoints(["node"], () => Promise.reject(new Error("unused")));
   const failure = { code: "client_limit", message: "" };
   const miss = { failure, applied: "no", isRetryable: true, retryAfterMs: 1000 } as const;
-  const pausesOf = (rounds: Rounds) =>
+  const pausesOf = (rounds: Backoff) =>
     [0, 1, 2, 3, 4].map((at) => rounds.pauseAfter(endpoints.choose(null, new Set()), at, miss));
-  assert.ok(Math.max(...pausesOf(new Rounds(endpoints))) <= 500);
-  assert.ok(Math.max(...pausesOf(new Rounds(endpoints, now() + 60_000))) >= 4000);
-  assert.ok(Math.max(...pausesOf(new Rounds(endpoints, now() + 1000))) <= 1000);
+  assert.ok(Math.max(...pausesOf(new Backoff(endpoints))) <= 500);
+  assert.ok(Math.max(...pausesOf(new Backoff(endpoints, now() + 60_000))) >= 4000);
+  assert.ok(Math.max(...pausesOf(new Backoff(endpoints, now() + 1000))) <= 1000);
 });
 
 test("a client opens a few watches at a time, and all in the end", async (context) => {

@@ -1,7 +1,7 @@
 import { messageOf } from "../../../cluster/errors.ts";
 import { type Caller, signalsOf } from "../../connection/caller.ts";
 import type { WatchOptions } from "../shared/options.ts";
-import type { Place } from "../../connection/combining/gate.ts";
+import type { Permit } from "../../connection/combining/limiter.ts";
 import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { stoppableRuns } from "../../base/cancellation.ts";
 import { foreignAnswer } from "../../connection/failed-attempt.ts";
@@ -145,13 +145,13 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
   /** Number of nodes in a row that the settings of TLS do not fit. */
   let tlsFailures = 0;
   for (let failures = 0; !isEnded(); failures++) {
-    const place = await nextPlace(state, tried);
-    if (place === null) {
+    const permit = await nextPermit(state, tried);
+    if (permit === null) {
       continue;
     }
-    const { endpoint } = place;
+    const { endpoint } = permit;
     try {
-      for await (const events of receive(state, place)) {
+      for await (const events of receive(state, permit)) {
         if (events.some(({ name }) => name !== "" && name !== "error")) {
           failures = 0;
           state.full = { refusal: null, rounds: 0 };
@@ -208,10 +208,10 @@ async function* eventsOf(state: WatchState, giveUpMs: number): AsyncGenerator<Wa
 }
 
 /** Chooses the next node, and waits for the watch's turn to connect. Null if the wait has ended. */
-async function nextPlace({ caller, options, signal }: WatchState, tried: ReadonlySet<Endpoint>) {
+async function nextPermit({ caller, options, signal }: WatchState, tried: ReadonlySet<Endpoint>) {
   const key = keysOf(options.key).slice(0, 1).map(keyBytes)[0] ?? null;
   await unlessAborted(caller.endpoints.discover(), [signal]).catch(() => {});
-  return caller.placeToOpen(() => caller.endpoints.choose(key, tried, true), signal);
+  return caller.permitToOpen(() => caller.endpoints.choose(key, tried, true), signal);
 }
 
 /** Ends a round in which all nodes have failed. Returns the pause before the next one. */
@@ -270,7 +270,7 @@ async function* runsOf(state: WatchState, events: readonly ServerSentEvent[]) {
 }
 
 /** Receives events through one connection, until it ends or the node no longer works. */
-async function* receive(state: WatchState, { endpoint, leave }: Place) {
+async function* receive(state: WatchState, { endpoint, release }: Permit) {
   const { caller, signal, reporter } = state;
   const connection = new AbortController();
   const end = (): void => {
@@ -317,7 +317,7 @@ async function* receive(state: WatchState, { endpoint, leave }: Place) {
   let timer = after(checkMs, () => void check());
   signal.addEventListener("abort", end);
   try {
-    const answer = await open(state, endpoint, connection.signal).finally(leave);
+    const answer = await open(state, endpoint, connection.signal).finally(release);
     isOpen = state.hasAnswered = true;
     if (answer.header("content-type")?.startsWith("text/event-stream") === false) {
       connection.abort(foreignAnswer(endpoint.url));

@@ -1,6 +1,6 @@
 import { type Caller, type CallOptions, signalsOf } from "../../connection/caller.ts";
-import { unanswered, type Miss } from "../../connection/failed-attempt.ts";
-import { Rounds } from "../../connection/backoff.ts";
+import { unanswered, type FailedAttempt } from "../../connection/failed-attempt.ts";
+import { Backoff } from "../../connection/backoff.ts";
 import { AttemptTimeout } from "../../connection/combining/combined-request.ts";
 import { pause } from "../../base/cancellation.ts";
 import { moreInformative, NotDoneError, type FailureDetails } from "../../base/errors.ts";
@@ -59,7 +59,7 @@ export class TransferAttempt {
   }
 
   /** Describes the error with which the request has ended. */
-  missOf(error: unknown): Miss {
+  failureOf(error: unknown): FailedAttempt {
     if (error instanceof NotDoneError) {
       return { applied: "no", isRetryable: false, retryAfterMs: 0, failure: error };
     }
@@ -77,14 +77,14 @@ export class TransferAttempts {
   failure: FailureDetails = { code: "unreachable", message: "no node has answered" };
   readonly #caller: Caller;
   readonly #key: Uint8Array;
-  #rounds: Rounds;
+  #backoff: Backoff;
   #sinceMs = now();
   #failures = 0;
 
   constructor(caller: Caller, key: Uint8Array, options: CallOptions) {
     this.#caller = caller;
     this.#key = key;
-    this.#rounds = new Rounds(caller.endpoints);
+    this.#backoff = new Backoff(caller.endpoints);
     this.timeoutMs = milliseconds(options.timeout ?? caller.timeoutMs);
     this.signals = signalsOf(caller, options);
   }
@@ -101,7 +101,7 @@ export class TransferAttempts {
     // The transfer must be able to continue without the only node that the program has named.
     void endpoints.discover();
     return new TransferAttempt(
-      endpoints.choose(this.#key, this.#rounds.tried, isLocal),
+      endpoints.choose(this.#key, this.#backoff.tried, isLocal),
       silenceMs,
       this.signals,
     );
@@ -111,13 +111,13 @@ export class TransferAttempts {
   advanced(): void {
     this.#sinceMs = now();
     this.#failures = 0;
-    this.#rounds = new Rounds(this.#caller.endpoints);
+    this.#backoff = new Backoff(this.#caller.endpoints);
   }
 
   /** Records a failed attempt. Resolves to whether to try again, after a pause if one is due. */
-  async failed({ endpoint }: TransferAttempt, miss: Miss): Promise<boolean> {
+  async failed({ endpoint }: TransferAttempt, failed: FailedAttempt): Promise<boolean> {
     const { endpoints } = this.#caller;
-    const { failure, isRetryable } = miss;
+    const { failure, isRetryable } = failed;
     const earlier = this.#failures++ > 0 && isRetryable ? this.failure : null;
     this.failure = moreInformative(earlier, failure);
     if (!isRetryable || this.signals.some(({ aborted }) => aborted)) {
@@ -126,7 +126,7 @@ export class TransferAttempts {
     if (failure.status === undefined) {
       endpoints.failed(endpoint, failure.code === "timeout");
     }
-    const pauseMs = this.#rounds.pauseAfter(endpoint, this.#failures + 1, miss);
+    const pauseMs = this.#backoff.pauseAfter(endpoint, this.#failures + 1, failed);
     if (now() + pauseMs >= this.#sinceMs + this.timeoutMs) {
       return false;
     }

@@ -1,5 +1,5 @@
 import type { Caller } from "../../connection/caller.ts";
-import { failureOf, type Miss } from "../../connection/failed-attempt.ts";
+import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import type { ReadOptions, TransferOptions } from "../shared/options.ts";
 import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
 import { interruptible } from "../../base/cancellation.ts";
@@ -156,7 +156,7 @@ class DownloadReader {
       // A silent node must leave time for another one.
       const isLocal = isLocalRead({ consistency: this.#consistency ?? "linearizable" });
       const attempt = (this.#attempt = this.#attempts.begin(this.#attempts.timeoutMs / 2, isLocal));
-      const outcome = await this.#send(attempt, headers).catch((error) => attempt.missOf(error));
+      const outcome = await this.#send(attempt, headers).catch((error) => attempt.failureOf(error));
       if ("chunks" in outcome) {
         attempt.stopSilenceTimer();
         return outcome;
@@ -260,14 +260,14 @@ class DownloadReader {
     }
     attempt.end();
     if (at < end || opened.start > from) {
-      await this.#retry(attempt, attempt.missOf(error));
+      await this.#retry(attempt, attempt.failureOf(error));
     }
   }
 
   async #send(
     attempt: TransferAttempt,
     range: Readonly<Record<string, string>>,
-  ): Promise<OpenAnswer | Miss> {
+  ): Promise<OpenAnswer | FailedAttempt> {
     const caller = this.#caller;
     const path = keyPath(this.#key, {
       ...consistencyQuery(this.#options),
@@ -280,14 +280,14 @@ class DownloadReader {
     );
     const headers = { ...currentNamesOnly, ...wantsDigest, ...session, ...range, ...identity };
     const request = { method: "GET", url: `${attempt.endpoint.url}${path}`, headers, body: null };
-    const answer = await caller.transport.send({ ...request, isPatient: true }, attempt.signal);
+    const answer = await caller.transport.send({ ...request, mayTakeLong: true }, attempt.signal);
     // A short answer can be complete, and still hold its connection until it is read.
     attempt.signal.addEventListener("abort", () => answer.cancel());
     const header = (name: string): string | null => answer.header(name);
-    caller.note(attempt.endpoint, { key: keyBytes(this.#key), kind: "read" }, answer);
+    caller.recordAnswer(attempt.endpoint, { key: keyBytes(this.#key), kind: "read" }, answer);
     if (answer.status >= 300) {
-      const miss = failureOf(answer, await answer.bytes());
-      return caller.credentials.retryIfRenewed(miss, identity, [attempt.signal]);
+      const failed = failureOf(answer, await answer.bytes());
+      return caller.credentials.retryIfRenewed(failed, identity, [attempt.signal]);
     }
     const extent = extentOf(header);
     if (extent === null) {
@@ -300,9 +300,9 @@ class DownloadReader {
   }
 
   /** Resolves when the next request may begin. Rejects if the download gives up. */
-  async #retry(attempt: TransferAttempt, miss: Miss): Promise<void> {
+  async #retry(attempt: TransferAttempt, failed: FailedAttempt): Promise<void> {
     this.#throwIfEnded();
-    if (!(await this.#attempts.failed(attempt, miss))) {
+    if (!(await this.#attempts.failed(attempt, failed))) {
       throw new NotDoneError(this.#attempts.failure);
     }
   }

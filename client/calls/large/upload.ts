@@ -1,5 +1,5 @@
 import type { ApiAnswer, Caller, WriteOptions } from "../../connection/caller.ts";
-import { failureOf, type Miss } from "../../connection/failed-attempt.ts";
+import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import { randomName } from "../../base/encoding.ts";
 import { NotDoneError, OutcomeUnknownError, isFinal } from "../../base/errors.ts";
 import type { Transport, UploadBody } from "../../connection/transport/transport.ts";
@@ -84,7 +84,7 @@ async function send(
   { path, key, headers: own }: UploadRequest,
   attempt: TransferAttempt,
   body: AttemptBody,
-): Promise<ApiAnswer | Miss> {
+): Promise<ApiAnswer | FailedAttempt> {
   const { endpoint, signal } = attempt;
   const { url } = endpoint;
   try {
@@ -93,12 +93,12 @@ async function send(
     const answer = await caller.transport.upload({ url: `${url}${path}`, headers }, body, signal);
     attempt.startSilenceTimer();
     const bytes = await answer.bytes();
-    caller.note(endpoint, { key, kind: "write" }, answer);
+    caller.recordAnswer(endpoint, { key, kind: "write" }, answer);
     return answer.status < 300
       ? { url, body: bytes, header: (name) => answer.header(name) }
       : await caller.credentials.retryIfRenewed(failureOf(answer, bytes), identity, [signal]);
   } catch (error) {
-    return attempt.missOf(error);
+    return attempt.failureOf(error);
   } finally {
     attempt.end();
   }

@@ -10,7 +10,7 @@ import {
   type CombiningFault,
 } from "./combined-request.ts";
 import { frameOf, type PlainRequest, type WholeAnswer } from "./frames.ts";
-import type { CombiningGate } from "./gate.ts";
+import type { NodeLimiter } from "./limiter.ts";
 
 /** Maximum number of calls in one request. A node takes 256. */
 const partsMax = 128;
@@ -26,18 +26,18 @@ type Identity = Readonly<Record<string, string>>;
 export interface CallAttempt extends CallBounds {
   readonly url: string;
   readonly identity: Identity;
-  /** The gate that has admitted the attempt. */
-  readonly gate: CombiningGate;
+  /** The limiter that has admitted the attempt. */
+  readonly limiter: NodeLimiter;
   /** See `HttpRequest`. */
-  readonly isPatient?: boolean;
-  /** See `ApiRequest`. */
+  readonly mayTakeLong?: boolean;
+  /** Whether the attempt waits for others even if its node has none; see `ApiRequest.combine`. */
   readonly isInBurst?: boolean | undefined;
 }
 
 /** Attempts that are sent together. They have the same node and the same token. */
 interface Group {
   readonly identity: Identity;
-  readonly gate: CombiningGate;
+  readonly limiter: NodeLimiter;
   readonly parts: Part[];
   bytes: number;
 }
@@ -79,13 +79,13 @@ export class Combiner {
    * executed, because it must go alone and no connection is free. Rejects like `sendAlone`.
    */
   async send(request: PlainRequest, attempt: CallAttempt): Promise<WholeAnswer | null> {
-    const { gate } = attempt;
+    const { limiter } = attempt;
     const node = this.#stateOf(attempt.url);
     const isLone = !attempt.isInBurst && node.requests === 0 && node.groups.size === 0;
-    const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(node, gate);
+    const mayWait = !isLone && attempt.signal?.aborted !== true && mayCombine(node, limiter);
     const frame = mayWait ? frameOf(request) : null;
     const answer = frame && (await this.#addToGroup(node, attempt, new Part(frame, attempt)));
-    if (answer !== null || !gate.openRequest(false)) {
+    if (answer !== null || !limiter.openRequest(false)) {
       return answer;
     }
     node.requests += 1;
@@ -93,7 +93,7 @@ export class Combiner {
       return await this.sendAlone(request, attempt, this.#closing);
     } finally {
       node.requests -= 1;
-      gate.closeRequest();
+      limiter.closeRequest();
     }
   }
 
@@ -103,7 +103,7 @@ export class Combiner {
    */
   async sendAlone(
     { method, path, headers: own, body }: PlainRequest,
-    { url, identity, deadlineMs, signal, isPatient }: CallAttempt,
+    { url, identity, deadlineMs, signal, mayTakeLong }: CallAttempt,
     closing: AbortSignal,
   ): Promise<WholeAnswer> {
     const time = limit(deadlineMs - now(), signal === undefined ? [closing] : [signal, closing]);
@@ -112,7 +112,7 @@ export class Combiner {
         throw new ConnectError("the request was not sent", { cause: time.signal.reason });
       }
       const headers = { ...currentNamesOnly, ...own, ...identity };
-      const request = { method, url: `${url}${path}`, headers, body, isPatient };
+      const request = { method, url: `${url}${path}`, headers, body, mayTakeLong };
       const answer = await this.#transport.send(request, time.signal);
       const { status } = answer;
       const header = (name: string): string | null => answer.header(name);
@@ -140,7 +140,7 @@ export class Combiner {
 
   #addToGroup(
     node: NodeState,
-    { identity, gate }: CallAttempt,
+    { identity, limiter }: CallAttempt,
     part: Part,
   ): Promise<WholeAnswer | null> {
     const token = identity[headerNames.authorization];
@@ -157,7 +157,7 @@ export class Combiner {
       group = undefined;
     }
     if (group === undefined) {
-      group = { identity, gate, parts: [], bytes: 0 };
+      group = { identity, limiter, parts: [], bytes: 0 };
       node.groups.set(token, group);
     }
     group.parts.push(part);
@@ -167,9 +167,9 @@ export class Combiner {
 
   #sendGroup(node: NodeState, group: Group): void {
     const parts = group.parts.filter(({ isSettled }) => !isSettled);
-    const { gate } = group;
-    const isWanted = parts.length > 1 && !this.#closing.aborted && mayCombine(node, gate);
-    if (!isWanted || !gate.openRequest(true)) {
+    const { limiter } = group;
+    const isWanted = parts.length > 1 && !this.#closing.aborted && mayCombine(node, limiter);
+    if (!isWanted || !limiter.openRequest(true)) {
       parts.forEach((each) => each.settle(null));
       return;
     }
@@ -180,7 +180,7 @@ export class Combiner {
     this.#requests.add(request);
     void request.run(this.#transport, node.url, group.identity).then(() => {
       node.requests -= 1;
-      gate.closeRequest();
+      limiter.closeRequest();
       this.#requests.delete(request);
     });
   }
@@ -191,6 +191,6 @@ export class Combiner {
  * because single requests would slow down a node that is already slow. Calls that fail then are
  * repeated alone.
  */
-function mayCombine({ aloneUntilMs }: NodeState, gate: CombiningGate): boolean {
-  return now() >= aloneUntilMs.refused && (now() >= aloneUntilMs.troubled || gate.isCrowded);
+function mayCombine({ aloneUntilMs }: NodeState, limiter: NodeLimiter): boolean {
+  return now() >= aloneUntilMs.refused && (now() >= aloneUntilMs.troubled || limiter.isSaturated);
 }

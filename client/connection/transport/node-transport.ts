@@ -32,7 +32,7 @@ const continueMs = 2000;
  * shows that. So uploads and requests with long timeouts have their own pool of recently used
  * connections.
  */
-const idleMs = { usual: 4000, patient: 1000 } as const;
+const idleMs = { usual: 4000, long: 1000 } as const;
 
 /** The names under which the user has given the `TlsOptions`. */
 type TlsSettings = Pick<ConnectionSettings, "caSetting" | "certificateSetting">;
@@ -83,7 +83,7 @@ export class NodeTransport implements Transport {
   ): Promise<HttpAnswer> {
     const length = body.sizeBytes === null ? {} : { "content-length": `${body.sizeBytes}` };
     const headers = { ...own, ...length, expect: "100-continue" };
-    return this.#exchange({ method: "PUT", url, headers, isPatient: true }, signal, (sending) => {
+    return this.#exchange({ method: "PUT", url, headers, mayTakeLong: true }, signal, (sending) => {
       writeBody(sending, body).catch((error: Error) => sending.destroy(error));
     });
   }
@@ -100,7 +100,7 @@ export class NodeTransport implements Transport {
     signal.throwIfAborted();
     const url = new URL(request.url);
     const { method, headers } = request;
-    const agent = this.#agentOf(url, request.isPatient === true ? "patient" : "usual");
+    const agent = this.#agentOf(url, request.mayTakeLong === true ? "long" : "usual");
     const options: RequestOptions = { method, agent, headers };
     const answersBefore = this.#answers;
     /** Whether a server may have got the request, even if it refuses the settings of TLS. */

@@ -5,7 +5,7 @@ export interface HttpRequest {
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | null;
   /** Whether the answer may take long, so that a dead connection would be noticed late. */
-  readonly isPatient?: boolean | undefined;
+  readonly mayTakeLong?: boolean | undefined;
   /**
    * Receives true while the request waits for a new connection, and false when it is sent. A
    * transport that cannot tell does not call it.

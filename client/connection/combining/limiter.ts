@@ -12,7 +12,7 @@ interface Load {
 
 /**
  * The limits for one node. Repeated attempts have their own, so that the calls for a shard without
- * a leader leave room for other calls. The sums are below the defaults of a node for one client.
+ * a leader do not block other calls. The sums are below the defaults of a node for one client.
  */
 const limits = {
   first: { calls: 1280, bytes: 4 * 2 ** 20, requests: 128 },
@@ -24,8 +24,8 @@ const limits = {
 /** Further connections for combined requests, because one free connection admits many calls. */
 const spareRequests = 16;
 
-/** An attempt that asks for room on a node. */
-export interface Applicant {
+/** An attempt that asks for a permit to use a node. */
+export interface PermitRequest {
   readonly kind: keyof typeof limits;
   readonly bytes: number;
   /** Whether the attempt needs a request of its own. Otherwise it calls `openRequest`. */
@@ -36,44 +36,44 @@ export interface Applicant {
   readonly signals: readonly AbortSignal[];
 }
 
-/** The room that an attempt has got. It must call `leave` once. */
-export interface Place {
+/** The permission for one attempt on one node. The attempt must call `release` once. */
+export interface Permit {
   readonly endpoint: Endpoint;
-  readonly gate: CombiningGate;
-  readonly leave: () => void;
+  readonly limiter: NodeLimiter;
+  readonly release: () => void;
 }
 
 /** An entry of a queue. `end` is null after the wait has ended. */
 interface Waiter {
-  readonly applicant: Applicant;
+  readonly wanted: PermitRequest;
   end: ((isAdmitted: boolean) => void) | null;
   next: Waiter | null;
 }
 
 /** Limits the work that a client has in progress on each node. */
-export class Gates {
-  readonly #gates = new Map<string, CombiningGate>();
+export class NodeLimiters {
+  readonly #limiters = new Map<string, NodeLimiter>();
 
   /**
-   * Waits for room on the node that `choose` returns. Resolves to null if the time or a signal has
-   * ended the wait.
+   * Waits for a permit for the node that `choose` returns. Resolves to null if the time or a signal
+   * has ended the wait.
    */
-  async enter(choose: () => Endpoint, applicant: Applicant): Promise<Place | null> {
+  async acquire(choose: () => Endpoint, wanted: PermitRequest): Promise<Permit | null> {
     for (;;) {
       const endpoint = choose();
-      const name = `${applicant.kind} ${endpoint.url}`;
-      const gate = this.#gates.get(name) ?? new CombiningGate(applicant.kind);
-      this.#gates.set(name, gate);
-      const hasRoom = gate.tryEnter(applicant);
-      if (!hasRoom && !(await gate.wait(applicant))) {
+      const name = `${wanted.kind} ${endpoint.url}`;
+      const limiter = this.#limiters.get(name) ?? new NodeLimiter(wanted.kind);
+      this.#limiters.set(name, limiter);
+      const isAdmitted = limiter.tryAcquire(wanted);
+      if (!isAdmitted && !(await limiter.wait(wanted))) {
         return null;
       }
       // During a wait, the node may have failed or lost its leadership.
-      if (hasRoom || choose() === endpoint) {
+      if (isAdmitted || choose() === endpoint) {
         const startMs = now();
-        return { endpoint, gate, leave: () => gate.leave(applicant, now() - startMs) };
+        return { endpoint, limiter, release: () => limiter.release(wanted, now() - startMs) };
       }
-      gate.leave(applicant);
+      limiter.release(wanted);
     }
   }
 }
@@ -82,8 +82,8 @@ export class Gates {
  * Counts one kind of attempts on one node, and admits those that wait in their order. The deadlines
  * of the calls limit the queue.
  */
-export class CombiningGate {
-  readonly #kind: Applicant["kind"];
+export class NodeLimiter {
+  readonly #kind: PermitRequest["kind"];
   readonly #max: Load;
   readonly #load = { calls: 0, bytes: 0, requests: 0 };
   #first: Waiter | null = null;
@@ -91,25 +91,25 @@ export class CombiningGate {
   /** Duration of the latest attempt. */
   #answerMs = 0;
 
-  constructor(kind: Applicant["kind"]) {
+  constructor(kind: PermitRequest["kind"]) {
     this.#kind = kind;
     this.#max = limits[kind];
   }
 
   /** Whether there are too many first attempts to give each a request of its own. */
-  get isCrowded(): boolean {
+  get isSaturated(): boolean {
     const isFull = this.#first !== null || this.#load.calls > this.#max.requests;
     return this.#kind === "first" && isFull;
   }
 
-  /** Admits an attempt if it has room and no other waits. */
-  tryEnter(applicant: Applicant): boolean {
-    return this.#first === null && this.#take(applicant);
+  /** Admits an attempt if it is within the limits and no other waits. */
+  tryAcquire(wanted: PermitRequest): boolean {
+    return this.#first === null && this.#take(wanted);
   }
 
   /** Resolves to true when the attempt is admitted, or to false when it must not start any more. */
-  wait(applicant: Applicant): Promise<boolean> {
-    if (applicant.signals.some(({ aborted }) => aborted)) {
+  wait(wanted: PermitRequest): Promise<boolean> {
+    if (wanted.signals.some(({ aborted }) => aborted)) {
       return Promise.resolve(false);
     }
     return new Promise((resolve) => {
@@ -117,15 +117,15 @@ export class CombiningGate {
         waiter.end?.(false);
         this.#admit();
       };
-      const timer = after(Math.ceil(applicant.lastStartMs(0) - now()), giveUp);
-      const listeners = applicant.signals.map((signal) => onAbort(signal, giveUp));
+      const timer = after(Math.ceil(wanted.lastStartMs(0) - now()), giveUp);
+      const listeners = wanted.signals.map((signal) => onAbort(signal, giveUp));
       const end = (isAdmitted: boolean): void => {
         waiter.end = null;
         timer.cancel();
         listeners.forEach((remove) => remove());
         resolve(isAdmitted);
       };
-      const waiter: Waiter = { applicant, end, next: null };
+      const waiter: Waiter = { wanted, end, next: null };
       if (this.#last !== null) {
         this.#last.next = waiter;
       }
@@ -134,8 +134,8 @@ export class CombiningGate {
     });
   }
 
-  /** Frees the room of an admitted attempt. */
-  leave({ bytes, isAlone }: Applicant, answerMs = this.#answerMs): void {
+  /** Records the end of an admitted attempt, and admits waiting ones. */
+  release({ bytes, isAlone }: PermitRequest, answerMs = this.#answerMs): void {
     this.#answerMs = answerMs;
     this.#load.calls -= 1;
     this.#load.bytes -= bytes;
@@ -158,9 +158,9 @@ export class CombiningGate {
 
   #admit(): void {
     for (; this.#first !== null; this.#first = this.#first.next) {
-      const { applicant, end } = this.#first;
-      const mayStart = end !== null && now() < applicant.lastStartMs(this.#answerMs);
-      if (mayStart && !this.#take(applicant)) {
+      const { wanted, end } = this.#first;
+      const mayStart = end !== null && now() < wanted.lastStartMs(this.#answerMs);
+      if (mayStart && !this.#take(wanted)) {
         return;
       }
       end?.(mayStart);
@@ -169,7 +169,7 @@ export class CombiningGate {
   }
 
   /** The last body may exceed the limit, so that a body of any size gets its turn. */
-  #take({ bytes, isAlone }: Applicant): boolean {
+  #take({ bytes, isAlone }: PermitRequest): boolean {
     const [load, max] = [this.#load, this.#max];
     if (load.calls >= max.calls || load.bytes >= max.bytes || load.requests >= max.requests) {
       return false;
