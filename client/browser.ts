@@ -1,9 +1,9 @@
 /** The client for browsers, and for other runtimes that have `fetch`. */
-import { FetchTransport } from "./connection/transport/fetch-transport.ts";
-import { Caller, type FlotillaOptions } from "./connection/caller.ts";
+import { FlotillaClient } from "./api/flotilla.ts";
 import { checkClientOptions } from "./calls/shared/checks.ts";
 import { withTls } from "./calls/shared/tls-option.ts";
-import { FlotillaClient } from "./api/flotilla.ts";
+import { Caller, type FlotillaOptions } from "./connection/caller.ts";
+import { FetchTransport } from "./connection/transport/fetch-transport.ts";
 
 export * from "./api/exports.ts";
 

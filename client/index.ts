@@ -1,10 +1,10 @@
 /** The client for Node.js. */
-import { Caller, type FlotillaOptions } from "./connection/caller.ts";
-import { checkClientOptions } from "./calls/shared/checks.ts";
-import { shareClass } from "./base/package-copies.ts";
-import { nodeTlsNames, withTls } from "./calls/shared/tls-option.ts";
-import { warnOnce } from "./base/warnings.ts";
 import { FlotillaClient } from "./api/flotilla.ts";
+import { shareClass } from "./base/package-copies.ts";
+import { warnOnce } from "./base/warnings.ts";
+import { checkClientOptions } from "./calls/shared/checks.ts";
+import { nodeTlsNames, withTls } from "./calls/shared/tls-option.ts";
+import { Caller, type FlotillaOptions } from "./connection/caller.ts";
 import { NodeTransport } from "./connection/transport/node-transport.ts";
 import type { TlsOptions } from "./connection/transport/transport.ts";
 

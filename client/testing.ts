@@ -1,12 +1,12 @@
 /** A node for the tests of a program. It is run by the command `flotilla temporary`. */
-import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { spawn, type ChildProcessWithoutNullStreams } from "node:child_process";
 import { existsSync } from "node:fs";
 import type { Socket } from "node:net";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { afterRealTime } from "./base/real-time.ts";
 import { warnOnce } from "./base/warnings.ts";
 import { Flotilla } from "./index.ts";
-import { afterRealTime } from "./base/real-time.ts";
 
 /** Options of `startNode`. */
 export interface StartNodeOptions {

@@ -1,6 +1,6 @@
 /** Fails calls quickly during an outage, for a program that can work without the cluster. */
-import { afterChange, FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
+import { afterChange, FlotillaError } from "../base/errors.ts";
 import { after, now, type Timer } from "../base/time.ts";
 import { isOutage } from "./turns.ts";
 

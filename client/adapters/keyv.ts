@@ -1,10 +1,10 @@
 /** The entry point `flotilla/keyv`. */
 import { deserialize, serialize } from "node:v8";
-import { warnOnce } from "../base/warnings.ts";
-import { afterChange, FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
+import { afterChange, FlotillaError } from "../base/errors.ts";
 import { milliseconds, type Duration } from "../base/time.ts";
 import type { Entry } from "../base/values.ts";
+import { warnOnce } from "../base/warnings.ts";
 import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,

@@ -1,6 +1,6 @@
 /** The entry point `flotilla/rate-limit`. */
-import { FlotillaError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
+import { FlotillaError } from "../base/errors.ts";
 import { CircuitBreaker } from "./circuit-breaker.ts";
 import {
   checkArguments,

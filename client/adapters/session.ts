@@ -1,11 +1,11 @@
 /** The entry point `flotilla/session`. */
 import type { ServerResponse } from "node:http";
-import { warnOnce } from "../base/warnings.ts";
-import { afterChange, NotDoneError } from "../base/errors.ts";
 import type { FlotillaClient } from "../api/flotilla.ts";
+import { afterChange, NotDoneError } from "../base/errors.ts";
 import { hasRounded, respell } from "../base/json-spelling.ts";
 import { after, milliseconds, type Duration } from "../base/time.ts";
 import type { Entry } from "../base/values.ts";
+import { warnOnce } from "../base/warnings.ts";
 import { Lifetimes, timeOf, type Cookie } from "./lifetimes.ts";
 import {
   checkArguments,

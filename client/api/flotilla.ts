@@ -1,76 +1,5 @@
-import type { Caller, CallOptions } from "../connection/caller.ts";
-import * as backups from "../calls/admin/backups.ts";
-import { runBatch } from "../calls/keys/batch.ts";
-import {
-  checkWatchOptions,
-  checkName,
-  checkOperations,
-  checkOptions,
-  checkRun,
-  checkTransaction,
-} from "../calls/shared/checks.ts";
-import { compact, type Compaction } from "../calls/admin/compaction.ts";
-import { deletePrefix } from "../calls/keys/delete-prefix.ts";
-import { enqueue } from "../recipes/queues/enqueue.ts";
-import { countKeys, listEntries } from "../calls/keys/list.ts";
-import {
-  type CasResult,
-  type DeleteOptions,
-  type DeletePrefixOptions,
-  type KeyOptions,
-  type ListOptions,
-  type LoadOptions,
-  type PutOptions,
-  type RangeOptions,
-  type ReadOptions,
-  type TransactionOptions,
-  type UpdateJsonOptions,
-  type CompactOptions,
-  type LockOptions,
-  type MirrorOptions,
-  type WatchOptions,
-  callOptionsOf,
-} from "../calls/shared/options.ts";
-import { putValue, replaceValue } from "../calls/keys/put.ts";
-import {
-  countJobs,
-  listJobs,
-  requeue,
-  type JobInfo,
-  type QueueCounts,
-  type RequeueOptions,
-} from "../recipes/queues/queue-admin.ts";
-import { orNull } from "../calls/shared/read.ts";
-import {
-  applyRecovery,
-  planRecovery,
-  type RecoveryOptions,
-  type RecoveryPlan,
-  type RecoveryResult,
-} from "../calls/admin/recovery.ts";
-import { takeBackup } from "../calls/admin/take-backup.ts";
-import { runTransaction } from "../calls/keys/txn.ts";
-import { ClusterAdmin } from "../calls/admin/cluster-admin.ts";
-import { NamespaceAdmin } from "../calls/admin/namespaces.ts";
-import { TerraformStates } from "../calls/admin/terraform.ts";
 import { stoppable, stoppableRuns } from "../base/cancellation.ts";
-import { type FlotillaError, badRequest } from "../base/errors.ts";
-import {
-  JsonUpdates,
-  parseEntry,
-  replacementOf,
-  type JsonChange,
-} from "../recipes/transactions/update-json.ts";
-import { download, type Download, type DownloadOptions } from "../calls/large/download.ts";
-import { getEntry } from "../calls/large/load.ts";
-import type { StreamedValue } from "../calls/large/source.ts";
-import { elect, type ElectOptions } from "../recipes/locks/elect.ts";
-import { acquire, holder, type Lock, type LockHolder } from "../recipes/locks/lock.ts";
-import { announce, announceAll, type Announcement, type GroupTtl } from "../recipes/announce.ts";
-import type { Job } from "../recipes/queues/job.ts";
-import { take, type TakeOptions } from "../recipes/queues/take.ts";
-import { work, type WorkOptions } from "../recipes/queues/worker.ts";
-import { Mirror } from "../recipes/mirror.ts";
+import { badRequest, type FlotillaError } from "../base/errors.ts";
 import type {
   DeleteResult,
   Operation,
@@ -82,14 +11,85 @@ import type {
 } from "../base/operations.ts";
 import { wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
+import { Entry, fixedKey, jsonOf, jsonType, type Key, type Value } from "../base/values.ts";
+import * as backups from "../calls/admin/backups.ts";
+import { ClusterAdmin } from "../calls/admin/cluster-admin.ts";
+import { compact, type Compaction } from "../calls/admin/compaction.ts";
+import { NamespaceAdmin } from "../calls/admin/namespaces.ts";
+import {
+  applyRecovery,
+  planRecovery,
+  type RecoveryOptions,
+  type RecoveryPlan,
+  type RecoveryResult,
+} from "../calls/admin/recovery.ts";
+import { takeBackup } from "../calls/admin/take-backup.ts";
+import { TerraformStates } from "../calls/admin/terraform.ts";
+import { runBatch } from "../calls/keys/batch.ts";
+import { deletePrefix } from "../calls/keys/delete-prefix.ts";
+import { countKeys, listEntries } from "../calls/keys/list.ts";
+import { putValue, replaceValue } from "../calls/keys/put.ts";
+import { runTransaction } from "../calls/keys/txn.ts";
+import { watch, type WatchEvent } from "../calls/keys/watch.ts";
+import { append, deleteKey, increment, touch } from "../calls/keys/write.ts";
+import { download, type Download, type DownloadOptions } from "../calls/large/download.ts";
+import { getEntry } from "../calls/large/load.ts";
+import type { StreamedValue } from "../calls/large/source.ts";
+import {
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkRun,
+  checkTransaction,
+  checkWatchOptions,
+} from "../calls/shared/checks.ts";
+import {
+  callOptionsOf,
+  type CasResult,
+  type CompactOptions,
+  type DeleteOptions,
+  type DeletePrefixOptions,
+  type KeyOptions,
+  type ListOptions,
+  type LoadOptions,
+  type LockOptions,
+  type MirrorOptions,
+  type PutOptions,
+  type RangeOptions,
+  type ReadOptions,
+  type TransactionOptions,
+  type UpdateJsonOptions,
+  type WatchOptions,
+} from "../calls/shared/options.ts";
+import { orNull } from "../calls/shared/read.ts";
+import type { Caller, CallOptions } from "../connection/caller.ts";
+import * as wire from "../connection/http/wire.ts";
+import { announce, announceAll, type Announcement, type GroupTtl } from "../recipes/announce.ts";
+import { elect, type ElectOptions } from "../recipes/locks/elect.ts";
+import { acquire, holder, type Lock, type LockHolder } from "../recipes/locks/lock.ts";
+import { Mirror } from "../recipes/mirror.ts";
+import { enqueue } from "../recipes/queues/enqueue.ts";
+import type { Job } from "../recipes/queues/job.ts";
+import {
+  countJobs,
+  listJobs,
+  requeue,
+  type JobInfo,
+  type QueueCounts,
+  type RequeueOptions,
+} from "../recipes/queues/queue-admin.ts";
+import { take, type TakeOptions } from "../recipes/queues/take.ts";
+import { work, type WorkOptions } from "../recipes/queues/worker.ts";
 import type { OpenTransaction } from "../recipes/transactions/open-transaction.ts";
 import { TransactionCall } from "../recipes/transactions/transaction-call.ts";
+import {
+  JsonUpdates,
+  parseEntry,
+  replacementOf,
+  type JsonChange,
+} from "../recipes/transactions/update-json.ts";
 import { untilSwapped } from "../recipes/transactions/update.ts";
-import { Entry, fixedKey, jsonOf, jsonType, type Key, type Value } from "../base/values.ts";
 import { PrefixView, type View } from "./view.ts";
-import { watch, type WatchEvent } from "../calls/keys/watch.ts";
-import { deleteKey, increment, append, touch } from "../calls/keys/write.ts";
-import * as wire from "../connection/http/wire.ts";
 
 /**
  * A client for a Flotilla cluster. It finds the other nodes and the leader of each key by itself,

@@ -1,24 +1,6 @@
-import type { Announcement, GroupTtl } from "../recipes/announce.ts";
-import type { Caller, CallOptions } from "../connection/caller.ts";
-import {
-  checkWatchOptions,
-  checkName,
-  checkOperations,
-  checkOptions,
-  checkRun,
-  checkTransaction,
-} from "../calls/shared/checks.ts";
 import { changedKey } from "../base/binary-keys.ts";
-import type * as calls from "../calls/shared/options.ts";
-import type { JobInfo, QueueCounts, RequeueOptions } from "../recipes/queues/queue-admin.ts";
-import { checkSeparator } from "../base/warnings.ts";
 import { interruptible, stoppable } from "../base/cancellation.ts";
 import type { FlotillaError } from "../base/errors.ts";
-import type { JsonChange } from "../recipes/transactions/update-json.ts";
-import type { Download, DownloadOptions } from "../calls/large/download.ts";
-import type { StreamedValue } from "../calls/large/source.ts";
-import type { Lock, LockHolder } from "../recipes/locks/lock.ts";
-import { Mirror } from "../recipes/mirror.ts";
 import type {
   Comparison,
   DeleteResult,
@@ -29,18 +11,36 @@ import type {
   TransactionResult,
   Ttl,
 } from "../base/operations.ts";
-import type { ElectOptions } from "../recipes/locks/elect.ts";
-import type { Job } from "../recipes/queues/job.ts";
-import type { TakeOptions } from "../recipes/queues/take.ts";
-import type { WorkOptions } from "../recipes/queues/worker.ts";
 import { PrefixScope, wholeEntry } from "../base/prefix-scope.ts";
 import type { Duration } from "../base/time.ts";
+import { decodeUtf8, Entry, type Key, type Value } from "../base/values.ts";
+import { checkSeparator } from "../base/warnings.ts";
+import type { WatchEvent } from "../calls/keys/watch.ts";
+import type { Download, DownloadOptions } from "../calls/large/download.ts";
+import type { StreamedValue } from "../calls/large/source.ts";
+import {
+  checkName,
+  checkOperations,
+  checkOptions,
+  checkRun,
+  checkTransaction,
+  checkWatchOptions,
+} from "../calls/shared/checks.ts";
+import type * as calls from "../calls/shared/options.ts";
+import type { LockOptions, MirrorOptions, WatchOptions } from "../calls/shared/options.ts";
+import type { Caller, CallOptions } from "../connection/caller.ts";
+import { keysOf } from "../connection/http/wire.ts";
+import type { Announcement, GroupTtl } from "../recipes/announce.ts";
+import type { ElectOptions } from "../recipes/locks/elect.ts";
+import type { Lock, LockHolder } from "../recipes/locks/lock.ts";
+import { Mirror } from "../recipes/mirror.ts";
+import type { Job } from "../recipes/queues/job.ts";
+import type { JobInfo, QueueCounts, RequeueOptions } from "../recipes/queues/queue-admin.ts";
+import type { TakeOptions } from "../recipes/queues/take.ts";
+import type { WorkOptions } from "../recipes/queues/worker.ts";
 import type { OpenTransaction } from "../recipes/transactions/open-transaction.ts";
 import { TransactionCall } from "../recipes/transactions/transaction-call.ts";
-import { Entry, decodeUtf8, type Key, type Value } from "../base/values.ts";
-import type { WatchEvent } from "../calls/keys/watch.ts";
-import { keysOf } from "../connection/http/wire.ts";
-import type { LockOptions, MirrorOptions, WatchOptions } from "../calls/shared/options.ts";
+import type { JsonChange } from "../recipes/transactions/update-json.ts";
 
 /** The methods for keys, locks and queues. Both a client and the result of `within` have them. */
 export interface View extends Pick<PrefixView, keyof PrefixView> {}

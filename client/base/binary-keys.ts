@@ -1,7 +1,7 @@
 /** Keys that are not UTF-8. Their text has U+FFFD in place of bytes, so it does not name them. */
 import { toBase64 } from "./encoding.ts";
 import type { Fence } from "./operations.ts";
-import { prefixedKey, decodeUtf8, type Key } from "./values.ts";
+import { decodeUtf8, prefixedKey, type Key } from "./values.ts";
 
 const strict = new TextDecoder("utf-8", { fatal: true });
 

@@ -1,6 +1,6 @@
 import { isText, lockKey } from "./binary-keys.ts";
 import type { Fence, Operation, Ttl } from "./operations.ts";
-import { Entry, keyBytes, prefixedKey, decodeUtf8, type Key } from "./values.ts";
+import { decodeUtf8, Entry, keyBytes, prefixedKey, type Key } from "./values.ts";
 
 /** A hidden member of a view's entry: the entry with the whole key. All copies can read it. */
 const wholeMember = Symbol.for("flotilla.wholeEntry");

@@ -1,7 +1,7 @@
-import { shareClass } from "./package-copies.ts";
 import { randomName } from "./encoding.ts";
 import { NotDoneError, type FlotillaError } from "./errors.ts";
 import { hasOrigin, rememberDigits, respell } from "./json-spelling.ts";
+import { shareClass } from "./package-copies.ts";
 
 /**
  * A value to store. Text is stored as UTF-8, an ArrayBuffer or a view of one as its bytes, and

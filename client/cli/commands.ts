@@ -1,6 +1,6 @@
 import { backupCommands } from "./backup-commands.ts";
-import { namespaceCommands, shardCommands } from "./cluster-commands.ts";
 import type { Input } from "./base/input.ts";
+import { namespaceCommands, shardCommands } from "./cluster-commands.ts";
 import type { Connection } from "./connect/settings.ts";
 
 /** One command, as `--help` shows it. */

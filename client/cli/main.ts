@@ -1,8 +1,8 @@
 import { Command, CommanderError, Option } from "commander";
-import { commands, commonOptions, families, programs } from "./commands.ts";
 import { describeFailure, exitCodes, isUnchanged } from "./base/failure.ts";
 import { checkEncoding, Input, UsageError } from "./base/input.ts";
 import { finishOutput, formatOf, note, print, watchOutput } from "./base/output.ts";
+import { commands, commonOptions, families, programs } from "./commands.ts";
 
 const introduction = `The command for Flotilla, a replicated key-value store.
 

@@ -2,9 +2,9 @@ import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { resetPipes } from "../../cluster/daemon/exit.ts";
-import { commonOptions, type Program } from "./commands.ts";
 import { checkPassedPaths } from "./base/descriptors.ts";
 import { Exit, exitCodes } from "./base/failure.ts";
+import { commonOptions, type Program } from "./commands.ts";
 
 /** Oldest major version of Node.js that can run a node. It is supported from 22.18 on. */
 const nodeVersionMin = 22;

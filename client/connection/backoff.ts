@@ -1,10 +1,10 @@
-import type { Endpoints } from "./nodes/endpoints.ts";
+import { pause } from "../base/cancellation.ts";
 import { hasCode, NotDoneError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
-import { TlsError } from "./transport/transport.ts";
-import { pause } from "../base/cancellation.ts";
 import type { FailedAttempt } from "./failed-attempt.ts";
 import type { Endpoint } from "./nodes/endpoint.ts";
+import type { Endpoints } from "./nodes/endpoints.ts";
+import { TlsError } from "./transport/transport.ts";
 
 const pauseMsMin = 10;
 const pauseMsMax = 500;

@@ -1,12 +1,5 @@
-import { ClusterTransport } from "./cluster-transport.ts";
-import { failureOf, notJoined, unanswered, type FailedAttempt } from "./failed-attempt.ts";
-import { Backoff } from "./backoff.ts";
-import { Combiner } from "./combining/combiner.ts";
-import { AttemptTimeout } from "./combining/combined-request.ts";
-import { NodeLimiters, type PermitRequest, type Permit } from "./combining/limiter.ts";
-import { randomName } from "../base/encoding.ts";
 import { pause } from "../base/cancellation.ts";
-import { Endpoints } from "./nodes/endpoints.ts";
+import { randomName } from "../base/encoding.ts";
 import {
   isFinal,
   moreInformative,
@@ -15,12 +8,19 @@ import {
   type FailureDetails,
 } from "../base/errors.ts";
 import { milliseconds, now, type Duration } from "../base/time.ts";
-import type { HttpAnswer, Transport } from "./transport/transport.ts";
-import { answerNames, type Document, headerNames, jsonBody, parseDocument } from "./http/wire.ts";
-import type { Endpoint } from "./nodes/endpoint.ts";
-import { DirectRequests } from "./direct-requests.ts";
+import { Backoff } from "./backoff.ts";
+import { ClusterTransport } from "./cluster-transport.ts";
+import { AttemptTimeout } from "./combining/combined-request.ts";
+import { Combiner } from "./combining/combiner.ts";
+import { NodeLimiters, type Permit, type PermitRequest } from "./combining/limiter.ts";
 import { Credentials } from "./credentials.ts";
+import { DirectRequests } from "./direct-requests.ts";
+import { failureOf, notJoined, unanswered, type FailedAttempt } from "./failed-attempt.ts";
+import { answerNames, headerNames, jsonBody, parseDocument, type Document } from "./http/wire.ts";
+import type { Endpoint } from "./nodes/endpoint.ts";
+import { Endpoints } from "./nodes/endpoints.ts";
 import { SessionRevisions } from "./session.ts";
+import type { HttpAnswer, Transport } from "./transport/transport.ts";
 
 /** Options of a client. */
 export interface FlotillaOptions {

@@ -1,15 +1,15 @@
+import { problemOf } from "./failed-attempt.ts";
+import { answerNames, headerNames } from "./http/wire.ts";
 import type { Endpoints } from "./nodes/endpoints.ts";
 import {
+  answerWithBody,
+  ConnectError,
   type Hash,
   type HttpAnswer,
   type HttpRequest,
   type Transport,
   type UploadBody,
-  answerWithBody,
-  ConnectError,
 } from "./transport/transport.ts";
-import { answerNames, headerNames } from "./http/wire.ts";
-import { problemOf } from "./failed-attempt.ts";
 
 /**
  * Wraps a transport, so that only the intended cluster serves a request. It also records for each

@@ -1,8 +1,8 @@
+import { NotDoneError } from "../base/errors.ts";
 import { limit, now, unlessAborted } from "../base/time.ts";
-import { type FailedAttempt, reasonOf } from "./failed-attempt.ts";
+import { reasonOf, type FailedAttempt } from "./failed-attempt.ts";
 import { headerText } from "./http/header-text.ts";
 import { headerNames } from "./http/wire.ts";
-import { NotDoneError } from "../base/errors.ts";
 
 /** A token, or a function that returns the current one. */
 export type TokenSource = string | (() => string | Promise<string>);

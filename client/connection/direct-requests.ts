@@ -1,11 +1,11 @@
-import type { Endpoints } from "./nodes/endpoints.ts";
+import { NotDoneError } from "../base/errors.ts";
+import { limit } from "../base/time.ts";
 import type { ClusterTransport } from "./cluster-transport.ts";
 import type { Credentials } from "./credentials.ts";
-import { currentNamesOnly, text, paths, parseDocument, type Document } from "./http/wire.ts";
-import { problemOf, failureOf } from "./failed-attempt.ts";
-import { NotDoneError } from "../base/errors.ts";
+import { failureOf, problemOf } from "./failed-attempt.ts";
+import { currentNamesOnly, parseDocument, paths, text, type Document } from "./http/wire.ts";
+import type { Endpoints } from "./nodes/endpoints.ts";
 import type { HttpAnswer } from "./transport/transport.ts";
-import { limit } from "../base/time.ts";
 
 /** The answer of one node, with any status. */
 export interface NodeAnswer {

@@ -1,9 +1,9 @@
 import { connectionFault, isError } from "../../cluster/diagnosis/connection.ts";
-import { AttemptTimeout } from "./combining/combined-request.ts";
 import { OutcomeUnknownError, type FailureDetails } from "../base/errors.ts";
-import { ConnectError, type HttpAnswer } from "./transport/transport.ts";
 import { decodeUtf8 } from "../base/values.ts";
+import { AttemptTimeout } from "./combining/combined-request.ts";
 import { answerNames, parseDocument, text, type Document } from "./http/wire.ts";
+import { ConnectError, type HttpAnswer } from "./transport/transport.ts";
 
 /** The result of one attempt that did not succeed. */
 export interface FailedAttempt {

@@ -1,9 +1,9 @@
 /** Tells permanent errors, which end a worker, an election or a mirror, from transient ones. */
-import type { Caller } from "./caller.ts";
 import { pause } from "../base/cancellation.ts";
-import { callSafely } from "./connection-state.ts";
 import { FlotillaError } from "../base/errors.ts";
 import { now } from "../base/time.ts";
+import type { Caller } from "./caller.ts";
+import { callSafely } from "./connection-state.ts";
 
 /**
  * The permanent errors: the request is wrong, or the client may not make it. Every other error is

@@ -1,12 +1,12 @@
-import type { Caller } from "../connection/caller.ts";
 import { afterChange, hasCode } from "../base/errors.ts";
-import { isStreamed } from "../calls/large/source.ts";
-import { ErrorReporter } from "../connection/transient-errors.ts";
 import { after, milliseconds, now, onAbort, type Duration, type Timer } from "../base/time.ts";
 import { encodeValue, keyBytes, type Value } from "../base/values.ts";
-import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
-import { touch, deleteKey } from "../calls/keys/write.ts";
 import { putValue } from "../calls/keys/put.ts";
+import { deleteKey, touch } from "../calls/keys/write.ts";
+import { isStreamed } from "../calls/large/source.ts";
+import type { Caller } from "../connection/caller.ts";
+import { groupPath, parseDocument, ttlText } from "../connection/http/wire.ts";
+import { ErrorReporter } from "../connection/transient-errors.ts";
 
 /** How to renew and to end an announcement. */
 interface KeepAlive {

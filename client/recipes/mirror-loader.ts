@@ -1,10 +1,10 @@
-import type { Caller } from "../connection/caller.ts";
 import { changedKey, idOf } from "../base/binary-keys.ts";
-import { peekEntry } from "../calls/shared/read.ts";
 import { hasCode } from "../base/errors.ts";
 import type { Entry } from "../base/values.ts";
 import type { WatchEvent } from "../calls/keys/watch.ts";
 import { loadWithRetries } from "../calls/large/load.ts";
+import { peekEntry } from "../calls/shared/read.ts";
+import type { Caller } from "../connection/caller.ts";
 
 /**
  * Loads the large values of a mirror, within one limit for all of them. If a value is gone, it

@@ -1,14 +1,14 @@
 import { isError } from "../../cluster/diagnosis/connection.ts";
-import type { Caller } from "../connection/caller.ts";
 import { changedKey, idOf } from "../base/binary-keys.ts";
-import { callSafely, logError, type ConnectionState } from "../connection/connection-state.ts";
 import { NotDoneError } from "../base/errors.ts";
-import { MirrorLoader } from "./mirror-loader.ts";
 import type { PrefixScope } from "../base/prefix-scope.ts";
-import { isTransient, warn } from "../connection/transient-errors.ts";
-import { keyBytes, decodeUtf8, type Entry, type Key } from "../base/values.ts";
+import { decodeUtf8, keyBytes, type Entry, type Key } from "../base/values.ts";
 import { watch } from "../calls/keys/watch.ts";
 import type { MirrorOptions } from "../calls/shared/options.ts";
+import type { Caller } from "../connection/caller.ts";
+import { callSafely, logError, type ConnectionState } from "../connection/connection-state.ts";
+import { isTransient, warn } from "../connection/transient-errors.ts";
+import { MirrorLoader } from "./mirror-loader.ts";
 
 /**
  * A copy of some keys in memory. The client applies every change to the copy as soon as it receives

@@ -1,8 +1,8 @@
 import { backupStatusSchema, storedBackupsSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
-import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
 import { lacksRoute, upgradePending } from "../../base/errors.ts";
-import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
+import { callJson, type Caller, type CallOptions } from "../../connection/caller.ts";
+import { parseDocument, paths, type Document } from "../../connection/http/wire.ts";
 
 /** Time for which a node waits for its target. */
 const listingMs = 8000;

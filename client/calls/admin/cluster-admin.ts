@@ -1,23 +1,22 @@
 import { canStopSchema } from "../../../cluster/documents/operations.ts";
-import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
+import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
+import { usageSchema } from "../../../cluster/documents/usage.ts";
+import { pause } from "../../base/cancellation.ts";
+import { hasCode, lacksRoute, upgradePending, type NotDoneError } from "../../base/errors.ts";
 import {
+  callJson,
+  signalsOf,
   type ApiRequest,
   type Caller,
-  callJson,
   type CallOptions,
   type WriteOptions,
-  signalsOf,
 } from "../../connection/caller.ts";
-import { usageSchema } from "../../../cluster/documents/usage.ts";
-import { checkOptions } from "../shared/checks.ts";
-import { clusterJobOf, type ClusterJob, hasEnded } from "./cluster-jobs.ts";
-import { askCluster } from "./cluster-view.ts";
-import { type ClusterHealth, healthOf, healthPath } from "./health.ts";
-import { pause } from "../../base/cancellation.ts";
-import type { NotDoneError } from "../../base/errors.ts";
-import { hasCode, lacksRoute, upgradePending } from "../../base/errors.ts";
-import { callOptionsOf } from "../shared/options.ts";
 import * as wire from "../../connection/http/wire.ts";
+import { checkOptions } from "../shared/checks.ts";
+import { callOptionsOf } from "../shared/options.ts";
+import { clusterJobOf, hasEnded, type ClusterJob } from "./cluster-jobs.ts";
+import { askCluster } from "./cluster-view.ts";
+import { healthOf, healthPath, type ClusterHealth } from "./health.ts";
 
 /** The operations and bytes of each user; see `ClusterAdmin.usage`. */
 export type ClusterUsage = CamelCased<typeof usageSchema>;

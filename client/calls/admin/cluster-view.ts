@@ -1,4 +1,4 @@
-import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
+import { clusterBodyOf, type ClusterBody } from "../../../cluster/health/cluster-body.ts";
 import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
 import { parseDocument, paths } from "../../connection/http/wire.ts";
 

@@ -1,14 +1,14 @@
 import { compactionSchema } from "../../../cluster/documents/operations.ts";
-import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
+import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
 import { messageOf } from "../../../cluster/errors.ts";
-import { type Caller, signalsOf } from "../../connection/caller.ts";
 import { clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
-import { askCluster } from "./cluster-view.ts";
 import { pause } from "../../base/cancellation.ts";
-import { FlotillaError, NotDoneError, lacksRoute, upgradePending } from "../../base/errors.ts";
+import { FlotillaError, lacksRoute, NotDoneError, upgradePending } from "../../base/errors.ts";
 import { limit, milliseconds, now, unlessAborted } from "../../base/time.ts";
-import { type Document, parseDocument, paths } from "../../connection/http/wire.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
+import { parseDocument, paths, type Document } from "../../connection/http/wire.ts";
 import type { CompactOptions } from "../shared/options.ts";
+import { askCluster } from "./cluster-view.ts";
 
 /** The result for one node. The sizes are those of its data directory. */
 export type Compaction = { readonly nodeId: string } & (

@@ -1,11 +1,11 @@
 import { namespaceSchema } from "../../../cluster/documents/resources.ts";
-import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
-import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
+import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
 import { lacksRoute, upgradePending } from "../../base/errors.ts";
-import { type Duration, milliseconds } from "../../base/time.ts";
+import { milliseconds, type Duration } from "../../base/time.ts";
+import type { ApiRequest, Caller, CallOptions } from "../../connection/caller.ts";
+import { segmentOf } from "../../connection/http/path-names.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
-import { segmentOf } from "../../connection/http/path-names.ts";
 import { callOptionsOf } from "../shared/options.ts";
 
 /** Options of `namespaces.create`. A setting that is left out stays as it is. */

@@ -1,7 +1,7 @@
 import { recoveryPlanSchema, recoveryResultSchema } from "../../../cluster/documents/backups.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
-import { type Caller, type CallOptions } from "../../connection/caller.ts";
 import { badRequest } from "../../base/errors.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** Time for which a node usually works on a request before it gives up. */

@@ -1,11 +1,11 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { type Caller, signalsOf } from "../../connection/caller.ts";
-import { askCluster } from "./cluster-view.ts";
 import { stoppable } from "../../base/cancellation.ts";
 import { moreInformative, NotDoneError } from "../../base/errors.ts";
 import { after } from "../../base/time.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
+import { askCluster } from "./cluster-view.ts";
 
 /** Time without bytes after which a node counts as dead. A working node gives up earlier. */
 const silenceMs = 60_000;

@@ -1,8 +1,8 @@
 import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
-import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
 import { hasCode, NotDoneError, upgradePending } from "../../base/errors.ts";
 import { milliseconds } from "../../base/time.ts";
+import type { ApiRequest, Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { checkName, checkOptions } from "../shared/checks.ts";
 

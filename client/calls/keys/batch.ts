@@ -1,14 +1,14 @@
-import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { FlotillaError, isFinal } from "../../base/errors.ts";
-import { loadAll } from "../large/load.ts";
 import type { Operation } from "../../base/operations.ts";
 import { milliseconds, now } from "../../base/time.ts";
 import { fixedKey, keyBytes, type Key } from "../../base/values.ts";
-import * as wire from "../../connection/http/wire.ts";
-import { keepingDelaysOf } from "./kept-delays.ts";
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { isWorthRepeating } from "../../connection/failed-attempt.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
 
 /** Maximum number of attempts of a batch. Few are enough, because a node waits for a leader. */
 const batchAttemptsMax = 5;

@@ -1,18 +1,18 @@
-import type { Caller } from "../../connection/caller.ts";
 import {
+  afterChange,
   FlotillaError,
   NotDoneError,
   OutcomeUnknownError,
-  afterChange,
 } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
+import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
+import type { DeletePrefixOptions, KeyOptions } from "../shared/options.ts";
 import { postJson, runBatch } from "./batch.ts";
 import { listEntries } from "./list.ts";
-import { isWorthRepeating } from "../../connection/failed-attempt.ts";
-import type { DeletePrefixOptions, KeyOptions } from "../shared/options.ts";
-import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
 
 /** Keys in one request. The number is halved if a node has a lower limit. */
 const keysPerBatch = 128;

@@ -3,12 +3,12 @@
  * do this themselves. Below it, the client must read the delay with an extra list request, so it
  * does that only for keys that `enqueue` has named.
  */
-import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { idOf } from "../../base/binary-keys.ts";
 import { hasCode, NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
 import { decodeUtf8 } from "../../base/values.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
-import { idOf } from "../../base/binary-keys.ts";
 
 /** The member that makes a put keep its delay: `keep`, or else the rest of the delay, if any. */
 export interface KeptDelay {

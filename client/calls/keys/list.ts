@@ -1,12 +1,12 @@
-import type { Caller } from "../../connection/caller.ts";
-import { loadAll, loadNewest } from "../large/load.ts";
 import { limit } from "../../base/time.ts";
 import type { Entry } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
+import { loadAll, loadNewest } from "../large/load.ts";
 import type { ListOptions, RangeOptions, ReadOptions } from "../shared/options.ts";
-import { PageSize } from "./page-size.ts";
-import { type PageReader, pagesOf } from "./pages.ts";
 import { consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
+import { PageSize } from "./page-size.ts";
+import { pagesOf, type PageReader } from "./pages.ts";
 
 /**
  * Lists entries in the order of their keys, in runs. A run is a page, or a part of one. An entry

@@ -1,6 +1,6 @@
 import { FlotillaError } from "../../base/errors.ts";
-import type { PageOptions } from "./pages.ts";
 import { retryOnceIfRateLimited } from "../../connection/backoff.ts";
+import type { PageOptions } from "./pages.ts";
 
 /** The usual page, and the largest one that nodes allow by default. */
 const usualPageItems = 100;

@@ -1,20 +1,20 @@
+import type { PutResult } from "../../base/operations.ts";
+import { encodeValue, fixedKey, keyBytes, type Key, type Value } from "../../base/values.ts";
+import { warnOnce } from "../../base/warnings.ts";
 import {
+  signalsOf,
   type ApiAnswer,
   type ApiRequest,
   type Caller,
-  signalsOf,
 } from "../../connection/caller.ts";
-import { withTransferSlot } from "../large/attempts.ts";
 import { digestHeaders } from "../../connection/http/large-headers.ts";
+import * as wire from "../../connection/http/wire.ts";
+import { withTransferSlot } from "../large/attempts.ts";
 import { inMemory, isStreamed, smallBytesMax, sourceOf } from "../large/source.ts";
 import type { StreamedValue } from "../large/source.ts";
 import { checkSize, upload } from "../large/upload.ts";
-import type { PutResult } from "../../base/operations.ts";
-import { encodeValue, fixedKey, keyBytes, type Key, type Value } from "../../base/values.ts";
-import * as wire from "../../connection/http/wire.ts";
-import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
 import type { PutOptions } from "../shared/options.ts";
-import { warnOnce } from "../../base/warnings.ts";
+import { keepingDelays, type KeptDelay } from "./kept-delays.ts";
 
 /** The parts of a write that its key, its value and its options do not determine. */
 export type PutExtras = Pick<ApiRequest, "headers" | "name" | "priority"> & {

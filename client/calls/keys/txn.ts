@@ -1,11 +1,11 @@
-import type { Caller } from "../../connection/caller.ts";
 import { OutcomeUnknownError } from "../../base/errors.ts";
-import { loadAll } from "../large/load.ts";
+import type { Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
-import { postJson } from "./batch.ts";
-import { keepingDelaysOf } from "./kept-delays.ts";
+import { loadAll } from "../large/load.ts";
 import type { KeyOptions, LoadOptions } from "../shared/options.ts";
 import { peekEntry } from "../shared/read.ts";
+import { postJson } from "./batch.ts";
+import { keepingDelaysOf } from "./kept-delays.ts";
 
 /**
  * Runs a transaction in the form of the HTTP API, and returns the results of its operations. One

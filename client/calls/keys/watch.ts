@@ -1,16 +1,5 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { type Caller, signalsOf } from "../../connection/caller.ts";
-import type { WatchOptions } from "../shared/options.ts";
-import type { Permit } from "../../connection/combining/limiter.ts";
-import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { stoppableRuns } from "../../base/cancellation.ts";
-import { foreignAnswer } from "../../connection/failed-attempt.ts";
-import {
-  isAtCapacity,
-  rateLimitPauseMs,
-  pauseWhileFullMs,
-  withJitter,
-} from "../../connection/backoff.ts";
 import {
   FlotillaError,
   hasCode,
@@ -18,12 +7,19 @@ import {
   NotDoneError,
   type FailureDetails,
 } from "../../base/errors.ts";
-import { loadWithRetries } from "../large/load.ts";
-import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
-import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { after, now, sleep, unlessAborted } from "../../base/time.ts";
-import { TlsError } from "../../connection/transport/transport.ts";
-import { keyBytes, decodeUtf8, type Entry } from "../../base/values.ts";
+import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
+import {
+  isAtCapacity,
+  pauseWhileFullMs,
+  rateLimitPauseMs,
+  withJitter,
+} from "../../connection/backoff.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
+import type { Permit } from "../../connection/combining/limiter.ts";
+import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
+import { foreignAnswer } from "../../connection/failed-attempt.ts";
+import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import {
   answerNames,
   documentOf,
@@ -36,6 +32,10 @@ import {
   watchPath,
 } from "../../connection/http/wire.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
+import { TlsError } from "../../connection/transport/transport.ts";
+import { loadWithRetries } from "../large/load.ts";
+import type { WatchOptions } from "../shared/options.ts";
 
 /** Something that a watch reports. */
 export type WatchEvent = {

@@ -1,12 +1,12 @@
 /** The writes to one key, other than a put. */
-import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
-import { keyBytes, type Key, fixedKey } from "../../base/values.ts";
-import { answerWith } from "../../connection/failed-attempt.ts";
-import type { KeyOptions, DeleteOptions } from "../shared/options.ts";
-import { orNull } from "../shared/read.ts";
-import type { Ttl, DeleteResult } from "../../base/operations.ts";
+import type { DeleteResult, Ttl } from "../../base/operations.ts";
 import type { Duration } from "../../base/time.ts";
+import { fixedKey, keyBytes, type Key } from "../../base/values.ts";
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
+import type { DeleteOptions, KeyOptions } from "../shared/options.ts";
+import { orNull } from "../shared/read.ts";
 
 /** Deletes a key. A missing key and a failed condition both give `deleted: false`. */
 export async function deleteKey(

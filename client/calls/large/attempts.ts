@@ -1,7 +1,3 @@
-import { type Caller, type CallOptions, signalsOf } from "../../connection/caller.ts";
-import { unanswered, type FailedAttempt } from "../../connection/failed-attempt.ts";
-import { Backoff } from "../../connection/backoff.ts";
-import { AttemptTimeout } from "../../connection/combining/combined-request.ts";
 import { pause } from "../../base/cancellation.ts";
 import { moreInformative, NotDoneError, type FailureDetails } from "../../base/errors.ts";
 import {
@@ -13,6 +9,10 @@ import {
   unlessAborted,
   type Timer,
 } from "../../base/time.ts";
+import { Backoff } from "../../connection/backoff.ts";
+import { signalsOf, type Caller, type CallOptions } from "../../connection/caller.ts";
+import { AttemptTimeout } from "../../connection/combining/combined-request.ts";
+import { unanswered, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** One request of a transfer. It is aborted if its node stays silent, or if the call ends. */

@@ -1,19 +1,19 @@
-import type { Caller } from "../../connection/caller.ts";
-import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
-import type { ReadOptions, TransferOptions } from "../shared/options.ts";
-import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
 import { interruptible } from "../../base/cancellation.ts";
 import { NotDoneError } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
-import { Entry, goneError, keyBytes, decodeUtf8, type Key } from "../../base/values.ts";
-import { currentNamesOnly, entryOfAnswer, keyPath } from "../../connection/http/wire.ts";
-import { TransferAttempts, type TransferAttempt } from "./attempts.ts";
+import { decodeUtf8, Entry, goneError, keyBytes, type Key } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
 import {
   digestOf,
   extentOf,
   rangeHeaders,
   wantsDigest,
 } from "../../connection/http/large-headers.ts";
+import { currentNamesOnly, entryOfAnswer, keyPath } from "../../connection/http/wire.ts";
+import type { ReadOptions, TransferOptions } from "../shared/options.ts";
+import { consistencyOf, consistencyQuery, isLocalRead, sessionHeaders } from "../shared/read.ts";
+import { TransferAttempts, type TransferAttempt } from "./attempts.ts";
 
 /** Options of a download. */
 export interface DownloadOptions extends ReadOptions, TransferOptions {

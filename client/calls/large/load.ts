@@ -1,11 +1,11 @@
 /** Loads large values into the entries that calls return. Answers have only their descriptions. */
-import type { Caller } from "../../connection/caller.ts";
-import type { ReadOptions } from "../shared/options.ts";
-import { consistencyOf, peekEntry } from "../shared/read.ts";
 import { pause } from "../../base/cancellation.ts";
 import { FlotillaError, hasCode, NotDoneError } from "../../base/errors.ts";
 import type { Duration } from "../../base/time.ts";
 import { Entry, settleValue, type Key } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
+import type { ReadOptions } from "../shared/options.ts";
+import { consistencyOf, peekEntry } from "../shared/read.ts";
 import { withTransferSlot } from "./attempts.ts";
 import { download } from "./download.ts";
 

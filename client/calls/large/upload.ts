@@ -1,13 +1,13 @@
+import { randomName } from "../../base/encoding.ts";
+import { isFinal, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
 import type { ApiAnswer, Caller, WriteOptions } from "../../connection/caller.ts";
 import { failureOf, type FailedAttempt } from "../../connection/failed-attempt.ts";
-import { randomName } from "../../base/encoding.ts";
-import { NotDoneError, OutcomeUnknownError, isFinal } from "../../base/errors.ts";
-import type { Transport, UploadBody } from "../../connection/transport/transport.ts";
-import { currentNamesOnly, headerNames, parseDocument } from "../../connection/http/wire.ts";
-import { TransferAttempts, type TransferAttempt } from "./attempts.ts";
 import { digestOf, largeOf } from "../../connection/http/large-headers.ts";
-import type { UploadSource } from "./source.ts";
+import { currentNamesOnly, headerNames, parseDocument } from "../../connection/http/wire.ts";
+import type { Transport, UploadBody } from "../../connection/transport/transport.ts";
 import type { TransferOptions } from "../shared/options.ts";
+import { TransferAttempts, type TransferAttempt } from "./attempts.ts";
+import type { UploadSource } from "./source.ts";
 
 /** A PUT without its body. */
 export interface UploadRequest {

@@ -2,19 +2,19 @@
  * Checks the arguments of calls. Programs in JavaScript have no type check, and a misspelled
  * condition that is ignored would overwrite a key. A mistake is a TypeError, and nothing is sent.
  */
-import type { CallOptions, FlotillaOptions } from "../../connection/caller.ts";
 import type { Comparison, Fence, Operation, Transaction } from "../../base/operations.ts";
 import {
   bytesOf,
+  decodeUtf8,
   encodeValue,
   fixedKey,
-  decodeUtf8,
   type Key,
   type Value,
 } from "../../base/values.ts";
+import { warnOnce } from "../../base/warnings.ts";
+import type { CallOptions, FlotillaOptions } from "../../connection/caller.ts";
 import { headerText } from "../../connection/http/header-text.ts";
 import type * as options from "./options.ts";
-import { warnOnce } from "../../base/warnings.ts";
 
 /** The required type of a member. The node checks the members that may be `any`. */
 type MemberKind =

@@ -1,7 +1,7 @@
-import type { CallOptions, WriteOptions } from "../../connection/caller.ts";
 import type { Fence, Ttl } from "../../base/operations.ts";
 import type { Duration } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
+import type { CallOptions, WriteOptions } from "../../connection/caller.ts";
 import type { ConnectionOptions } from "../../connection/connection-state.ts";
 
 /** Options of calls that return entries. */

@@ -1,7 +1,7 @@
-import type { Caller, ApiRequest } from "../../connection/caller.ts";
 import { hasCode } from "../../base/errors.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry, type Key } from "../../base/values.ts";
+import type { ApiRequest, Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { ReadOptions } from "./options.ts";
 

@@ -1,5 +1,5 @@
-import type { FlotillaOptions } from "../../connection/caller.ts";
 import { warnOnce } from "../../base/warnings.ts";
+import type { FlotillaOptions } from "../../connection/caller.ts";
 
 /** The options of `tls.connect` and `https.Agent`, to which the client for Node.js passes `tls`. */
 export const nodeTlsNames: readonly string[] = `ca cert key passphrase pfx crl servername

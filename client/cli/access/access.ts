@@ -5,10 +5,10 @@ import {
   roleSchema,
   userSchema,
 } from "../../../cluster/documents/resources.ts";
-import { type CamelCased, resultOf } from "../../../cluster/documents/schema.ts";
-import { type Caller, callJson } from "../../connection/caller.ts";
-import { segmentOf } from "../../connection/http/path-names.ts";
+import { resultOf, type CamelCased } from "../../../cluster/documents/schema.ts";
 import { FlotillaError, lacksRoute, upgradePending } from "../../base/errors.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
+import { segmentOf } from "../../connection/http/path-names.ts";
 import {
   jsonBody,
   listOf,

@@ -3,8 +3,8 @@ import { createReadStream, existsSync, fstatSync, readFileSync } from "node:fs";
 import type { Readable } from "node:stream";
 import { getSystemErrorMap } from "node:util";
 import { milliseconds, type Duration } from "../../base/time.ts";
-import { checkedPath } from "./descriptors.ts";
 import type { Key } from "../../base/values.ts";
+import { checkedPath } from "./descriptors.ts";
 
 const sizeUnits = ["B", "KiB", "MiB", "GiB", "TiB"];
 

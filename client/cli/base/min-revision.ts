@@ -1,5 +1,5 @@
 import { minRevisionMax } from "../../../cluster/jumps.ts";
-import { type Input, UsageError } from "./input.ts";
+import { UsageError, type Input } from "./input.ts";
 
 /** Returns the value of `--min-revision`, if it is given. */
 export function minRevisionOf(input: Input): number | undefined {

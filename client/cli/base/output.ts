@@ -2,9 +2,9 @@ import { isUtf8 } from "node:buffer";
 import { fstatSync, writeSync } from "node:fs";
 import { styleText } from "node:util";
 import { sizeText, timeText } from "../../../cluster/health/text.ts";
+import type { Entry, Key } from "../../base/values.ts";
 import type { ConnectionState } from "../../connection/connection-state.ts";
 import { largeJson } from "../../connection/http/large-headers.ts";
-import type { Entry, Key } from "../../base/values.ts";
 import { Exit, exitCodes } from "./failure.ts";
 import { reasonOf, UsageError, type Input } from "./input.ts";
 

@@ -1,6 +1,6 @@
-import { type Caller, callJson } from "../../connection/caller.ts";
-import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
 import { sleep } from "../../base/time.ts";
+import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
 import { jobPath } from "../../connection/http/wire.ts";
 import { advised, explainingSignals } from "../base/advice.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
@@ -9,9 +9,9 @@ import { formatOf, note, print, printJson, report } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import {
   endText,
-  reconfigurationOf,
   movesArcs,
   planLines,
+  reconfigurationOf,
   type PrintedReconfiguration,
 } from "./reconfiguration-text.ts";
 

@@ -2,8 +2,9 @@ import { namespaceSchema } from "../../../cluster/documents/resources.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { deleteNamespace, type NamespaceInfo } from "../../calls/admin/namespaces.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { durationOf, type Input, UsageError } from "../base/input.ts";
+import { durationOf, UsageError, type Input } from "../base/input.ts";
 import {
+  confirmOrExit,
   formatOf,
   note,
   printJson,
@@ -11,7 +12,6 @@ import {
   report,
   sizeText,
   timeText,
-  confirmOrExit,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 

@@ -1,24 +1,24 @@
 import { canStopSchema } from "../../../cluster/documents/operations.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import { isMachineName } from "../../../cluster/sharding/machines.ts";
-import { type Caller, callJson } from "../../connection/caller.ts";
-import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { askCluster } from "../../calls/admin/cluster-view.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
 import {
   jobPath,
   listOf,
   machinePath,
   nodePath,
-  pathWith,
   paths,
+  pathWith,
   shardPath,
 } from "../../connection/http/wire.ts";
-import { follow, runReconfigurations } from "./follow.ts";
-import { changeText, reconfigurationOf, movesText } from "./reconfiguration-text.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { type Input, UsageError } from "../base/input.ts";
+import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, print, printJson, printTable, report } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { follow, runReconfigurations } from "./follow.ts";
+import { changeText, movesText, reconfigurationOf } from "./reconfiguration-text.ts";
 
 /** Moves all replicas away from a node or a machine. */
 export async function drain(input: Input, { caller }: Connection): Promise<void> {

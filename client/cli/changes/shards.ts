@@ -1,7 +1,7 @@
 import { reconfigurationLimits } from "../../../cluster/sharding/reconfiguration.ts";
-import type { Caller } from "../../connection/caller.ts";
 import { startChange, type ClusterChange } from "../../calls/admin/cluster-admin.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, print, printJson } from "../base/output.ts";

@@ -11,9 +11,9 @@ import {
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { reasonOf } from "../base/input.ts";
+import { parseJson, type JsonNode } from "../base/json-file.ts";
 import { FileError } from "../base/text-file.ts";
 import { readText } from "./credentials.ts";
-import { parseJson, type JsonNode } from "../base/json-file.ts";
 
 /** The settings that a context can have. */
 export const contextMembers = ["endpoints", "token", "ca", "cert", "key"] as const;

@@ -1,8 +1,8 @@
 import { resolve } from "node:path";
-import { contextMembers, contextPath, readContexts, writeContexts } from "./context-file.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { UsageError, type Input } from "../base/input.ts";
-import { formatOf, printJson, printTable, note, report } from "../base/output.ts";
+import { formatOf, note, printJson, printTable, report } from "../base/output.ts";
+import { contextMembers, contextPath, readContexts, writeContexts } from "./context-file.ts";
 
 /**
  * With `--endpoints`, saves the connection to a cluster under a name. With only a name, switches to

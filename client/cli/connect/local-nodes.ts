@@ -1,9 +1,9 @@
 // Finds the cluster of a command that has no addresses. The first local port that accepts a
 // connection decides which cluster is meant.
 import { connect } from "node:net";
+import { after } from "../../base/time.ts";
 import type { Endpoints } from "../../connection/nodes/endpoints.ts";
 import { NodeTransport } from "../../connection/transport/node-transport.ts";
-import { after } from "../../base/time.ts";
 import {
   ConnectError,
   TlsError,

@@ -1,14 +1,14 @@
-import { Caller } from "../../connection/caller.ts";
-import type { FailureDetails } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
-import { NodeTransport } from "../../connection/transport/node-transport.ts";
+import type { FailureDetails } from "../../base/errors.ts";
 import { limit, now } from "../../base/time.ts";
+import { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
+import { NodeTransport } from "../../connection/transport/node-transport.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { note } from "../base/output.ts";
 import { contextMembers, contextPath, readContexts, type Context } from "./context-file.ts";
 import { readPem, tokenOf } from "./credentials.ts";
-import { UsageError, type Input } from "../base/input.ts";
 import { LocalTransport } from "./local-nodes.ts";
-import { note } from "../base/output.ts";
 
 const handshakeMs = 2000;
 /** Time for which calls are repeated without a note. An election takes less. */

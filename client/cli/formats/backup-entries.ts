@@ -1,13 +1,13 @@
 import { isUtf8 } from "node:buffer";
-import { type FileHandle, mkdtemp, open, rm } from "node:fs/promises";
+import { mkdtemp, open, rm, type FileHandle } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { jobJson } from "../../../storage/backup/records/job-json.ts";
 import {
   decodeRecordBatches,
   type GroupRecord,
   type KeyBackupRecord,
 } from "../../../storage/backup/records/records.ts";
-import { jobJson } from "../../../storage/backup/records/job-json.ts";
 import { Entry } from "../../base/values.ts";
 import { bytesType } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";

@@ -1,5 +1,5 @@
 import { lineFeedsIn } from "../base/text-file.ts";
-import { itemCharactersMax, FileLine, quoted, type ImportItem, type ReadContext } from "./items.ts";
+import { FileLine, itemCharactersMax, quoted, type ImportItem, type ReadContext } from "./items.ts";
 
 /** The row that names the columns. */
 export interface CsvHeader {

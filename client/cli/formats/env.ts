@@ -1,5 +1,5 @@
 import { parseEnv } from "node:util";
-import { itemCharactersMax, FileLine, type ImportItem, type ReadContext } from "./items.ts";
+import { FileLine, itemCharactersMax, type ImportItem, type ReadContext } from "./items.ts";
 
 /** Matches the beginning of an assignment, and captures the name. */
 export const assignment = /^\s*(?:export\s+)?([\p{L}\p{N}_./-]+)\s*=/u;

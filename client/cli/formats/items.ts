@@ -1,9 +1,9 @@
 /** The keys of a file, and the rules for their fields, which all formats share. */
 import {
-  type JobJson,
   jobJson,
   jobJsonForm,
   jobOfJson,
+  type JobJson,
 } from "../../../storage/backup/records/job-json.ts";
 import { milliseconds, type Duration } from "../../base/time.ts";
 import type { LargeValue } from "../../base/values.ts";

@@ -5,8 +5,8 @@ import {
   bytesType,
   FileLine,
   quoted,
-  type ItemFields,
   type ImportItem,
+  type ItemFields,
   type ReadContext,
 } from "./items.ts";
 import { JsonReader } from "./json-reader.ts";

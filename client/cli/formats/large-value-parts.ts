@@ -4,8 +4,8 @@ import { open, unlink, type FileHandle } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { reasonOf } from "../base/input.ts";
+import { bytesType, quoted, type FileLine, type ImportItem, type ItemFields } from "./items.ts";
 import { chunksOfFile } from "./large-values.ts";
-import { bytesType, quoted, type ItemFields, type ImportItem, type FileLine } from "./items.ts";
 
 /**
  * Collects and checks the parts of one value. It keeps them in a temporary file, because an upload

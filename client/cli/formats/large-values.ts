@@ -1,15 +1,15 @@
 /** Large values in files, pipes and the output of commands. */
 import { fstatSync } from "node:fs";
 import { open, stat, type FileHandle } from "node:fs/promises";
-import type { Caller } from "../../connection/caller.ts";
-import type { PutOptions } from "../../calls/shared/options.ts";
 import { hasCode } from "../../base/errors.ts";
+import { settleValue, type Entry } from "../../base/values.ts";
 import { download, type Download } from "../../calls/large/download.ts";
 import { load } from "../../calls/large/load.ts";
 import { smallBytesMax, type StreamedValue } from "../../calls/large/source.ts";
-import { settleValue, type Entry } from "../../base/values.ts";
+import type { PutOptions } from "../../calls/shared/options.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { describeFailure, Exit } from "../base/failure.ts";
-import { type Input, inputName, isStandardInput, readChunks, reasonOf } from "../base/input.ts";
+import { inputName, isStandardInput, readChunks, reasonOf, type Input } from "../base/input.ts";
 import { entryJson, note, sizeText, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 

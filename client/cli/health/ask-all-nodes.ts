@@ -1,8 +1,8 @@
 import { messageOf } from "../../../cluster/errors.ts";
-import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
+import { clusterBodyOf, type ClusterBody } from "../../../cluster/health/cluster-body.ts";
 import type { NodeAnswers, ReportedView } from "../../../cluster/health/views.ts";
-import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { askAnyNode } from "../../calls/admin/cluster-view.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 
 /**

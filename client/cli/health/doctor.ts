@@ -1,13 +1,13 @@
 import { writeFileSync } from "node:fs";
 import { arch, cpus, platform, release, totalmem } from "node:os";
-import type { Caller } from "../../connection/caller.ts";
 import { decodeUtf8 } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
-import { examinationText, examine, sentencesOf } from "./examine.ts";
 import { checkedPath } from "../base/descriptors.ts";
 import type { Input } from "../base/input.ts";
 import { formatOf, print, report } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { examinationText, examine, sentencesOf } from "./examine.ts";
 
 /** Time that a node has for an answer. It waits a second for the loads of silent nodes. */
 const answerMs = 3000;

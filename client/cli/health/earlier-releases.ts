@@ -1,14 +1,14 @@
 import {
+  supports,
   type ClusterState,
   type HealthEvidence,
   type NodeFacts,
-  supports,
 } from "../../../cluster/health/state.ts";
-import type { Caller, CallOptions } from "../../connection/caller.ts";
+import { decodeUtf8 } from "../../base/values.ts";
 import { ClusterAdmin } from "../../calls/admin/cluster-admin.ts";
 import { hasEnded } from "../../calls/admin/cluster-jobs.ts";
 import type { ClusterHealth } from "../../calls/admin/health.ts";
-import { decodeUtf8 } from "../../base/values.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { readBackups } from "../backup/history.ts";
 

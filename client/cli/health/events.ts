@@ -1,13 +1,13 @@
-import type { Caller } from "../../connection/caller.ts";
 import { FlotillaError } from "../../base/errors.ts";
-import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import { after, sleep } from "../../base/time.ts";
 import { keyBytes } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { parseEvents, type ServerSentEvent } from "../../connection/http/server-sent-events.ts";
 import { headerNames, parseDocument, paths, text } from "../../connection/http/wire.ts";
+import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 import { reasonOf, type Input } from "../base/input.ts";
 import { formatOf, note, write } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import type { Endpoint } from "../../connection/nodes/endpoint.ts";
 
 /** Time without a byte after which a connection counts as lost. Heartbeats come every 15 s. */
 const silenceMs = 35_000;

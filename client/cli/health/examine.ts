@@ -1,8 +1,8 @@
 import type { ClusterState, HealthEvidence } from "../../../cluster/health/state.ts";
-import { type Finding, judge, type Verdict, verdictOf } from "../../../cluster/health/verdict.ts";
+import { judge, verdictOf, type Finding, type Verdict } from "../../../cluster/health/verdict.ts";
 import { badLinkCounts, unreachedBy, type ReportedView } from "../../../cluster/health/views.ts";
+import { healthOf, healthPath, type ClusterHealth } from "../../calls/admin/health.ts";
 import type { Caller, CallOptions } from "../../connection/caller.ts";
-import { type ClusterHealth, healthOf, healthPath } from "../../calls/admin/health.ts";
 import { mark } from "../base/output.ts";
 import { readEvidence } from "./earlier-releases.ts";
 import { readCluster } from "./read-cluster.ts";

@@ -3,11 +3,11 @@ import {
   bestFirst,
   combine,
   loadsOf,
-  type ReportedView,
   withLoads,
+  type ReportedView,
 } from "../../../cluster/health/views.ts";
-import { type Caller, callJson, type CallOptions } from "../../connection/caller.ts";
 import { hasCode } from "../../base/errors.ts";
+import { callJson, type Caller, type CallOptions } from "../../connection/caller.ts";
 import { paths } from "../../connection/http/wire.ts";
 import { askAllNodes } from "./ask-all-nodes.ts";
 

@@ -1,21 +1,19 @@
 import { hotKeysSchema } from "../../../cluster/documents/cluster.ts";
 import { resultOf } from "../../../cluster/documents/schema.ts";
 import {
-  type ClusterState,
   isDrained,
-  type ReportedNode,
   supports,
+  type ClusterState,
+  type ReportedNode,
 } from "../../../cluster/health/state.ts";
-import { type Caller, callJson } from "../../connection/caller.ts";
-import type { BackupStatus } from "../../calls/admin/backups.ts";
 import { FlotillaError } from "../../base/errors.ts";
 import { now, sleep } from "../../base/time.ts";
-import { keyOf, paths, locatePath, text } from "../../connection/http/wire.ts";
+import type { BackupStatus } from "../../calls/admin/backups.ts";
+import { callJson, type Caller } from "../../connection/caller.ts";
+import { keyOf, locatePath, paths, text } from "../../connection/http/wire.ts";
 import { printBackups, readBackups } from "../backup/history.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
-import { type Examination, examinationText, examine, sentencesOf } from "./examine.ts";
-import { readCluster } from "./read-cluster.ts";
-import { type Input, UsageError } from "../base/input.ts";
+import { UsageError, type Input } from "../base/input.ts";
 import {
   bold,
   formatOf,
@@ -28,6 +26,8 @@ import {
   timeText,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { examinationText, examine, sentencesOf, type Examination } from "./examine.ts";
+import { readCluster } from "./read-cluster.ts";
 
 /** Time for which `--wait` waits without `--timeout`. */
 const waitMs = 10 * 60_000;

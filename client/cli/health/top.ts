@@ -1,10 +1,10 @@
 import type { ClusterState, ReportedNode } from "../../../cluster/health/state.ts";
 import { after } from "../../base/time.ts";
-import { examinationText, examine } from "./examine.ts";
-import { readCluster } from "./read-cluster.ts";
 import type { Input } from "../base/input.ts";
 import { bold, formatOf, mark, sizeText, tableText, write } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { examinationText, examine } from "./examine.ts";
+import { readCluster } from "./read-cluster.ts";
 
 const shardsShown = 10;
 

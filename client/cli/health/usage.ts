@@ -1,5 +1,5 @@
-import { usageSchema } from "../../../cluster/documents/usage.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
+import { usageSchema } from "../../../cluster/documents/usage.ts";
 import type { Input } from "../base/input.ts";
 import { formatOf, printJson, printTable, sizeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";

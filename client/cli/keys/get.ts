@@ -1,9 +1,9 @@
 /** The command `get`. Scripts call it in loops, so it does not load the whole client. */
-import type { Caller } from "../../connection/caller.ts";
 import type { ReadOptions } from "../../calls/shared/options.ts";
 import { peekEntry } from "../../calls/shared/read.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { durationOf, UsageError, type Input, keyArgument } from "../base/input.ts";
+import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
 import { entryJson, formatOf, keyText, print, printJson, write } from "../base/output.ts";
 import { callerFor } from "../connect/settings.ts";
 

@@ -1,15 +1,15 @@
 import { constants } from "node:os";
 import { counted } from "../../../cluster/plural.ts";
+import type { FlotillaClient } from "../../api/flotilla.ts";
+import { OutcomeUnknownError } from "../../base/errors.ts";
+import type { Entry, Key } from "../../base/values.ts";
 import { deletePrefix } from "../../calls/keys/delete-prefix.ts";
 import { listEntries } from "../../calls/keys/list.ts";
-import { OutcomeUnknownError } from "../../base/errors.ts";
-import type { FlotillaClient } from "../../api/flotilla.ts";
-import type { Entry, Key } from "../../base/values.ts";
+import type { Caller } from "../../connection/caller.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { readOptionsOf } from "./get.ts";
-import { durationOf, UsageError, type Input, keyArgument } from "../base/input.ts";
-import { storeArgument, writeEntryJson } from "../formats/large-values.ts";
+import { durationOf, keyArgument, UsageError, type Input } from "../base/input.ts";
 import {
+  confirmOrExit,
   entryJson,
   formatOf,
   keyText,
@@ -20,10 +20,10 @@ import {
   timeText,
   valueText,
   write,
-  confirmOrExit,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
-import type { Caller } from "../../connection/caller.ts";
+import { storeArgument, writeEntryJson } from "../formats/large-values.ts";
+import { readOptionsOf } from "./get.ts";
 
 const lineFeed = Buffer.from("\n");
 

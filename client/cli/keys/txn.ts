@@ -2,15 +2,15 @@
  * The command `txn`. It reads a transaction in the form of the HTTP API, or in the shorter form of
  * the client, and refuses every member that neither form has.
  */
-import { runTransaction } from "../../calls/keys/txn.ts";
 import { Entry } from "../../base/values.ts";
+import { runTransaction } from "../../calls/keys/txn.ts";
 import type { Document, TransactionJson } from "../../connection/http/wire.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
 import { inputName, readAll, type Input } from "../base/input.ts";
-import { entryJson, printJson } from "../base/output.ts";
-import type { Connection } from "../connect/settings.ts";
-import { decodeText, FileError } from "../base/text-file.ts";
 import { jsonText, parseJson, type JsonNode } from "../base/json-file.ts";
+import { entryJson, printJson } from "../base/output.ts";
+import { decodeText, FileError } from "../base/text-file.ts";
+import type { Connection } from "../connect/settings.ts";
 
 /** The result shows only size and digest of large values beyond this total. */
 const largeBytesMax = 64 * 1024 * 1024;

@@ -2,7 +2,6 @@ import { changedKey, idOf, isText } from "../../base/binary-keys.ts";
 import type { Key } from "../../base/values.ts";
 import type { WatchEvent } from "../../calls/keys/watch.ts";
 import type { Input } from "../base/input.ts";
-import { writeEntryJson } from "../formats/large-values.ts";
 import {
   entryJson,
   formatOf,
@@ -14,6 +13,7 @@ import {
   write,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { writeEntryJson } from "../formats/large-values.ts";
 
 /** Total length of the keys that a watch remembers for a reset. */
 const charactersMax = 16_000_000;

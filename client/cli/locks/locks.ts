@@ -1,15 +1,13 @@
-import { holderOf } from "../../connection/http/lock-documents.ts";
 import { once } from "node:events";
 import { hostname } from "node:os";
-import type { Persistence } from "../../recipes/locks/claim.ts";
-import { hasCode } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
-import { acquire, type Lock } from "../../recipes/locks/lock.ts";
+import { hasCode } from "../../base/errors.ts";
+import { holderOf } from "../../connection/http/lock-documents.ts";
+import { keyOf, listOf, parseDocument, paths, pathWith, text } from "../../connection/http/wire.ts";
 import { ErrorReporter } from "../../connection/transient-errors.ts";
-import { keyOf, listOf, parseDocument, pathWith, paths, text } from "../../connection/http/wire.ts";
+import type { Persistence } from "../../recipes/locks/claim.ts";
+import { acquire, type Lock } from "../../recipes/locks/lock.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { Interrupts } from "../watchdog/interrupts.ts";
-import { Runner, type ProgramEnd } from "../watchdog/runner.ts";
 import type { Input } from "../base/input.ts";
 import {
   formatOf,
@@ -21,6 +19,8 @@ import {
   write,
 } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
+import { Interrupts } from "../watchdog/interrupts.ts";
+import { Runner, type ProgramEnd } from "../watchdog/runner.ts";
 
 /** Time limit of the check whether a lock is still held after its command. */
 const confirmMs = 1000;

@@ -1,21 +1,21 @@
 /** Runs the command of `flotilla work` for one job, and decides what becomes of the job. */
-import { FlotillaError, hasCode } from "../../base/errors.ts";
 import type { FlotillaClient } from "../../api/flotilla.ts";
-import { type FailOptions, Job, refusedPauseMs } from "../../recipes/queues/job.ts";
+import { FlotillaError, hasCode } from "../../base/errors.ts";
+import { after, sleep } from "../../base/time.ts";
+import { retryPauseMs } from "../../connection/transient-errors.ts";
+import { Job, refusedPauseMs, type FailOptions } from "../../recipes/queues/job.ts";
 import {
   failResultText,
   finishJob,
   isFaultOfValue,
   type WorkerContext,
 } from "../../recipes/queues/worker-shared.ts";
-import { retryPauseMs } from "../../connection/transient-errors.ts";
-import { after, sleep } from "../../base/time.ts";
 import { describeFailure, Exit, exitCodes, TransientExit } from "../base/failure.ts";
+import { keyText, note, timeText } from "../base/output.ts";
 import type { Interrupts } from "../watchdog/interrupts.ts";
 import type { RunnerPool } from "../watchdog/runner-pool.ts";
 import type { ProgramEnd, Runner } from "../watchdog/runner.ts";
 import type { SignalProbe } from "../watchdog/signal-probe.ts";
-import { keyText, note, timeText } from "../base/output.ts";
 import { retryPath, takeRetryFile } from "./retry-file.ts";
 
 /** The state of a job after its command. An `open` job is still in the queue. */

@@ -1,17 +1,17 @@
 import { counted } from "../../../cluster/plural.ts";
 import { acceptPrefix, lacksSeparator } from "../../base/warnings.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import type { Job } from "../../recipes/queues/job.ts";
 import { claimJob, hasRetries, type TakeOptions } from "../../recipes/queues/take.ts";
 import { untilEmpty } from "../../recipes/queues/worker-shared.ts";
 import { concurrencyMax } from "../../recipes/queues/worker.ts";
-import { ErrorReporter } from "../../connection/transient-errors.ts";
+import { UsageError, type Input } from "../base/input.ts";
+import { confirmOrExit, note, noteConnection } from "../base/output.ts";
+import type { Connection } from "../connect/settings.ts";
 import { Interrupts } from "../watchdog/interrupts.ts";
 import { RunnerPool } from "../watchdog/runner-pool.ts";
 import { hasTerminal } from "../watchdog/runner.ts";
 import { SignalProbe } from "../watchdog/signal-probe.ts";
-import { UsageError, type Input } from "../base/input.ts";
-import { note, noteConnection, confirmOrExit } from "../base/output.ts";
-import type { Connection } from "../connect/settings.ts";
 import { attempt, isGraceful, type CommandContext } from "./run-job.ts";
 
 /**

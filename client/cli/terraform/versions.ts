@@ -1,7 +1,7 @@
 import { terraformVersionSchema } from "../../../cluster/documents/resources.ts";
 import { jsonOf } from "../../../cluster/documents/schema.ts";
 import { Exit, exitCodes } from "../base/failure.ts";
-import { type Input, UsageError } from "../base/input.ts";
+import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, printJson, printTable, report, sizeText } from "../base/output.ts";
 import type { Connection } from "../connect/settings.ts";
 

@@ -5,11 +5,11 @@ import {
   NotDoneError,
   OutcomeUnknownError,
 } from "../../base/errors.ts";
-import { isWorthRepeating } from "../../connection/failed-attempt.ts";
-import { putValue } from "../../calls/keys/put.ts";
 import type { GetOperation, PutOperation } from "../../base/operations.ts";
 import { now, sleep } from "../../base/time.ts";
 import { Entry } from "../../base/values.ts";
+import { putValue } from "../../calls/keys/put.ts";
+import { isWorthRepeating } from "../../connection/failed-attempt.ts";
 import * as wire from "../../connection/http/wire.ts";
 import type { Connection } from "../connect/settings.ts";
 import type { ImportItem } from "../formats/items.ts";

@@ -1,21 +1,21 @@
 import { counted } from "../../../cluster/plural.ts";
-import type { Caller } from "../../connection/caller.ts";
-import { PageSize } from "../../calls/keys/page-size.ts";
-import { pagesOf, type PageOptions, type PageReader } from "../../calls/keys/pages.ts";
 import { FlotillaError, hasCode } from "../../base/errors.ts";
-import { download } from "../../calls/large/download.ts";
 import { Entry } from "../../base/values.ts";
 import { askCluster } from "../../calls/admin/cluster-view.ts";
 import { jobStateOf } from "../../calls/keys/kept-delays.ts";
+import { PageSize } from "../../calls/keys/page-size.ts";
+import { pagesOf, type PageOptions, type PageReader } from "../../calls/keys/pages.ts";
+import { download } from "../../calls/large/download.ts";
+import type { Caller } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 import { describeFailure, Exit, exitCodes } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import { inBase64 } from "../formats/large-values.ts";
 import { entryJson, note, write } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import type { Connection } from "../connect/settings.ts";
 import type { ExportedKey } from "../formats/backup-entries.ts";
 import { quoted, ttlMsMax } from "../formats/items.ts";
+import { inBase64 } from "../formats/large-values.ts";
 
 /** Number of characters that are collected for one write. */
 const chunkLength = 64 * 1024;

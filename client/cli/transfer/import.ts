@@ -4,13 +4,13 @@ import { UsageError, type Input } from "../base/input.ts";
 import { formatOf, note, printJson } from "../base/output.ts";
 import { startProgress } from "../base/progress.ts";
 import type { Connection } from "../connect/settings.ts";
+import { FileSource } from "../formats/file-source.ts";
+import { fileFormatOf, readItems, type FileFormat } from "../formats/formats.ts";
+import { FileLine, sizeOf, type ImportItem, type ReadContext } from "../formats/items.ts";
 import { EtcdGateway } from "./etcd/gateway.ts";
 import { NamespaceImport } from "./etcd/namespace.ts";
 import { EtcdSource } from "./etcd/native.ts";
-import { fileFormatOf, readItems, type FileFormat } from "../formats/formats.ts";
-import { FileLine, sizeOf, type ImportItem, type ReadContext } from "../formats/items.ts";
-import { ImportPass, refusal, type OnConflict, type ImportPassOptions } from "./pass.ts";
-import { FileSource } from "../formats/file-source.ts";
+import { ImportPass, refusal, type ImportPassOptions, type OnConflict } from "./pass.ts";
 import { ImportTarget, type KeyOutcome } from "./target.ts";
 
 const endSignals = ["SIGINT", "SIGTERM", "SIGHUP"] as const;

@@ -2,9 +2,9 @@ import { createHash } from "node:crypto";
 import { FlotillaError, hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
 import { Entry } from "../../base/values.ts";
 import type { Connection } from "../connect/settings.ts";
-import { ImportedGroups } from "./groups.ts";
 import type { ImportItem } from "../formats/items.ts";
 import { BatchSender, type ImportOperation, type ImportResult } from "./batch-sender.ts";
+import { ImportedGroups } from "./groups.ts";
 
 /** The outcome for a key. `exists` means that the key was there before, and is unchanged. */
 export type KeyOutcome = "stored" | "exists" | FlotillaError;

@@ -7,10 +7,10 @@ import { messageOf } from "../../../cluster/errors.ts";
 import type { Lock } from "../../recipes/locks/lock.ts";
 import { Exit, exitCodes, TransientExit } from "../base/failure.ts";
 import type { Input } from "../base/input.ts";
-import { Watchdog } from "./watchdog.ts";
 import { isIgnoring } from "./process-table.ts";
 import { markDescriptor, type ProcessMarks } from "./process-tree.ts";
 import { systemMs } from "./supervisor.ts";
+import { Watchdog } from "./watchdog.ts";
 
 /** Without a renewal, a program gets SIGTERM when this share of the time to live remains. */
 const sigtermShare = 0.25;

@@ -1,6 +1,6 @@
 import { after, now, timeoutError, type Timer } from "../../base/time.ts";
-import { ConnectError, type HttpAnswer, type Transport } from "../transport/transport.ts";
 import { headerNames } from "../http/wire.ts";
+import { ConnectError, type HttpAnswer, type Transport } from "../transport/transport.ts";
 import {
   AnswerReader,
   combinedPath,

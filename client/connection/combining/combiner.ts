@@ -1,7 +1,7 @@
-import { largeOfAnswer } from "../http/large-headers.ts";
 import { limit, now, soon } from "../../base/time.ts";
-import { ConnectError, type Transport } from "../transport/transport.ts";
+import { largeOfAnswer } from "../http/large-headers.ts";
 import { currentNamesOnly, headerNames } from "../http/wire.ts";
+import { ConnectError, type Transport } from "../transport/transport.ts";
 import {
   AttemptTimeout,
   CombinedRequest,

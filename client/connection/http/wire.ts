@@ -1,11 +1,8 @@
 import type { Ring } from "../../../cluster/sharding/ring.ts";
 import type { ShardId } from "../../../cluster/types.ts";
-import { headerText } from "./header-text.ts";
 import { encodedLockKey } from "../../base/binary-keys.ts";
-import { segmentOf, survivesInPath } from "./path-names.ts";
 import { fromBase64, toBase64 } from "../../base/encoding.ts";
 import { NotDoneError, OutcomeUnknownError, type FlotillaError } from "../../base/errors.ts";
-import { largeOf, largeOfAnswer } from "./large-headers.ts";
 import type {
   Comparison,
   DeleteResult,
@@ -18,16 +15,19 @@ import type {
 import type { Duration } from "../../base/time.ts";
 import {
   bytesOf,
+  decodeUtf8,
   encodeValue,
   Entry,
   goneError,
   jsonType,
   keyBytes,
   settleValue,
-  decodeUtf8,
   type Key,
   type Value,
 } from "../../base/values.ts";
+import { headerText } from "./header-text.ts";
+import { largeOf, largeOfAnswer } from "./large-headers.ts";
+import { segmentOf, survivesInPath } from "./path-names.ts";
 
 /**
  * All names of the HTTP API: paths, parameters, headers and members of JSON documents. Only

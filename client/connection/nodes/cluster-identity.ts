@@ -3,10 +3,10 @@
  * because their names may move to another cluster, as they do in a switchover. An address that the
  * client has learned counts only for the cluster that has advertised it.
  */
-import { type ClusterBody, clusterBodyOf } from "../../../cluster/health/cluster-body.ts";
+import { clusterBodyOf, type ClusterBody } from "../../../cluster/health/cluster-body.ts";
 import { paths, type Document } from "../http/wire.ts";
-import type { Endpoint } from "./endpoint.ts";
 import { ConnectError } from "../transport/transport.ts";
+import type { Endpoint } from "./endpoint.ts";
 
 /** Asks the node at an address for a JSON document. Rejects if the node does not answer soon. */
 export type AskNode = (url: string, path: string) => Promise<Document>;

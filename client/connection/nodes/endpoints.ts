@@ -1,20 +1,20 @@
 import {
-  type ClusterBody,
   clusterBodyOf,
+  type ClusterBody,
   type NodeBody,
 } from "../../../cluster/health/cluster-body.ts";
 import type { Ring } from "../../../cluster/sharding/ring.ts";
 import { now } from "../../base/time.ts";
 import { paths, ringOf } from "../http/wire.ts";
 import {
-  chooseCluster,
-  type ClusterAnswer,
   answersIn,
+  chooseCluster,
   identify,
   type AskNode,
+  type ClusterAnswer,
 } from "./cluster-identity.ts";
-import { type Endpoint, normalUrl, endpointAt } from "./endpoint.ts";
 import { DiscoveryPace } from "./discovery-pace.ts";
+import { endpointAt, normalUrl, type Endpoint } from "./endpoint.ts";
 import { Zone } from "./zone.ts";
 
 /** Time for which a node is avoided after it did not answer. */

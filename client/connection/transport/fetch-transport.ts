@@ -1,8 +1,8 @@
-import { Sha256 } from "./sha256.ts";
-import { hasXhr, uploadWithXhr } from "./xhr.ts";
 import { limit, now } from "../../base/time.ts";
-import type { Hash, HttpAnswer, HttpRequest, Transport, UploadBody } from "./transport.ts";
 import { paths } from "../http/wire.ts";
+import { Sha256 } from "./sha256.ts";
+import type { Hash, HttpAnswer, HttpRequest, Transport, UploadBody } from "./transport.ts";
+import { hasXhr, uploadWithXhr } from "./xhr.ts";
 
 /** Time in which an idle connection must show that it works. */
 const probeMs = 1000;

@@ -10,6 +10,7 @@ import {
   type ConnectionSettings,
 } from "../../../cluster/diagnosis/connection.ts";
 import { after, sleep } from "../../base/time.ts";
+import { answerNames } from "../http/wire.ts";
 import {
   ConnectError,
   TlsError,
@@ -20,7 +21,6 @@ import {
   type Transport,
   type UploadBody,
 } from "./transport.ts";
-import { answerNames } from "../http/wire.ts";
 
 /** Time after which a connection uses the previous addresses if a DNS lookup has not ended. */
 const lookupWaitMs = 50;

@@ -1,10 +1,5 @@
-import { type Caller, signalsOf } from "../../connection/caller.ts";
 import { lockKey } from "../../base/binary-keys.ts";
-import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
-import { answerWith } from "../../connection/failed-attempt.ts";
-import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
 import { pause } from "../../base/cancellation.ts";
-import { rateLimitPauseMs } from "../../connection/backoff.ts";
 import {
   afterChange,
   FlotillaError,
@@ -14,11 +9,6 @@ import {
 } from "../../base/errors.ts";
 import type { Fence } from "../../base/operations.ts";
 import {
-  isTransient,
-  retryPauseMs,
-  type ErrorReporter,
-} from "../../connection/transient-errors.ts";
-import {
   after,
   inBackground,
   milliseconds,
@@ -26,18 +16,28 @@ import {
   unlessAborted,
   type Timer,
 } from "../../base/time.ts";
-import { keyBytes, decodeUtf8 } from "../../base/values.ts";
+import { decodeUtf8, keyBytes } from "../../base/values.ts";
+import type { ClaimOptions } from "../../calls/shared/options.ts";
+import { rateLimitPauseMs } from "../../connection/backoff.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
+import { checkMs, ConnectionReporter } from "../../connection/connection-state.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
+import { holderOf, lockJson } from "../../connection/http/lock-documents.ts";
 import {
   jsonBody,
   keyOf,
   listOf,
   lockPath,
+  nextCursorOf,
   parseDocument,
   paths,
   pathWith,
-  nextCursorOf,
 } from "../../connection/http/wire.ts";
-import type { ClaimOptions } from "../../calls/shared/options.ts";
+import {
+  isTransient,
+  retryPauseMs,
+  type ErrorReporter,
+} from "../../connection/transient-errors.ts";
 
 /** A lock with its owner. A job that was taken from a queue is a lock with the name of its key. */
 export interface Claim extends Fence {

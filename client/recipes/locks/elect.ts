@@ -1,9 +1,9 @@
+import { hasCode } from "../../base/errors.ts";
+import type { LockOptions } from "../../calls/shared/options.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { callSafely } from "../../connection/connection-state.ts";
-import { hasCode } from "../../base/errors.ts";
-import { acquire, holder, type Lock } from "./lock.ts";
 import { ErrorReporter, warn } from "../../connection/transient-errors.ts";
-import type { LockOptions } from "../../calls/shared/options.ts";
+import { acquire, holder, type Lock } from "./lock.ts";
 
 /** Options of `elect`. */
 export interface ElectOptions extends LockOptions {

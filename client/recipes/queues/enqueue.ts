@@ -1,12 +1,12 @@
-import type { Caller } from "../../connection/caller.ts";
 import { randomName } from "../../base/encoding.ts";
 import { hasCode } from "../../base/errors.ts";
-import type { StreamedValue } from "../../calls/large/source.ts";
 import { keyBytes, type Value } from "../../base/values.ts";
-import { parseDocument, queuePath, text } from "../../connection/http/wire.ts";
-import type { PutOptions } from "../../calls/shared/options.ts";
-import { putValue } from "../../calls/keys/put.ts";
 import { warnOnce } from "../../base/warnings.ts";
+import { putValue } from "../../calls/keys/put.ts";
+import type { StreamedValue } from "../../calls/large/source.ts";
+import type { PutOptions } from "../../calls/shared/options.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { parseDocument, queuePath, text } from "../../connection/http/wire.ts";
 
 /** Adds a job to a queue, and returns its key. */
 export async function enqueue(

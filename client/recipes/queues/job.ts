@@ -1,20 +1,20 @@
-import type { Caller } from "../../connection/caller.ts";
-import { checkOperations, checkOptions } from "../../calls/shared/checks.ts";
 import { lockKey } from "../../base/binary-keys.ts";
-import { answerWith } from "../../connection/failed-attempt.ts";
-import { retryWhileRateLimited } from "../../connection/backoff.ts";
-import { runTransaction } from "../../calls/keys/txn.ts";
-import { shareClass } from "../../base/package-copies.ts";
 import { afterChange, hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
-import { Lock } from "../locks/lock.ts";
 import type { Operation } from "../../base/operations.ts";
+import { shareClass } from "../../base/package-copies.ts";
 import { PrefixScope } from "../../base/prefix-scope.ts";
-import { warn } from "../../connection/transient-errors.ts";
 import { milliseconds, sleep, type Duration } from "../../base/time.ts";
 import { keyBytes, type Entry } from "../../base/values.ts";
+import { runTransaction } from "../../calls/keys/txn.ts";
+import { checkOperations, checkOptions } from "../../calls/shared/checks.ts";
+import { retryWhileRateLimited } from "../../connection/backoff.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { answerWith } from "../../connection/failed-attempt.ts";
 import { jsonBody, queuePath, transactionJson, ttlText } from "../../connection/http/wire.ts";
+import { warn } from "../../connection/transient-errors.ts";
+import { Lock } from "../locks/lock.ts";
 import { errorText } from "./error-text.ts";
-import { type FinishKind, type JobClaim, QueueRequests } from "./requests.ts";
+import { QueueRequests, type FinishKind, type JobClaim } from "./requests.ts";
 
 /** Options of `fail`, which replace the backoff. Give at most one of these. */
 export interface FailOptions {

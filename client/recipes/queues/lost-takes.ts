@@ -1,6 +1,6 @@
+import { inBackground, now } from "../../base/time.ts";
 import type { Caller } from "../../connection/caller.ts";
 import { leaveAll } from "../locks/claim.ts";
-import { inBackground, now } from "../../base/time.ts";
 
 /** A request for jobs whose answer has not arrived. */
 export interface LostTake {

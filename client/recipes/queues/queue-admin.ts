@@ -1,7 +1,7 @@
-import type { Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
-import { afterChange } from "../../base/errors.ts";
 import { randomName } from "../../base/encoding.ts";
+import { afterChange } from "../../base/errors.ts";
 import { decodeUtf8 } from "../../base/values.ts";
+import type { Caller, CallOptions, WriteOptions } from "../../connection/caller.ts";
 import * as wire from "../../connection/http/wire.ts";
 
 /** The numbers of the jobs in a queue. */

@@ -1,13 +1,11 @@
 /** The requests that take and finish a job. */
-import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
 import { isText, lockKey } from "../../base/binary-keys.ts";
-import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
-import { optionalText } from "./queue-admin.ts";
-import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
 import { randomName } from "../../base/encoding.ts";
 import { hasCode } from "../../base/errors.ts";
 import { now } from "../../base/time.ts";
-import { keyBytes, decodeUtf8, type Entry } from "../../base/values.ts";
+import { decodeUtf8, keyBytes, type Entry } from "../../base/values.ts";
+import type { ApiAnswer, ApiRequest, Caller } from "../../connection/caller.ts";
+import { answerWith, foreignAnswer } from "../../connection/failed-attempt.ts";
 import {
   answerNames,
   documentOf,
@@ -19,7 +17,9 @@ import {
   text,
   type Document,
 } from "../../connection/http/wire.ts";
+import { leave, leaveMsMin, type Ask, type Claim, type ClaimGrant } from "../locks/claim.ts";
 import { LostTakes, type LostTake } from "./lost-takes.ts";
+import { optionalText } from "./queue-admin.ts";
 import { TakeBatcher } from "./take-batcher.ts";
 
 /** The claim of a job, with the job's earlier failures. */

@@ -1,13 +1,13 @@
 /** Runs the function of `work` for one job, and decides what becomes of the job. */
-import { callSafely } from "../../connection/connection-state.ts";
 import {
   hasCode,
   NotDoneError,
   OutcomeUnknownError,
   type FailureDetails,
 } from "../../base/errors.ts";
-import { warn } from "../../connection/transient-errors.ts";
 import { after, sleep, type Timer } from "../../base/time.ts";
+import { callSafely } from "../../connection/connection-state.ts";
+import { warn } from "../../connection/transient-errors.ts";
 import { errorSummary } from "./error-text.ts";
 import { Job } from "./job.ts";
 import { failResultText, finishJob, type WorkerContext } from "./worker-shared.ts";

@@ -1,6 +1,6 @@
-import type { Ask } from "../locks/claim.ts";
 import { hasCode } from "../../base/errors.ts";
 import { now, onAbort, soon } from "../../base/time.ts";
+import type { Ask } from "../locks/claim.ts";
 
 /** The functions through which a `TakeBatcher` reaches the cluster, and its limits. */
 export interface TakeBatcherOptions<Job> {

@@ -1,7 +1,11 @@
-import type { Caller } from "../../connection/caller.ts";
-import type { LoadOptions, ClaimOptions } from "../../calls/shared/options.ts";
-import { retryWhileRateLimited } from "../../connection/backoff.ts";
+import { afterChange, hasCode, NotDoneError } from "../../base/errors.ts";
+import type { Duration } from "../../base/time.ts";
 import { checkSeparator } from "../../base/warnings.ts";
+import { load } from "../../calls/large/load.ts";
+import type { ClaimOptions, LoadOptions } from "../../calls/shared/options.ts";
+import { retryWhileRateLimited } from "../../connection/backoff.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { ttlText } from "../../connection/http/wire.ts";
 import {
   answerMsMax,
   leave,
@@ -12,12 +16,8 @@ import {
   waitForClaim,
   type Persistence,
 } from "../locks/claim.ts";
-import { afterChange, hasCode, NotDoneError } from "../../base/errors.ts";
-import { load } from "../../calls/large/load.ts";
-import type { Duration } from "../../base/time.ts";
-import { ttlText } from "../../connection/http/wire.ts";
 import { Job } from "./job.ts";
-import { QueueRequests, type TakeParameters, type GrantedJob } from "./requests.ts";
+import { QueueRequests, type GrantedJob, type TakeParameters } from "./requests.ts";
 
 /** Options of `take` and `work`. */
 export interface TakeOptions extends ClaimOptions, LoadOptions {

@@ -1,12 +1,12 @@
 /** The parts that the method `work` and the command `flotilla work` share. */
-import type { Caller } from "../../connection/caller.ts";
 import { lockKey } from "../../base/binary-keys.ts";
-import { listJobs } from "./queue-admin.ts";
-import { peekEntry } from "../../calls/shared/read.ts";
 import { hasCode, OutcomeUnknownError } from "../../base/errors.ts";
-import type { ErrorReporter } from "../../connection/transient-errors.ts";
 import { sleep } from "../../base/time.ts";
+import { peekEntry } from "../../calls/shared/read.ts";
+import type { Caller } from "../../connection/caller.ts";
+import type { ErrorReporter } from "../../connection/transient-errors.ts";
 import { Job, type FailResult } from "./job.ts";
+import { listJobs } from "./queue-admin.ts";
 
 /** A queue is not empty while a failed job returns within this time. */
 const retryMsMax = 60_000;

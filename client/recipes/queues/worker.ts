@@ -1,10 +1,10 @@
-import type { Caller } from "../../connection/caller.ts";
-import { lacksSeparator } from "../../base/warnings.ts";
 import { hasCode } from "../../base/errors.ts";
-import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { milliseconds, onAbort, type Duration } from "../../base/time.ts";
-import { attempt, fail, type AttemptContext } from "./run-job.ts";
+import { lacksSeparator } from "../../base/warnings.ts";
+import type { Caller } from "../../connection/caller.ts";
+import { ErrorReporter } from "../../connection/transient-errors.ts";
 import { Job } from "./job.ts";
+import { attempt, fail, type AttemptContext } from "./run-job.ts";
 import { claimJob, hasRetries, loadValue, type TakeOptions } from "./take.ts";
 import { isFaultOfValue, untilEmpty } from "./worker-shared.ts";
 

@@ -1,6 +1,6 @@
-import type { Operation } from "../../base/operations.ts";
 import { NotDoneError } from "../../base/errors.ts";
-import { encodeValue, Entry, keyBytes, decodeUtf8 } from "../../base/values.ts";
+import type { Operation } from "../../base/operations.ts";
+import { decodeUtf8, encodeValue, Entry, keyBytes } from "../../base/values.ts";
 import { operationJson, text, valueOf, type Document } from "../../connection/http/wire.ts";
 
 /** An operation that changes a key. */

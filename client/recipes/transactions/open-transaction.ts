@@ -1,4 +1,3 @@
-import { checkWriteOptions, fixedFence } from "../../calls/shared/checks.ts";
 import { idOf, lockKey } from "../../base/binary-keys.ts";
 import { toBase64 } from "../../base/encoding.ts";
 import { badRequest } from "../../base/errors.ts";
@@ -10,10 +9,11 @@ import type {
   IncrementOperation,
   PutOperation,
 } from "../../base/operations.ts";
-import { Job } from "../queues/job.ts";
 import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { fixedKey, keyBytes, type Entry, type Key, type Value } from "../../base/values.ts";
+import { checkWriteOptions, fixedFence } from "../../calls/shared/checks.ts";
 import type { Document } from "../../connection/http/wire.ts";
+import { Job } from "../queues/job.ts";
 import {
   bufferedWriteOf,
   entryAfter,

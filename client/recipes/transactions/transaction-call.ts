@@ -1,15 +1,15 @@
-import type { Caller, CallOptions } from "../../connection/caller.ts";
-import type { LoadOptions, TransactionOptions } from "../../calls/shared/options.ts";
-import { runTransaction } from "../../calls/keys/txn.ts";
 import { hasCode, NotDoneError, OutcomeUnknownError } from "../../base/errors.ts";
-import { getEntry } from "../../calls/large/load.ts";
-import { Job } from "../queues/job.ts";
 import type { PrefixScope } from "../../base/prefix-scope.ts";
 import { after, milliseconds, now, onAbort } from "../../base/time.ts";
 import type { Entry, Key } from "../../base/values.ts";
+import { runTransaction } from "../../calls/keys/txn.ts";
+import { getEntry } from "../../calls/large/load.ts";
+import type { LoadOptions, TransactionOptions } from "../../calls/shared/options.ts";
+import type { Caller, CallOptions } from "../../connection/caller.ts";
 import { transactionJson } from "../../connection/http/wire.ts";
+import { Job } from "../queues/job.ts";
 import { AnswerTimes } from "./answer-times.ts";
-import { TransactionRun, type ReadWriteSet, type OpenTransaction } from "./open-transaction.ts";
+import { TransactionRun, type OpenTransaction, type ReadWriteSet } from "./open-transaction.ts";
 import { CallTurn, turnQueuesOf } from "./turns.ts";
 
 /** Time that a commit gets even after the deadline, so that its outcome is known. */

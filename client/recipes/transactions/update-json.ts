@@ -1,13 +1,13 @@
 /** Values that are always JSON, and their read-modify-write. */
-import type { Caller } from "../../connection/caller.ts";
 import { idOf } from "../../base/binary-keys.ts";
-import type { PutOptions, UpdateJsonOptions } from "../../calls/shared/options.ts";
-import { warnOnce } from "../../base/warnings.ts";
-import { isStreamed } from "../../calls/large/source.ts";
-import type { OpenTransaction } from "./open-transaction.ts";
-import { TransactionCall } from "./transaction-call.ts";
 import { bytesOf, jsonInPlaceOf, jsonOf, jsonType } from "../../base/values.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
+import { warnOnce } from "../../base/warnings.ts";
+import { isStreamed } from "../../calls/large/source.ts";
+import type { PutOptions, UpdateJsonOptions } from "../../calls/shared/options.ts";
+import type { Caller } from "../../connection/caller.ts";
+import type { OpenTransaction } from "./open-transaction.ts";
+import { TransactionCall } from "./transaction-call.ts";
 
 /** Computes a value from the current one, which is undefined if there is no such key. */
 export type JsonChange<T> = (current: T | undefined) => T | Promise<T>;

@@ -1,9 +1,9 @@
-import { type Caller, signalsOf } from "../../connection/caller.ts";
-import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
 import { NotDoneError } from "../../base/errors.ts";
 import type { PutResult } from "../../base/operations.ts";
 import { milliseconds, now, unlessAborted } from "../../base/time.ts";
 import type { Entry, Key, Value } from "../../base/values.ts";
+import type { CasResult, PutOptions } from "../../calls/shared/options.ts";
+import { signalsOf, type Caller } from "../../connection/caller.ts";
 import { AnswerTimes } from "./answer-times.ts";
 import { nameOf } from "./open-transaction.ts";
 import { pauseLimitMs } from "./transaction-call.ts";

@@ -1,18 +1,18 @@
 import { X509Certificate } from "node:crypto";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { connectionFault } from "../../../../cluster/diagnosis/connection.ts";
-import { reasonOf } from "../../../connection/failed-attempt.ts";
-import { NodeTransport } from "../../../connection/transport/node-transport.ts";
 import { limit } from "../../../base/time.ts";
+import { reasonOf } from "../../../connection/failed-attempt.ts";
+import type { Document } from "../../../connection/http/wire.ts";
+import { NodeTransport } from "../../../connection/transport/node-transport.ts";
 import {
   ConnectError,
   TlsError,
   type TlsOptions,
 } from "../../../connection/transport/transport.ts";
-import type { Document } from "../../../connection/http/wire.ts";
-import { readPassword, readPem } from "../../connect/credentials.ts";
 import { Exit, exitCodes } from "../../base/failure.ts";
-import { type Input, UsageError } from "../../base/input.ts";
+import { UsageError, type Input } from "../../base/input.ts";
+import { readPassword, readPem } from "../../connect/credentials.ts";
 
 /** Says that an answer is above `answerBytesMax`. A smaller page may succeed. */
 export class AnswerTooLarge extends Error {

@@ -6,16 +6,16 @@ import {
   namespaceLimits,
   wrongSize,
 } from "../../../../storage/backup/records/namespace-records.ts";
-import type { Caller } from "../../../connection/caller.ts";
 import { askCluster } from "../../../calls/admin/cluster-view.ts";
 import { NamespaceAdmin } from "../../../calls/admin/namespaces.ts";
+import type { Caller } from "../../../connection/caller.ts";
 import { Exit, exitCodes } from "../../base/failure.ts";
 import type { Input } from "../../base/input.ts";
 import { formatOf, note, printJson, sizeText } from "../../base/output.ts";
 import { startProgress } from "../../base/progress.ts";
 import { NamespaceSender } from "../../restore/namespace-sender.ts";
 import type { EtcdGateway } from "./gateway.ts";
-import { type EtcdKey, EtcdSnapshot } from "./snapshot.ts";
+import { EtcdSnapshot, type EtcdKey } from "./snapshot.ts";
 
 /**
  * Copies a running etcd into a namespace, with its revisions and leases. It runs once. A first pass

@@ -1,4 +1,4 @@
-import { bytesType, type ImportItem, ttlMsMax } from "../../formats/items.ts";
+import { bytesType, ttlMsMax, type ImportItem } from "../../formats/items.ts";
 import type { EtcdGateway } from "./gateway.ts";
 import { EtcdSnapshot } from "./snapshot.ts";
 

@@ -1,5 +1,5 @@
 import type { NamespaceItem } from "../../../../storage/backup/records/namespace-records.ts";
-import { type Document, listOf } from "../../../connection/http/wire.ts";
+import { listOf, type Document } from "../../../connection/http/wire.ts";
 import { AnswerTooLarge, type EtcdGateway } from "./gateway.ts";
 
 /** A key of etcd, with its revisions. */
